@@ -8,10 +8,11 @@ mod connection_pool;
 mod metadata;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::ids::{LeaderEpoch, NodeId, TopicId};
+use base::sync::{Mutex, RwLock};
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::DescribeClusterResponse;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -129,13 +130,12 @@ impl Cluster {
 
     /// Returns a snapshot of the cached metadata.
     pub fn metadata(&self) -> Arc<Metadata> {
-        self.inner.metadata.read().unwrap_or_else(PoisonError::into_inner).metadata.clone()
+        self.inner.metadata.read().metadata.clone()
     }
 
     /// Returns when the metadata reaches `metadata.max.age.ms`.
     pub(crate) fn stale_at(&self) -> Instant {
-        self.inner.metadata.read().unwrap_or_else(PoisonError::into_inner).at
-            + self.inner.options.metadata_max_age
+        self.inner.metadata.read().at + self.inner.options.metadata_max_age
     }
 
     /// Returns a topic's metadata, fetching it if it is not cached. Waits until `deadline` for a topic that
@@ -193,7 +193,7 @@ impl Cluster {
 
     /// Adds a topic to those that every refresh requests.
     pub(crate) fn track(&self, name: &str) {
-        let mut topics = self.inner.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.inner.topics.lock();
         if !topics.contains(name) {
             topics.insert(name.into());
         }
@@ -218,14 +218,14 @@ impl Cluster {
             return Ok(());
         }
         let topics: Vec<Arc<str>> = {
-            let topics = self.inner.topics.lock().unwrap_or_else(PoisonError::into_inner);
+            let topics = self.inner.topics.lock();
             topics.iter().cloned().collect()
         };
         let response = match self.inner.endpoint_type {
             EndpointType::Broker => self.ask_metadata(Some(&topics), create).await?,
             EndpointType::Controller => to_metadata_response(self.describe_nodes(false).await?),
         };
-        let mut cached = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.inner.metadata.write();
         let CachedMetadata { metadata, at, last_known } = &mut *cached;
         (*metadata, *at) = (Arc::new(metadata.updated(response, last_known)), Instant::now());
         drop(cached);
@@ -281,7 +281,7 @@ impl Cluster {
         epoch: LeaderEpoch,
         endpoint: Option<Broker>,
     ) -> bool {
-        let mut cached = self.inner.metadata.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.inner.metadata.write();
         if cached.metadata.topic_id(&partition.topic) != topic_id {
             return false;
         }

@@ -13,10 +13,11 @@ mod reader_writer;
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use base::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
 use net::connector::Connector;
 use net::transport::Transport;
@@ -96,7 +97,7 @@ struct ConnectionState {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, ConnectionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Marks the connection as broken and fails all pending requests. The first error is kept.

@@ -37,10 +37,11 @@ mod subscribe_and_commit;
 mod subscription_state;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::ids::{Offset, TopicId};
+use base::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
@@ -85,7 +86,7 @@ struct Shared {
 impl Shared {
     /// Locks the state, after resetting the positions in topics that the cached metadata shows as re-created.
     fn state(&self) -> MutexGuard<'_, SubscriptionState> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.on_metadata(&self.cluster.metadata(), self.auto_offset_reset) {
             self.wakeup.notify_one();
             self.application_wakeup.notify_waiters();

@@ -4,10 +4,10 @@
 //! The result is cached until [`Coordinator::mark_unknown`] is called or a connection attempt fails.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
+use base::sync::Mutex;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 
 use crate::cluster::Cluster;
@@ -113,7 +113,7 @@ impl Coordinator {
             self.cluster.refresh().await?;
         }
         tracing::info!(key = self.key, %node, "found the coordinator");
-        *self.cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(node);
+        *self.cached.lock() = Some(node);
         Ok(node)
     }
 
@@ -155,7 +155,7 @@ impl Coordinator {
 
     /// Clears the cached coordinator if it is still `node`, so that the next call looks it up again.
     pub(crate) fn mark_unknown(&self, node: NodeId) {
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.lock();
         if *cached == Some(node) {
             tracing::info!(key = self.key, %node, "the coordinator has to be found again");
             *cached = None;
@@ -163,6 +163,6 @@ impl Coordinator {
     }
 
     fn cached(&self) -> Option<NodeId> {
-        *self.cached.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.cached.lock()
     }
 }

@@ -23,10 +23,11 @@ mod produce_request;
 mod send_future;
 mod sender;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use base::sync::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
@@ -83,11 +84,11 @@ struct Shared {
 
 impl Shared {
     fn accumulator(&self) -> MutexGuard<'_, RecordAccumulator> {
-        self.accumulator.lock().unwrap_or_else(PoisonError::into_inner)
+        self.accumulator.lock()
     }
 
     fn delivery_error(&self) -> MutexGuard<'_, Option<Error>> {
-        self.delivery_error.lock().unwrap_or_else(PoisonError::into_inner)
+        self.delivery_error.lock()
     }
 }
 

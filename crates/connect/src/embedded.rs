@@ -4,8 +4,9 @@
 //! offsets in topics and its sources are exactly-once, and without it is a standalone worker.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use service::http::Access;
 use tokio::net::TcpListener;
 
@@ -46,13 +47,8 @@ pub(crate) async fn import_offsets(file: &str, log: &dyn Log) -> Result<()> {
     }
     let entries = Arc::new(Mutex::new(Vec::new()));
     let collected = entries.clone();
-    FileLog::open(
-        path,
-        Arc::new(move |key, value| {
-            collected.lock().unwrap_or_else(PoisonError::into_inner).push((key.clone(), value.cloned()))
-        }),
-    )?;
-    let entries = std::mem::take(&mut *entries.lock().unwrap_or_else(PoisonError::into_inner));
+    FileLog::open(path, Arc::new(move |key, value| collected.lock().push((key.clone(), value.cloned()))))?;
+    let entries = std::mem::take(&mut *entries.lock());
     log.append(entries).await?;
     let retire = || {
         std::fs::rename(path, format!("{file}.imported"))?;

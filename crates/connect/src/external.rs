@@ -14,7 +14,9 @@ mod sink;
 mod source;
 mod transform;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use base::sync::{Mutex, MutexGuard};
 
 pub(crate) use converter::start as start_converter;
 pub(crate) use discovery::OTHER_SETTINGS;
@@ -86,7 +88,7 @@ struct Loaded {
 /// A [`Plugin`] has static tables and constructors without arguments, so what was found is kept for the life of the process.
 fn loaded() -> MutexGuard<'static, Vec<Loaded>> {
     static LOADED: Mutex<Vec<Loaded>> = Mutex::new(Vec::new());
-    LOADED.lock().unwrap_or_else(PoisonError::into_inner)
+    LOADED.lock()
 }
 
 /// Returns the built-in connectors and those on the worker's `plugin.path`, or `None` if it has no path.

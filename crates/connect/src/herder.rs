@@ -21,8 +21,9 @@ mod zombie_fencing;
 pub(crate) use validate::check_unused;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use service::http::Access;
 use tokio::sync::{mpsc, watch};
 
@@ -228,7 +229,7 @@ impl Herder {
 
     /// Returns the metrics and progress of the tasks on this worker.
     pub fn observe(&self) -> BTreeMap<TaskId, Observed> {
-        let observed = self.shared.observed.lock().unwrap_or_else(PoisonError::into_inner);
+        let observed = self.shared.observed.lock();
         let each = observed.iter().map(|(id, task)| {
             (id.clone(), Observed { metrics: task.metrics.clone(), progress: task.progress() })
         });

@@ -11,9 +11,10 @@ mod quotas;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use base::sync::Mutex;
 use client::Admin;
 use security::Principal;
 use serde::{Deserialize, Serialize};
@@ -67,10 +68,6 @@ pub(crate) struct Owners {
     /// Held during a refresh. Whether the last attempt to read the quotas failed.
     refreshing: tokio::sync::Mutex<bool>,
     refreshed: Notify,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn in_time<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
@@ -128,7 +125,7 @@ impl Owners {
     /// Returns the account of an owner, after its first check.
     async fn account(&self, owner: &Owner) -> Arc<Account> {
         let account = {
-            let mut accounts = lock(&self.accounts);
+            let mut accounts = self.accounts.lock();
             if let Some(known) = accounts.get(owner).and_then(Weak::upgrade) {
                 return known;
             }
@@ -150,8 +147,8 @@ impl Owners {
     pub(crate) async fn maintain(&self) {
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
-            lock(&self.accounts).retain(|_, account| account.strong_count() > 0);
-            let accounts: Vec<_> = lock(&self.accounts).values().filter_map(Weak::upgrade).collect();
+            self.accounts.lock().retain(|_, account| account.strong_count() > 0);
+            let accounts: Vec<_> = self.accounts.lock().values().filter_map(Weak::upgrade).collect();
             if !accounts.is_empty() {
                 self.refresh(&accounts).await;
                 self.refreshed.notify_one();
@@ -182,7 +179,7 @@ impl Owners {
                 users => users.as_ref().map(|users| users.contains(owner.name())).map_err(Clone::clone),
             };
             let permissions = self.permissions(owner).await;
-            let mut standing = lock(standing);
+            let mut standing = standing.lock();
             match (has_password, permissions) {
                 (Ok(false), _) => {
                     *standing =

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::sync::{PoisonError, RwLock};
 
+use base::sync::RwLock;
 use net::system::SYSTEM;
 use security::Environment;
 
@@ -29,19 +29,19 @@ struct Policy {
 /// Denies these files and directories from now on. Once anything is denied or allowed, `/proc` and every Kafka log directory
 /// are denied too.
 pub fn deny(paths: impl IntoIterator<Item = PathBuf>) {
-    POLICY.write().unwrap_or_else(PoisonError::into_inner).denied.extend(paths);
+    POLICY.write().denied.extend(paths);
 }
 
 /// Applies the settings of a worker.
 pub(crate) fn configure(worker: &crate::Config) {
     let paths = |name| worker.list(name).iter().filter(|path| !path.is_empty()).map(PathBuf::from);
     deny(paths("connector.denied.paths"));
-    POLICY.write().unwrap_or_else(PoisonError::into_inner).allowed.extend(paths("connector.allowed.paths"));
+    POLICY.write().allowed.extend(paths("connector.allowed.paths"));
 }
 
 /// Whether any path is denied.
 pub fn is_restricted() -> bool {
-    POLICY.read().unwrap_or_else(PoisonError::into_inner).is_restricted()
+    POLICY.read().is_restricted()
 }
 
 /// Checks that a connector may use a path, which need not exist.
@@ -50,7 +50,7 @@ pub fn is_restricted() -> bool {
 /// A configuration error that names the path as it was given.
 pub fn check(path: impl AsRef<Path>) -> Result<()> {
     let path = path.as_ref();
-    if POLICY.read().unwrap_or_else(PoisonError::into_inner).allows(path) {
+    if POLICY.read().allows(path) {
         return Ok(());
     }
     Err(Error::config(format!(

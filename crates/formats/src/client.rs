@@ -4,9 +4,10 @@ pub(crate) mod portable;
 mod transport;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::Mutex;
 use net::http::{Method, encode_segment};
 use schema::{Definition, Reference, Schema};
 use serde_json::{Value as Json, json};
@@ -138,7 +139,7 @@ impl RegistryClient {
     /// # Errors
     /// An unknown id, or an unavailable registry.
     pub fn schema(&self, id: i32) -> Result<Arc<RegisteredSchema>> {
-        let cache = || self.by_id.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.by_id.lock();
         if let Some(known) = cache().get(&id) {
             return Ok(known.clone());
         }

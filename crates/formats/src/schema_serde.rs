@@ -1,8 +1,9 @@
 //! Serializes an application's own types with registered schemas.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -74,7 +75,7 @@ impl SchemaSerde {
     }
 
     fn writer(&self, topic: &str) -> Result<(Arc<RegisteredSchema>, SqlType)> {
-        let mut by_topic = self.by_topic.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_topic = self.by_topic.lock();
         if !by_topic.contains_key(topic) {
             let schema = self.client.resolve(&format!("{topic}-{}", self.suffix), &self.choice)?;
             by_topic.insert(topic.to_owned(), (schema.clone(), infer(&schema.codec.schema, None)?));

@@ -1,6 +1,6 @@
 //! The topic-backed registry: reads come from memory, and writes go through the journal.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use client::{ClientOptions, Secured};
@@ -59,9 +59,8 @@ impl SchemaRegistry {
         let told = state.clone();
         let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
             let text = value.map(|value| String::from_utf8_lossy(value));
-            let applied = serde_json::from_slice::<Key>(key).and_then(|key| {
-                told.write().unwrap_or_else(PoisonError::into_inner).apply(key, text.as_deref())
-            });
+            let applied =
+                serde_json::from_slice::<Key>(key).and_then(|key| told.write().apply(key, text.as_deref()));
             if let Err(error) = applied {
                 tracing::warn!(offset, %error, "skipping a malformed record of the schemas topic");
             }
@@ -80,12 +79,12 @@ impl SchemaRegistry {
 
     /// Sets the compatibility level that applies while none is stored.
     pub fn set_default_level(&self, level: crate::Level) {
-        self.state.write().unwrap_or_else(PoisonError::into_inner).default_level = level;
+        self.state.write().default_level = level;
     }
 
     /// Reads the current in-memory state.
     pub fn read<T>(&self, ask: impl FnOnce(&Registry) -> T) -> T {
-        ask(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+        ask(&self.state.read())
     }
 
     /// Like [`Self::read`], but catches up with the topic and retries if something is not found.
@@ -107,7 +106,7 @@ impl SchemaRegistry {
     pub(crate) async fn write<T>(&self, decide: impl Fn(&Registry) -> Result<(T, Vec<Change>)>) -> Result<T> {
         let decide = || {
             if let Some(id) = self.journal.restore_id() {
-                self.state.write().unwrap_or_else(PoisonError::into_inner).set_restore(id.to_string());
+                self.state.write().set_restore(id.to_string());
             }
             let (answer, changes) = self.read(&decide).map_err(WriteError)?;
             Ok((answer, changes.into_iter().map(entry).collect::<Result<_>>().map_err(WriteError)?))

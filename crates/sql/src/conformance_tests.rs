@@ -12,8 +12,7 @@ mod run;
 mod server;
 pub(crate) mod udfs;
 
-use std::sync::Mutex;
-
+use base::sync::Mutex;
 use cases::Case;
 use run::Failure;
 
@@ -69,7 +68,7 @@ fn check(target: &str, stride: usize, attempt: impl Fn(&Case) -> Result<(), Fail
     let (queue, failed) = (Mutex::new(cases.iter()), Mutex::new(Vec::new()));
     let differs = |case: &Case| is_listed("differs", target, &case.title());
     let work = || {
-        for case in std::iter::from_fn(|| queue.lock().unwrap().next()) {
+        for case in std::iter::from_fn(|| queue.lock().next()) {
             let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| attempt(case)));
             let has_panicked = result.is_err();
             let verdict = judge(case, result.unwrap_or_else(|_| Err("PANIC".to_owned().into())));
@@ -85,7 +84,7 @@ fn check(target: &str, stride: usize, attempt: impl Fn(&Case) -> Result<(), Fail
             if !is_known {
                 println!("UNLISTED {target} {} | {}", case.title(), why.lines().next().unwrap_or_default());
             }
-            failed.lock().unwrap().push(is_known);
+            failed.lock().push(is_known);
         }
     };
     std::thread::scope(|scope| {

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use base::sync::Mutex;
 
 const KEPT: usize = 20;
 /// The most that wait for the processing log. Others are only counted.
@@ -60,13 +61,13 @@ impl Problems {
     }
 
     pub(crate) fn take_unlogged(&self) -> Vec<Problem> {
-        std::mem::take(&mut self.unlogged.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.unlogged.lock())
     }
 
     fn record(&self, count: u64, mut text: String, unreadable_in: Option<&str>) {
         shorten(&mut text);
         self.count.fetch_add(count, Ordering::Relaxed);
-        let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unlogged = self.unlogged.lock();
         if unlogged.len() < UNLOGGED_MAX {
             unlogged.push(Problem {
                 text: text.clone(),
@@ -74,7 +75,7 @@ impl Problems {
                 unreadable_in: unreadable_in.map(str::to_owned),
             });
         }
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         if last.len() == KEPT {
             last.pop_front();
         }
@@ -92,6 +93,6 @@ impl Problems {
 
     /// Returns the latest errors, oldest first.
     pub(crate) fn last(&self) -> Vec<String> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.last.lock().iter().cloned().collect()
     }
 }

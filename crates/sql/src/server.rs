@@ -48,9 +48,10 @@ mod undeclared_topics;
 mod without_analytics;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use base::sync::Mutex;
 use client::{Admin, ClientOptions, Producer, Secured, Security};
 use registry::{SchemaRegistry, Shared};
 
@@ -237,7 +238,7 @@ impl Server {
             .catalog
             .functions
             .extend(functions.into_iter().map(|function| (function.0.name.clone(), function.0)));
-        let state = Shared::new(std::sync::RwLock::new(state));
+        let state = Shared::new(base::sync::RwLock::new(state));
         let statements = Statements::open(&options, state.clone()).await?;
         let directory =
             options.state_dir.join(state_dir::name(&format!("_confluent-ksql-{}tables", options.service_id)));
@@ -299,7 +300,7 @@ impl Server {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(task);
+        self.0.tasks.lock().spawn(task);
     }
 
     #[cfg(test)]
@@ -314,13 +315,13 @@ impl Server {
 
     /// Stops this server's queries. Other servers take over their tasks.
     pub async fn close(&self) {
-        let mut tasks = std::mem::take(&mut *self.0.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *self.0.tasks.lock());
         tasks.shutdown().await;
         tokio::join!(self.0.queries.close(), self.0.tables.close());
     }
 
     fn read<T>(&self, ask: impl FnOnce(&State) -> T) -> T {
-        ask(&self.0.state.read().unwrap_or_else(PoisonError::into_inner))
+        ask(&self.0.state.read())
     }
 }
 

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use base::sync::{Mutex, MutexGuard, RwLock};
 use base::time::MonoTime;
 use bytes::Bytes;
 use security::quota::{Quota, QuotaType, Usage};
@@ -39,7 +40,7 @@ struct Debt {
 
 impl Quotas {
     fn buckets(&self) -> MutexGuard<'_, BTreeMap<QuotaType, (f64, Usage)>> {
-        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buckets.lock()
     }
 
     /// A quota that changes starts with a full bucket.
@@ -105,7 +106,7 @@ pub(crate) struct Throttle {
 
 impl Throttle {
     pub(crate) fn attach(&self, quotas: Option<&Arc<Quotas>>) {
-        *self.quotas.write().unwrap_or_else(PoisonError::into_inner) = quotas.cloned().unwrap_or_default();
+        *self.quotas.write() = quotas.cloned().unwrap_or_default();
         self.is_attached.store(quotas.is_some(), Ordering::Relaxed);
         self.is_released.store(false, Ordering::Relaxed);
     }
@@ -119,7 +120,7 @@ impl Throttle {
         if !self.is_attached.load(Ordering::Relaxed) {
             return;
         }
-        let attached = self.quotas.read().unwrap_or_else(PoisonError::into_inner);
+        let attached = self.quotas.read();
         let Some(debt) = attached.charge(kind, amount) else { return };
         let quotas = attached.clone();
         drop(attached);

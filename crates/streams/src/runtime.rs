@@ -93,14 +93,14 @@ pub(crate) struct Shared {
     /// The ids of the topics when the instance started.
     first_topic_ids: BTreeMap<String, TopicId>,
     /// What the tasks' state files said when this instance first opened them.
-    provenance: std::sync::Mutex<BTreeSet<(TaskId, state_checks::Provenance)>>,
+    provenance: base::sync::Mutex<BTreeSet<(TaskId, state_checks::Provenance)>>,
     /// The instances of the last assignment.
-    pub(crate) hosts: std::sync::Mutex<assignor::Hosts>,
+    pub(crate) hosts: base::sync::Mutex<assignor::Hosts>,
     pub(crate) stop: watch::Sender<bool>,
     /// The message of the first fatal error.
     failed: OnceLock<String>,
     /// The first fatal error, until it is returned to the caller.
-    failure: std::sync::Mutex<Option<Error>>,
+    failure: base::sync::Mutex<Option<Error>>,
 }
 
 impl Shared {
@@ -114,10 +114,7 @@ impl Shared {
     }
 
     fn has_provenance(&self, task: TaskId, provenance: state_checks::Provenance) -> bool {
-        self.provenance
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .contains(&(task, provenance))
+        self.provenance.lock().contains(&(task, provenance))
     }
 
     /// Waits until the application is to stop.
@@ -129,7 +126,7 @@ impl Shared {
     pub(crate) fn fail(&self, error: Error) {
         tracing::error!(application = self.application_id(), %error, "the application stops");
         if self.failed.set(error.to_string()).is_ok() {
-            *self.failure.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(error);
+            *self.failure.lock() = Some(error);
         }
         self.stop.send_replace(true);
     }
@@ -217,12 +214,12 @@ impl Streams {
             topology,
             cluster_id: cluster.ask_metadata(Some(&[]), false).await?.cluster_id,
             layout: watch::Sender::new(layout.clone()),
-            hosts: std::sync::Mutex::default(),
+            hosts: base::sync::Mutex::default(),
             stop,
             first_topic_ids: layout.topic_ids.clone(),
-            provenance: std::sync::Mutex::default(),
+            provenance: base::sync::Mutex::default(),
             failed: OnceLock::new(),
-            failure: std::sync::Mutex::default(),
+            failure: base::sync::Mutex::default(),
         });
         let (done, ended) = watch::channel(0);
         let instance = Instance { shared, threads: Vec::new() };
@@ -299,7 +296,7 @@ impl Streams {
         let _ = ended.wait_for(|ended| *ended >= threads).await;
         global_tables::close(self.shared());
         self.shared().process.release();
-        let failed = self.shared().failure.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
+        let failed = self.shared().failure.lock().take();
         failed.map_or(Ok(()), Err)
     }
 

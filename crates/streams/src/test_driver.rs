@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::RwLock;
 use bytes::Bytes;
 use client::{Record, RecordHeader};
 
@@ -328,7 +329,7 @@ impl TestDriver {
         let key = K::default_serde().serialize(&topic, key).map_err(failed)?;
         let find = |one: &&mut StateStore| &*one.log().store == store;
         let found = if let Some(global) = self.globals.get(store) {
-            global.write().unwrap_or_else(PoisonError::into_inner).key_value().get(&key)
+            global.write().key_value().get(&key)
         } else {
             let own = self.task.state.stores.iter_mut().find(find);
             let own = own.ok_or_else(|| Error::Topology(format!("there is no state store {store}")))?;

@@ -11,8 +11,9 @@ mod subtopologies;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
+use base::sync::RwLock;
 use regex_lite::Regex;
 
 use crate::error::{Error, Result};

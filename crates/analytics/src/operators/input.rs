@@ -1,8 +1,9 @@
 //! Collects and measures the entries that a plan will read.
 
 use std::fmt;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
+use base::sync::Mutex;
 use datafusion::arrow::array::{Array, ArrayBuilder, ArrayRef, LargeBinaryBuilder, RecordBatch, UInt64Array};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -199,7 +200,7 @@ impl PartitionStream for Source {
     }
 
     fn execute(&self, _: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let batches = self.0.lock().unwrap_or_else(PoisonError::into_inner).take().expect("it runs once");
+        let batches = self.0.lock().take().expect("it runs once");
         let mut positions = 0..0;
         let numbered = batches.map(move |batch| {
             let (_, mut columns, rows) = batch?.into_parts();

@@ -2,8 +2,9 @@
 //!
 //! If the right side fits, the left one is joined in portions as it arrives, and keeps its order.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use datafusion::arrow::array::{AsArray, BooleanArray, RecordBatch};
 use datafusion::arrow::compute::SortOptions;
 use datafusion::arrow::datatypes::{DataType, Field, Schema, UInt64Type};
@@ -165,7 +166,7 @@ impl Join {
             |_| DataType::Boolean,
             move |call| {
                 let columns = ColumnarValue::values_to_arrays(&call.args)?;
-                let mut condition = condition.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut condition = condition.lock();
                 let pairs = columns[0].as_binary::<i64>().iter().zip(columns[1].as_binary::<i64>());
                 let truths =
                     pairs.map(|(a, b)| a.zip(b).map(|(a, b)| condition(by_side(first, [a, b]))).transpose());

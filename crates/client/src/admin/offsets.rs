@@ -1,10 +1,10 @@
 //! ListOffsets: looks up offsets by timestamp or by position in the log.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, PoisonError};
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset};
+use base::sync::Mutex;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use tokio::task::JoinSet;
 
@@ -100,15 +100,15 @@ pub(crate) async fn list_offsets(
     }
     let listed = Mutex::new(ListedOffsets::new());
     let finished = cluster.retry("listing offsets", || async {
-        let pending = pending_partitions(partitions, &listed.lock().unwrap_or_else(PoisonError::into_inner));
+        let pending = pending_partitions(partitions, &listed.lock());
         let results = offsets_once(cluster, pending, isolation_level).await;
         let mut errors = results.values().filter_map(|one| one.as_ref().err());
         let retriable = errors.find(|error| error.retriable_read()).cloned();
-        listed.lock().unwrap_or_else(PoisonError::into_inner).extend(results);
+        listed.lock().extend(results);
         retriable.map_or(Ok(()), Err)
     });
     match finished.await {
-        Ok(()) | Err(Error::TimedOut(_)) => Ok(listed.into_inner().unwrap_or_else(PoisonError::into_inner)),
+        Ok(()) | Err(Error::TimedOut(_)) => Ok(listed.into_inner()),
         Err(error) => Err(error),
     }
 }

@@ -4,9 +4,10 @@
 //! reconnect backoff after a failure.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::ids::NodeId;
+use base::sync::Mutex;
 use net::connector::Connector;
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
@@ -98,7 +99,7 @@ impl Pool {
 
     /// Returns any open general-purpose connection, preferring brokers to bootstrap servers.
     pub(super) fn any_open(&self) -> Option<Connection> {
-        let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.slots.lock();
         let open = |wanted: fn(&ConnectionKey) -> bool| {
             slots.iter().filter(|(key, _)| wanted(key)).find_map(|(_, slot)| slot.open_now())
         };
@@ -107,7 +108,7 @@ impl Pool {
     }
 
     fn slot(&self, key: ConnectionKey) -> Arc<PoolEntry> {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         let slot = slots.entry(key).or_insert_with(|| {
             let attempt = ReconnectState { backoff: self.backoff.clone(), not_before: Instant::now() };
             Arc::new(PoolEntry {
@@ -122,7 +123,7 @@ impl Pool {
 
 impl PoolEntry {
     fn open_now(&self) -> Option<Connection> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = self.open.lock();
         open.as_ref().filter(|connection| !connection.is_broken()).cloned()
     }
 
@@ -142,7 +143,7 @@ impl PoolEntry {
         match Connection::open_with(address, options, &self.connector).await {
             Ok(connection) => {
                 attempt.backoff.reset();
-                *self.open.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection.clone());
+                *self.open.lock() = Some(connection.clone());
                 Ok(connection)
             }
             Err(error) => {

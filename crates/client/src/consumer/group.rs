@@ -23,8 +23,7 @@ mod options;
 mod poll_timer_and_events;
 mod rebalance_listener;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use base::sync::{Mutex, MutexGuard};
 use protocol::api::ApiKey;
 use tokio::sync::Notify;
 
@@ -111,7 +110,7 @@ impl Group {
     }
 
     fn member(&self) -> MutexGuard<'_, Member> {
-        self.member.lock().unwrap_or_else(PoisonError::into_inner)
+        self.member.lock()
     }
 
     /// Runs `what` on the member, then wakes the driver.

@@ -308,13 +308,13 @@ mod tests {
 
     #[test]
     fn an_observer_hears_of_each_half_of_a_split_batch() {
-        struct Results(std::sync::Mutex<Vec<Option<Offset>>>);
+        struct Results(base::sync::Mutex<Vec<Option<Offset>>>);
         impl BatchObserver for Results {
             fn on_delivery(&self, result: Result<RecordMetadata>) {
-                self.0.lock().unwrap().push(result.ok().map(|last| last.offset));
+                self.0.lock().push(result.ok().map(|last| last.offset));
             }
         }
-        let results = Arc::new(Results(std::sync::Mutex::default()));
+        let results = Arc::new(Results(base::sync::Mutex::default()));
         let mut batch =
             ProducerBatch::new(TopicPartition::new("t", 0), 0, Compression::None, 0, Instant::now(), None);
         for _ in 0..6 {
@@ -324,7 +324,7 @@ mod tests {
         let [mut first, mut second] = batch.split(Compression::None, &mut Decompressors::new());
         first.complete(Err(Error::Closed));
         second.complete(Ok(BatchAck { base_offset: Offset(10), log_append_time: None }));
-        assert_eq!(*results.0.lock().unwrap(), [None, Some(Offset(12))]);
+        assert_eq!(*results.0.lock(), [None, Some(Offset(12))]);
     }
 
     #[tokio::test]
@@ -332,12 +332,12 @@ mod tests {
         let mut batch =
             ProducerBatch::new(TopicPartition::new("t", 0), 8, Compression::Lz4(9), 0, Instant::now(), None);
         let (reported, value_of) =
-            (Arc::new(std::sync::Mutex::new(Vec::new())), |n: i64| format!("value {n}"));
+            (Arc::new(base::sync::Mutex::new(Vec::new())), |n: i64| format!("value {n}"));
         let mut deliveries = Vec::new();
         for n in 0..5 {
             let reported = reported.clone();
             let callback =
-                Callback::Once(Box::new(move |result| reported.lock().unwrap().push(result.unwrap().offset)));
+                Callback::Once(Box::new(move |result| reported.lock().push(result.unwrap().offset)));
             let record = Record::new("t").value(value_of(n)).header("h", "x");
             deliveries.push(batch.push(&record, 1000 + n, Some(callback)));
         }
@@ -369,6 +369,6 @@ mod tests {
             offsets.push(delivery.await.unwrap().offset);
         }
         let expect = [100, 101, 200, 201, 202].map(Offset);
-        assert_eq!((&offsets[..], &reported.lock().unwrap()[..]), (&expect[..], &expect[..]));
+        assert_eq!((&offsets[..], &reported.lock()[..]), (&expect[..], &expect[..]));
     }
 }

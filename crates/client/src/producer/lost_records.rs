@@ -6,10 +6,10 @@
 //! flush or the end of the producer. A transactional producer adds no records, because its commit fails
 //! instead.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use base::ids::Offset;
+use base::sync::{Mutex, MutexGuard};
 
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -38,7 +38,7 @@ struct Losses {
 
 impl LostRecords {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn add(&self, count: usize, partition: &TopicPartition, error: &Error) {

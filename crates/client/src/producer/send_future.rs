@@ -6,10 +6,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use base::ids::Offset;
+use base::sync::{Mutex, MutexGuard};
 
 use super::lost_records::LostRecords;
 use crate::error::{Error, Result};
@@ -86,7 +87,7 @@ impl BatchResult {
     }
 
     fn state(&self) -> MutexGuard<'_, ResultState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns whether the batch has completed or has been split.

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use base::sync::{Mutex, MutexGuard, RwLock};
 use client::{GroupMetadata, TopicPartition};
 
 use crate::error::{Error, Result};
@@ -23,25 +24,25 @@ pub struct StoredOffsets {
 impl StoredOffsets {
     /// Returns the offset stored for this source partition.
     pub fn get(&self, partition: &OffsetMap) -> Option<OffsetMap> {
-        let all = self.by_partition.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.by_partition.read();
         all.get(&canonical(partition)).map(|(_, offset)| offset.clone())
     }
 
     /// Returns all source partitions with their offsets.
     pub fn all(&self) -> Vec<(OffsetMap, OffsetMap)> {
-        let all = self.by_partition.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.by_partition.read();
         all.values().cloned().collect()
     }
 
     /// Returns the source partition with the field order in which it was first stored.
     pub(crate) fn as_stored(&self, partition: &OffsetMap) -> Option<OffsetMap> {
-        let all = self.by_partition.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.by_partition.read();
         all.get(&canonical(partition)).map(|(partition, _)| partition.clone())
     }
 
     /// Stores an offset, or deletes it for `None`.
     pub fn set(&self, partition: OffsetMap, offset: Option<OffsetMap>) {
-        let mut all = self.by_partition.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_partition.write();
         let key = canonical(&partition);
         match offset {
             Some(offset) => all.insert(key, (partition, offset)),
@@ -81,13 +82,13 @@ impl ConnectorContext {
 
     /// Asks the worker to call `task_configs` again, because the external system has changed.
     pub fn request_task_reconfiguration(&self) {
-        lock(&self.requests).reconfigure = true;
+        self.requests.lock().reconfigure = true;
         self.news.notify_one();
     }
 
     /// Fails the connector with this error.
     pub fn raise_error(&self, error: Error) {
-        lock(&self.requests).error = Some(error);
+        self.requests.lock().error = Some(error);
         self.news.notify_one();
     }
 
@@ -99,7 +100,7 @@ impl ConnectorContext {
     /// Waits for pending requests, and takes them.
     pub(crate) async fn requests(&self) -> ConnectorRequests {
         self.news.notified().await;
-        std::mem::take(&mut *lock(&self.requests))
+        std::mem::take(&mut *self.requests.lock())
     }
 }
 
@@ -170,7 +171,7 @@ impl SourceTaskContext {
 
     /// Reports the task's progress. `None` clears it.
     pub fn progress(&self, progress: Option<Progress>) {
-        *lock(&self.progress) = progress;
+        *self.progress.lock() = progress;
     }
 
     /// Sets whether [`reject`](Self::reject) skips records, as `errors.tolerance=all` does.
@@ -186,18 +187,18 @@ impl SourceTaskContext {
         if !self.tolerates || error.kind() != crate::ErrorKind::Data {
             return Err(error);
         }
-        lock(&self.reports).rejected.push((record, error));
+        self.reports.lock().rejected.push((record, error));
         Ok(())
     }
 
     /// Stores an offset without a record, once all records up to and including those of the current poll are delivered.
     pub fn advance(&self, partition: Arc<OffsetMap>, offset: OffsetMap) {
-        lock(&self.reports).offsets.push((partition, offset));
+        self.reports.lock().offsets.push((partition, offset));
     }
 
     /// Takes the reports so far. The worker calls this after each poll.
     pub fn take_reports(&self) -> SourceReports {
-        std::mem::take(&mut *lock(&self.reports))
+        std::mem::take(&mut *self.reports.lock())
     }
 
     /// Returns how many non-empty polls, counted from the first, are delivered to Kafka. In a transaction
@@ -217,7 +218,7 @@ impl SourceTaskContext {
 
     /// Returns the progress that the task last reported.
     pub fn last_progress(&self) -> Option<Progress> {
-        lock(&self.progress).clone()
+        self.progress.lock().clone()
     }
 
     /// Returns the stored offset of a source partition, or `None` if it has none.
@@ -278,7 +279,7 @@ impl SinkTaskContext {
     }
 
     pub(crate) fn consumer(&self) -> MutexGuard<'_, ConsumerState> {
-        lock(&self.consumer)
+        self.consumer.lock()
     }
 
     /// Creates a context with an errant record reporter.
@@ -288,22 +289,22 @@ impl SinkTaskContext {
 
     /// Seeks the partition to `offset`, regardless of the committed offset.
     pub fn offset(&self, partition: TopicPartition, offset: i64) {
-        lock(&self.requests).offsets.insert(partition, offset);
+        self.requests.lock().offsets.insert(partition, offset);
     }
 
     /// Sets the backoff before records are redelivered after the next retriable error.
     pub fn timeout(&self, timeout: Duration) {
-        lock(&self.requests).timeout = Some(timeout);
+        self.requests.lock().timeout = Some(timeout);
     }
 
     /// Requests an offset commit before `offset.flush.interval.ms` elapses.
     pub fn request_commit(&self) {
-        lock(&self.requests).commit = true;
+        self.requests.lock().commit = true;
     }
 
     /// Pauses consumption of these partitions until `resume`.
     pub fn pause(&self, partitions: &[TopicPartition]) {
-        let mut requests = lock(&self.requests);
+        let mut requests = self.requests.lock();
         for partition in partitions {
             requests.resume.remove(partition);
             requests.pause.insert(partition.clone());
@@ -312,7 +313,7 @@ impl SinkTaskContext {
 
     /// Resumes consumption of these partitions.
     pub fn resume(&self, partitions: &[TopicPartition]) {
-        let mut requests = lock(&self.requests);
+        let mut requests = self.requests.lock();
         for partition in partitions {
             requests.pause.remove(partition);
             requests.resume.insert(partition.clone());
@@ -333,19 +334,19 @@ impl SinkTaskContext {
     /// Marks a record and all before it in its partition as durably written. If the current `put` then fails, the worker commits
     /// them and does not deliver them again.
     pub fn written(&self, record: &SinkRecord) {
-        lock(&self.written).insert(record.origin.clone(), record.offset + 1);
+        self.written.lock().insert(record.origin.clone(), record.offset + 1);
     }
 
     pub(crate) fn take_written(&self) -> super::SinkOffsets {
-        std::mem::take(&mut *lock(&self.written))
+        std::mem::take(&mut *self.written.lock())
     }
 
     pub(crate) fn take_timeout(&self) -> Option<Duration> {
-        lock(&self.requests).timeout.take()
+        self.requests.lock().timeout.take()
     }
 
     pub(crate) fn take_requests(&self) -> SinkRequests {
-        std::mem::take(&mut *lock(&self.requests))
+        std::mem::take(&mut *self.requests.lock())
     }
 }
 
@@ -353,8 +354,4 @@ impl fmt::Debug for SinkTaskContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SinkTaskContext").field("requests", &self.requests).finish_non_exhaustive()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

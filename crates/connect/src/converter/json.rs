@@ -11,10 +11,11 @@ mod read;
 mod schema;
 mod write;
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 
+use base::sync::Mutex;
 use bytes::Bytes;
 
 use super::{Converter, TYPE};
@@ -211,7 +212,7 @@ impl JsonConverter {
     }
 
     fn schema_of(&self, json: Value) -> Result<SchemaRef> {
-        let mut last = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.read.lock();
         if let Some((known, schema)) = &*last
             && *known == json
         {
@@ -223,7 +224,7 @@ impl JsonConverter {
     }
 
     fn schema_text(&self, schema: &SchemaRef, writer: write::Writer) -> Result<Arc<[u8]>> {
-        let mut last = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.written.lock();
         if let Some((known, text)) = &*last
             && Arc::ptr_eq(known, schema)
         {

@@ -12,8 +12,9 @@ mod protobuf;
 mod values;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use formats::codec::adapt::{check_finite, fits};
 use formats::codec::prepared::{Prepared, infer, take_id};
@@ -290,7 +291,7 @@ impl RegistryConverter {
     ) -> std::result::Result<SchemaRef, String> {
         let message = registered.codec.message(&mut bytes)?;
         let key = (registered.id, message.as_ref().map_or("", |message| message.full_name()).to_owned());
-        let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readers = self.readers.lock();
         if let Some(known) = readers.get(&key) {
             return Ok(known.clone());
         }
@@ -313,7 +314,7 @@ impl Converter for RegistryConverter {
             return Err(Error::data("Protobuf cannot hold a null in an array or map"));
         }
         let schema = data.schema.clone().map_or_else(|| values::schema_of(&data.value), Ok)?;
-        let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writers = self.writers.lock();
         let known = writers.entry(topic.to_owned()).or_default();
         let index =
             known.iter().position(|known| Arc::ptr_eq(&known.schema, &schema) || known.schema == schema);

@@ -2,8 +2,9 @@
 //!
 //! A call and its result each have one record with the topic, the value and the headers. Serialized data has the schema `bytes`.
 
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use client::{RecordHeader, RecordHeaders};
 
@@ -54,7 +55,7 @@ impl ExternalConverter {
         headers
             .for_each(|header| record.headers.add(String::from_utf8_lossy(&header.key), wrap(header.value)));
         writer.write(&record, topic, None, None)?;
-        let (process, reader) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (process, reader) = &mut *self.0.lock();
         let mut records = process
             .call(call, writer.finish(call)?, |result| Ok(reader.records(serde_json::from_str(result)?)))?;
         Ok(records.pop().ok_or_else(|| Error::fatal("the converter returned no record"))?.record)

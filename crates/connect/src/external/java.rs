@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
+
+use base::sync::Mutex;
 
 use super::Settings;
 use super::discovery::jars;
@@ -106,7 +107,7 @@ fn tool(name: &str) -> PathBuf {
 fn compiled(api: &[PathBuf]) -> std::result::Result<PathBuf, Box<dyn std::error::Error + Send + Sync>> {
     static DIRECTORY: Mutex<Option<(PathBuf, usize)>> = Mutex::new(None);
     let count = |directory: &Path| std::fs::read_dir(directory.join("ottla/host")).map_or(0, Iterator::count);
-    let mut known = DIRECTORY.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = DIRECTORY.lock();
     if let Some((directory, _)) = known.as_ref().filter(|(directory, classes)| count(directory) == *classes) {
         return Ok(directory.clone());
     }

@@ -7,9 +7,10 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::Mutex;
 use bytes::{Buf, BytesMut};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use serde::Deserialize;
@@ -207,13 +208,7 @@ impl Process {
             }
             status => status.map(|status| status.to_string()).unwrap_or_default(),
         };
-        let log: String = self
-            .log
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .map(|line| format!("\n{line}"))
-            .collect();
+        let log: String = self.log.lock().iter().map(|line| format!("\n{line}")).collect();
         let status = if why == "ended" { format!(" ({status})") } else { String::new() };
         self.failure.insert(Error::fatal(format!("during {call}, the plugin {why}{status}{log}"))).clone()
     }
@@ -263,7 +258,7 @@ fn forward_log(
         while errors.by_ref().take(LOG_LINE_MAX).read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
             let text = String::from_utf8_lossy(&line).trim_end().to_owned();
             tracing::info!(plugin = name, "{text}");
-            let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = last.lock();
             if last.len() == LOG_LINES {
                 last.pop_front();
             }

@@ -4,7 +4,7 @@ mod permits;
 mod restart_backoff;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -408,7 +408,7 @@ impl Runner {
     }
 
     fn observed(&self, change: impl FnOnce(&mut BTreeMap<TaskId, Arc<RunningTask>>)) {
-        change(&mut self.herder.shared.observed.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.herder.shared.observed.lock());
     }
 
     async fn carry_out(&mut self, order: Order) {

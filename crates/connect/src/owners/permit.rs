@@ -1,15 +1,16 @@
 //! The permissions that a connector needs from its owner.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::error_code::ErrorCode;
+use base::sync::Mutex;
 use client::Admin;
 use security::quota::QuotaType;
 use service::http::{Operation, ResourceType};
 
-use super::{Account, Owner, Owners, lock};
+use super::{Account, Owner, Owners};
 use crate::config::Properties;
 use crate::error::{Error, Result};
 
@@ -42,7 +43,7 @@ impl Owners {
 
 impl Account {
     fn denial(&self, needs: &BTreeSet<Need>) -> Option<String> {
-        let caller = match lock(&self.standing).clone() {
+        let caller = match self.standing.lock().clone() {
             Ok(caller) => caller,
             Err(reason) => return Some(reason),
         };
@@ -55,7 +56,7 @@ impl Account {
 impl Permit {
     /// Returns why the connector may not run now.
     pub(crate) fn denial(&self) -> Option<String> {
-        self.account.as_ref()?.denial(&lock(&self.needs))
+        self.account.as_ref()?.denial(&self.needs.lock())
     }
 
     /// Checks a topic before its first use. From then on, the connector needs this permission to run.
@@ -67,14 +68,14 @@ impl Permit {
     pub(crate) fn require(&self, needs: BTreeSet<Need>) -> Result<()> {
         let Some(account) = &self.account else { return Ok(()) };
         let denial = account.denial(&needs);
-        lock(&self.needs).extend(needs);
+        self.needs.lock().extend(needs);
         denial.map_or(Ok(()), |reason| Err(Error::fatal(reason)))
     }
 
     /// Checks that a topic exists, or that the owner may create it. Writing to it could do that with the worker's permissions.
     pub(crate) async fn check_creation(&self, admin: &Admin, topic: &str) -> Result<()> {
         let Some(account) = &self.account else { return Ok(()) };
-        let may_create = lock(&account.standing).as_ref().is_ok_and(|caller| {
+        let may_create = account.standing.lock().as_ref().is_ok_and(|caller| {
             caller.allows(Operation::Create, ResourceType::Topic, topic)
                 || caller.allows_on_cluster(Operation::Create)
         });

@@ -1,14 +1,13 @@
 //! A user's byte rate quotas. Brokers see only the worker's login, so each worker keeps a token bucket per user and quota.
 
 use std::collections::BTreeMap;
-use std::sync::{LazyLock, Mutex};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use base::time::MonoTime;
 use client::admin::QuotaEntity;
 use security::quota::{CLIENT_ID, Quota, QuotaType, USER, Usage};
-
-use super::lock;
 
 /// An idle user may use the quota of so many seconds at once, as with Kafka's default `quota.window.num`.
 const BURST_SECONDS: i32 = 11;
@@ -25,7 +24,7 @@ impl Quotas {
             [QuotaEntity::from([user.clone(), (CLIENT_ID.to_owned(), None)]), QuotaEntity::from([user])]
         });
         let entries: Vec<_> = entities.filter_map(|entity| table.get(&entity)).collect();
-        let mut buckets = lock(&self.0);
+        let mut buckets = self.0.lock();
         for kind in [QuotaType::Produce, QuotaType::Fetch] {
             let before = buckets.remove(&kind);
             if let Some(&rate) = entries.iter().find_map(|entry| entry.get(kind.key())) {
@@ -40,7 +39,7 @@ impl Quotas {
     /// Counts bytes, and returns the time until the user is within the quota again.
     pub(super) fn charge(&self, kind: QuotaType, bytes: usize) -> Duration {
         static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
-        let mut buckets = lock(&self.0);
+        let mut buckets = self.0.lock();
         let Some((rate, usage)) = buckets.get_mut(&kind) else { return Duration::ZERO };
         let now = MonoTime(EPOCH.elapsed().as_nanos() as u64);
         Duration::from_millis(

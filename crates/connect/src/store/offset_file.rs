@@ -16,9 +16,9 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use async_trait::async_trait;
+use base::sync::Mutex;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{Entry, Log, Replay};
@@ -66,7 +66,7 @@ impl FileLog {
 #[async_trait]
 impl Log for FileLog {
     async fn append(&self, entries: Vec<Entry>) -> Result<()> {
-        let mut all = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.entries.lock();
         let mut changed = all.clone();
         for (key, value) in &entries {
             match value {
@@ -181,10 +181,10 @@ mod tests {
         let seen = Arc::new(Mutex::new(BTreeMap::new()));
         let heard = seen.clone();
         let replay: Replay = Arc::new(move |key, value| {
-            heard.lock().unwrap().insert(key[0], value.unwrap()[0]);
+            heard.lock().insert(key[0], value.unwrap()[0]);
         });
         FileLog::open(&path, replay).unwrap();
-        let seen = seen.lock().unwrap();
+        let seen = seen.lock();
         assert_eq!((seen.len(), seen.get(&7), seen[&8], seen[&49]), (49, None, 9, 49));
 
         std::fs::write(&path, "a=b").unwrap();

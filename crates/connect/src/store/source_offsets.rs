@@ -1,9 +1,10 @@
 //! The offsets of all sources: `["N",{source partition}]` → `{source offset}`.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use base::sync::Mutex;
 use bytes::Bytes;
 use client::Record;
 use serde_json::Value as Json;
@@ -25,7 +26,7 @@ pub struct Offsets {
 }
 
 fn of(state: &ByConnector, connector: &str) -> StoredOffsets {
-    let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut state = state.lock();
     state.entry(connector.to_owned()).or_default().clone()
 }
 

@@ -6,8 +6,9 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use base::sync::RwLock;
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
 
@@ -106,13 +107,13 @@ impl Statuses {
         let replay = Arc::new(move |key: &Bytes, value: Option<&Bytes>| {
             let Ok(key) = std::str::from_utf8(key) else { return };
             let value = value.and_then(|value| serde_json::from_slice(value).ok());
-            replayed.write().unwrap_or_else(PoisonError::into_inner).replay(key, value.as_ref());
+            replayed.write().replay(key, value.as_ref());
         });
         (state, replay)
     }
 
     fn look<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
-        look(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+        look(&self.state.read())
     }
 
     /// Returns a connector's status.

@@ -7,9 +7,10 @@
 use std::cell::RefCell;
 use std::panic::{self, PanicHookInfo};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use service::suspension;
 use tokio::sync::{Notify, oneshot};
 
@@ -33,10 +34,10 @@ thread_local! {
 impl Heart {
     /// Awaits a connector call. [`Isolated::ended`] detects when it exceeds the deadline.
     pub(super) async fn call<T>(&self, name: &'static str, call: impl Future<Output = T>) -> T {
-        *lock(&self.call) = Some((name, Instant::now()));
+        *self.call.lock() = Some((name, Instant::now()));
         service::panics::failpoint("connector");
         let result = call.await;
-        *lock(&self.call) = None;
+        *self.call.lock() = None;
         result
     }
 
@@ -46,7 +47,7 @@ impl Heart {
     }
 
     fn late(&self, deadline: Duration) -> Option<Error> {
-        let (name, since) = (*lock(&self.call))?;
+        let (name, since) = (*self.call.lock())?;
         let late = since.elapsed() > deadline;
         late.then(|| {
             Error::fatal(format!(
@@ -55,10 +56,6 @@ impl Heart {
             ))
         })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A future that runs on its own thread.
@@ -138,7 +135,7 @@ impl Isolated {
 
     fn panic(&self) -> Error {
         self.heart.given_up.store(true, Ordering::Release);
-        let text = lock(&self.heart.panic).clone();
+        let text = self.heart.panic.lock().clone();
         Error::fatal(format!("the connector panicked: {}", text.as_deref().unwrap_or("no panic message")))
     }
 }
@@ -159,7 +156,7 @@ fn listen_for_panics() {
             let heart = HEART.with(|heart| heart.try_borrow().ok().and_then(|heart| heart.clone()));
             match heart {
                 Some(heart) => {
-                    *lock(&heart.panic) = Some(describe(info));
+                    *heart.panic.lock() = Some(describe(info));
                     heart.panicked.notify_one();
                     while cfg!(panic = "abort") {
                         std::thread::park();

@@ -1,10 +1,11 @@
 //! The loop of a source task: `poll`, transforms, converters and the producer. Source offsets are committed
 //! after their records are acknowledged, or in the same transaction.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use base::sync::Mutex;
 use client::{Admin, Record, RecordHeader};
 use security::quota::QuotaType;
 use service::http::Operation;
@@ -63,7 +64,7 @@ struct Lost {
 
 impl Lost {
     fn tell(&self, error: client::Error) {
-        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *self.error.lock() = Some(error);
         self.any.store(true, Ordering::Release);
     }
 
@@ -71,7 +72,7 @@ impl Lost {
         if !self.any.load(Ordering::Acquire) {
             return Ok(());
         }
-        let error = self.error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let error = self.error.lock().clone();
         Err(Error::from(error.unwrap_or(client::Error::Closed)).within("failed to produce a record"))
     }
 }
@@ -258,8 +259,7 @@ impl Source {
     }
 
     async fn skip_rejected(&mut self) -> Result<()> {
-        let rejected =
-            std::mem::take(&mut *self.lost.rejected.lock().unwrap_or_else(PoisonError::into_inner));
+        let rejected = std::mem::take(&mut *self.lost.rejected.lock());
         for (record, error, pending) in rejected {
             self.skip(record, error.into()).await?;
             pending.done();
@@ -295,7 +295,7 @@ impl Source {
                 in_flight.done();
             }
             (Err(error), Some(record)) if is_record_error(&error) => {
-                lost.rejected.lock().unwrap_or_else(PoisonError::into_inner).push((record, error, in_flight));
+                lost.rejected.lock().push((record, error, in_flight));
             }
             (Err(error), _) => lost.tell(error),
         });

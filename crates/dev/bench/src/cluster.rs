@@ -10,10 +10,11 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::TopicId;
+use base::sync::Mutex;
 use client::admin::{NewTopic, TopicName};
 use client::{Admin, ClientOptions, Producer, Record};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -270,7 +271,7 @@ fn beside_idle(
 async fn without_leader(cluster: &Cluster, admin: &Admin, end: End) -> Result<Duration> {
     let producer = Producer::builder(&cluster.servers()).build().await?;
     let acks = Arc::new(Mutex::new(Vec::<Instant>::new()));
-    let count = || acks.lock().unwrap_or_else(PoisonError::into_inner).len();
+    let count = || acks.lock().len();
     let begin = Instant::now();
     let (mut ended, mut before) = (None::<Instant>, 0);
     let mut restarted = None;
@@ -278,7 +279,7 @@ async fn without_leader(cluster: &Cluster, admin: &Admin, end: End) -> Result<Du
         let noted = acks.clone();
         let delivered = move |result: client::error::Result<_>| {
             if result.is_ok() {
-                noted.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now());
+                noted.lock().push(Instant::now());
             }
         };
         producer.send_then(Record::new(TOPIC).value("x"), delivered).await?;
@@ -306,7 +307,7 @@ async fn without_leader(cluster: &Cluster, admin: &Admin, end: End) -> Result<Du
     if restarted.is_some_and(|mut node| !node.is_running()) {
         return Err(Error::Answer("the restarted node has exited".to_owned()));
     }
-    let acks = acks.lock().unwrap_or_else(PoisonError::into_inner);
+    let acks = acks.lock();
     let ended = ended.expect("the loop ends after the failure");
     let around = acks.windows(2).filter(|pair| pair[1] > ended);
     Ok(around.map(|pair| pair[1] - pair[0]).max().unwrap_or_default())

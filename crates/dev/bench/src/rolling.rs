@@ -8,9 +8,10 @@
 //! All brokers are measured with this project's client, with Kafka's default settings.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::sync::{Mutex, MutexGuard};
 use client::{Consumer, GroupProtocol, RebalanceListener, Told, TopicPartition};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -166,7 +167,7 @@ impl Group {
     }
 
     fn owners(&self) -> MutexGuard<'_, Owners> {
-        self.owners.lock().unwrap_or_else(PoisonError::into_inner)
+        self.owners.lock()
     }
 
     /// Waits until every member has its share and every partition has exactly one owner.

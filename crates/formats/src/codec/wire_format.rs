@@ -6,8 +6,9 @@
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use bytes::{Buf, BufMut, Bytes};
 use schema::Schema;
 
@@ -83,7 +84,7 @@ impl Prepared {
 
     pub fn kind(&self, message: Option<&prost_reflect::MessageDescriptor>) -> Result<SqlType, String> {
         let name = message.map_or("", |message| message.full_name());
-        let mut kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kinds = self.kinds.lock();
         if let Some(known) = kinds.get(name) {
             return known.clone();
         }

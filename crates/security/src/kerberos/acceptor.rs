@@ -1,8 +1,8 @@
 //! The service's side: checks a ticket and its authenticator against the keytab.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
+use base::sync::Mutex;
 use base::time::WallTime;
 use picky_asn1::wrapper::Optional;
 use picky_krb::constants::types::AP_REP_MSG_TYPE;
@@ -102,7 +102,7 @@ fn check_fresh(time: WallTime, authenticator: &[u8], now: WallTime) -> Result<()
     if time.0.abs_diff(now.0) > CLOCK_SKEW_MS.unsigned_abs() {
         return Err(rejected("the client's clock differs by more than 5 minutes; synchronize the clocks"));
     }
-    let mut seen = REPLAY_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut seen = REPLAY_CACHE.lock();
     while seen.first().is_some_and(|(oldest, _)| oldest.plus_ms(CLOCK_SKEW_MS) < now) {
         seen.pop_first();
     }

@@ -1,7 +1,6 @@
 //! The client's side: gets service tickets from the KDC, with a keytab or the ticket cache of `kinit`.
 
-use std::sync::{Mutex, PoisonError};
-
+use base::sync::Mutex;
 use base::time::{Now, WallTime};
 use picky_asn1::wrapper::{Asn1SequenceOf, Optional};
 use picky_krb::constants::types::{AP_REQ_MSG_TYPE, AS_REQ_MSG_TYPE, KRB_ERROR_MSG_TYPE, TGS_REQ_MSG_TYPE};
@@ -107,17 +106,17 @@ impl Initiator {
             granting = self.request_ticket(&granting, granting_service(&realm, &home), kdc, now).await?;
         }
         let ticket = self.request_ticket(&granting, Name { components, realm }, kdc, now).await?;
-        self.tickets.lock().unwrap_or_else(PoisonError::into_inner).push(ticket.clone());
+        self.tickets.lock().push(ticket.clone());
         Ok(ticket)
     }
 
     /// Drops the cached tickets, which a service rejects after its key has changed.
     pub fn forget_tickets(&self) {
-        self.tickets.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.tickets.lock().clear();
     }
 
     fn cached(&self, components: &[String], now: Now) -> Option<Ticket> {
-        let mut tickets = self.tickets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tickets = self.tickets.lock();
         tickets.retain(|ticket| ticket.expires > now.wall.plus_ms(MARGIN_MS));
         tickets.iter().find(|ticket| ticket.service.components == components).cloned()
     }

@@ -1,8 +1,8 @@
 //! Validation of JSON Web Tokens against the identity provider's keys (JWKS).
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
 
+use base::sync::RwLock;
 use base::time::WallTime;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
@@ -86,16 +86,13 @@ impl Validator {
         let keys = document["keys"]
             .as_array()
             .ok_or_else(|| misconfigured("expected a JSON object with a list of \"keys\""))?;
-        self.keys.write().unwrap_or_else(PoisonError::into_inner).clone_from(keys);
+        self.keys.write().clone_from(keys);
         Ok(())
     }
 
     /// Takes the keys of the validator that this one replaces.
     pub fn inherit_keys(&self, previous: &Self) {
-        self.keys
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone_from(&previous.keys.read().unwrap_or_else(PoisonError::into_inner));
+        self.keys.write().clone_from(&previous.keys.read());
     }
 
     /// Returns whether to fetch the JWKS again: `age` has reached the refresh interval, or a token has named
@@ -150,7 +147,7 @@ impl Validator {
     }
 
     fn verify_signature(&self, token: &str, header: &Value) -> Result<()> {
-        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.read();
         let mut named = keys
             .iter()
             .filter(|key| key["use"] != "enc" && (header["kid"].is_null() || key["kid"] == header["kid"]))

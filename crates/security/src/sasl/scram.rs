@@ -2,8 +2,9 @@
 
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
+use base::sync::Mutex;
 use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use ring::{digest, hmac, pbkdf2};
@@ -272,7 +273,7 @@ impl Password {
         {
             return Err(rejected("the server sent an invalid SCRAM nonce or iteration count"));
         }
-        let mut derived = self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut derived = self.derived.lock();
         if (&derived.0, derived.1) != (&salt, iterations) {
             *derived = (salt.clone(), iterations, hash.salt_password(&self.password, &salt, iterations));
         }

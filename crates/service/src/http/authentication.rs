@@ -5,11 +5,12 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use base::sync::Mutex;
 use base::time::WallTime;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -170,7 +171,7 @@ impl Authenticator {
         credentials: Credentials,
         address: IpAddr,
     ) -> std::result::Result<Principal, Response> {
-        let recent = || self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = || self.recent.lock();
         let is_fresh = |(at, login): &(Instant, Login)| {
             at.elapsed() < LOGIN_TTL && login.expires.is_none_or(|end| now() < end)
         };

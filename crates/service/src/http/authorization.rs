@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use base::sync::Mutex;
 use security::acl::{CLUSTER, Operation, ResourceType};
 
 /// The ACLs of one principal.
@@ -60,7 +61,7 @@ impl Caller {
     /// Whether `current` passes all checks that this caller has passed.
     pub(super) fn is_covered_by(&self, current: &Self) -> bool {
         self.0.iter().all(|own| {
-            let passed = own.passed.lock().unwrap_or_else(PoisonError::into_inner);
+            let passed = own.passed.lock();
             passed.iter().all(|(operation, kind, name)| current.allows(*operation, *kind, name))
         })
     }
@@ -97,11 +98,7 @@ impl Caller {
     pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), Denied> {
         let Some(own) = &self.0 else { return Ok(()) };
         if own.permissions.allows(operation, kind, name) {
-            own.passed.lock().unwrap_or_else(PoisonError::into_inner).insert((
-                operation,
-                kind,
-                name.to_owned(),
-            ));
+            own.passed.lock().insert((operation, kind, name.to_owned()));
             return Ok(());
         }
         own.permissions.record_denial(operation, kind, name);

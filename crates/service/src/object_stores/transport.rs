@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use futures_util::stream;
 use http_body_util::{BodyExt, Limited, StreamBody};
@@ -99,7 +99,7 @@ impl Service {
         let xml =
             collected.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, io::Error::other(error)))?;
         let (xml, keys) = format.addressable(&String::from_utf8_lossy(&xml.to_bytes()));
-        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut skipped = self.skipped.lock();
         for key in keys {
             if skipped.len() < SKIPPED_MAX && skipped.insert(key.clone()) {
                 tracing::warn!(

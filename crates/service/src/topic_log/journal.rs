@@ -343,4 +343,4 @@ async fn commit(
 }
 
 /// A journal's state, shared between the replay callback and writers.
-pub type Shared<T> = Arc<std::sync::RwLock<T>>;
+pub type Shared<T> = Arc<base::sync::RwLock<T>>;

@@ -1,7 +1,8 @@
 //! A schema registry in memory.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use base::sync::{Mutex, MutexGuard};
 use registry::{Definition, Kind, Level, Reference, Registry, Schema};
 
 use super::cases::Registered;
@@ -35,7 +36,7 @@ impl Memory {
     }
 
     fn registry(&self) -> MutexGuard<'_, Registry> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,8 @@
 //! REST API cases: client queries over the topics that the other statements have written.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use serde_json::Value as Json;
 
 use super::cases::Case;
@@ -65,7 +66,7 @@ fn pushed(world: &World, query: &Query) -> Result<Answer, Failure> {
     let rows = Arc::<Mutex<Vec<Vec<Value>>>>::default();
     let told = rows.clone();
     let deliver = move |Delivered { row, .. }: Delivered<'_>| {
-        told.lock().unwrap_or_else(PoisonError::into_inner).push(row.0.clone());
+        told.lock().push(row.0.clone());
     };
     let planned = plan(query, &engine.catalog, &engine.properties, Target::Client(Arc::new(deliver)))?;
     let mut driver = driver(&planned.topology)?;
@@ -80,7 +81,7 @@ fn pushed(world: &World, query: &Query) -> Result<Answer, Failure> {
     for (_, _, record) in records {
         driver.pipe_record(record).map_err(|error| error.to_string())?;
     }
-    let mut rows = rows.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let mut rows = rows.lock().clone();
     let last = query.limit.map(|limit| {
         rows.truncate(limit as usize);
         "Limit Reached"

@@ -6,8 +6,9 @@
 //! Invariant: data is always decoded with its writer schema.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use formats::codec::adapt::{adapt, expressible, fits};
 pub(crate) use formats::codec::prepared::infer;
@@ -112,7 +113,7 @@ impl Readers {
 
     /// Consumes the prefix and returns its schema.
     fn schema(&self, bytes: &mut Bytes) -> Result<Arc<Prepared>, String> {
-        let (id, known) = (take_id(bytes)?, || self.known.lock().unwrap_or_else(PoisonError::into_inner));
+        let (id, known) = (take_id(bytes)?, || self.known.lock());
         if let Some(known) = known().get(&id) {
             return Ok(known.clone());
         }
@@ -262,7 +263,7 @@ impl Registered {
         let writer = self.readers.schema(&mut rest)?;
         let message = writer.message(&mut rest)?;
         let key = (id, message.as_ref().map_or("", |message| message.full_name()).to_owned());
-        let known = || self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.resolved.lock();
         if let Some(resolved) = known().get(&key) {
             return Ok(resolved.clone());
         }

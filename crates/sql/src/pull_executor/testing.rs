@@ -1,8 +1,9 @@
 //! Runs plans over topics in memory.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use client::Record;
 
 use super::{RawRecord, Reader, Resources, Spill, Storage, execute};
@@ -66,7 +67,7 @@ impl Topics<'_> {
             budget: Default::default(),
         };
         execute(plan, &resources, &|row| {
-            rows.lock().unwrap().push(row.to_vec());
+            rows.lock().push(row.to_vec());
             Ok(())
         })?;
         Ok((rows.into_inner().unwrap(), spill.used()))

@@ -1,7 +1,6 @@
 //! The command topic: the log of statements that all servers of a service replay.
 
 use std::hash::{BuildHasher, Hasher};
-use std::sync::PoisonError;
 
 use bytes::Bytes;
 use registry::{Journal, JournalOptions, Shared};
@@ -35,7 +34,7 @@ impl Statements {
         let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
             let id = String::from_utf8_lossy(key);
             let Some(value) = value else { return };
-            let mut state = told.write().unwrap_or_else(PoisonError::into_inner);
+            let mut state = told.write();
             if id == MARK {
                 return serde_json::from_slice(value)
                     .into_iter()
@@ -75,7 +74,7 @@ impl Statements {
     ) -> Result<Outcome> {
         let random = || std::hash::RandomState::new().build_hasher().finish();
         let id = format!("{:016x}{:016x}", random(), random());
-        let state = || self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = || self.state.read();
         let decide = || {
             let (state, mut entry) = (state(), Entry { plan: None, ..entry.clone() });
             let (after, effects) = state.attempt_new(&mut entry).map_err(Refused)?;

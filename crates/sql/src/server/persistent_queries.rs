@@ -6,10 +6,11 @@
 //! Invariant: a query's state and topics are deleted only after every server has stopped it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::error_code::ErrorCode;
+use base::sync::RwLock;
 use client::{Admin, IsolationLevel, Secured};
 use registry::Shared;
 use service::http::Operation;
@@ -122,7 +123,7 @@ impl Queries {
     }
 
     pub(super) fn health(&self, id: &str) -> Health {
-        let known = self.health.read().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
+        let known = self.health.read().get(id).cloned();
         known.unwrap_or(Health::of("REBALANCING"))
     }
 }
@@ -220,7 +221,7 @@ const STOP_WAIT: Duration = Duration::from_secs(5);
 
 impl Runner {
     async fn run(mut self, mut stopped: watch::Receiver<bool>, wake: Arc<Notify>) {
-        let mut changed = self.state.read().unwrap_or_else(PoisonError::into_inner).changes();
+        let mut changed = self.state.read().changes();
         loop {
             let change = *changed.borrow_and_update();
             self.round(change).await;
@@ -240,15 +241,7 @@ impl Runner {
     }
 
     async fn round(&mut self, change: u64) {
-        let mut wanted: Vec<Persistent> = self
-            .state
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .engine
-            .queries
-            .values()
-            .cloned()
-            .collect();
+        let mut wanted: Vec<Persistent> = self.state.read().engine.queries.values().cloned().collect();
         // The errors of a query that reads the processing log would feed it.
         for query in wanted.iter().filter(|query| {
             query.planned.reads.iter().all(|source| Some(&*source.topic) != self.processing_log.topic())
@@ -269,7 +262,7 @@ impl Runner {
         }
         self.wait_for_stops().await;
         // A paused or failed query has state too. One that is still stopping stays known until a later round.
-        let mut health = self.health.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut health = self.health.read().clone();
         health.retain(|id, _| wanted.iter().all(|one| one.id != *id));
         for (id, _) in health.extract_if(.., |id, _| !self.stopping.contains_key(id)) {
             let id = application(&self.options.service_id, &id);
@@ -296,7 +289,7 @@ impl Runner {
             }
             health.insert(query.id, status);
         }
-        *self.health.write().unwrap_or_else(PoisonError::into_inner) = health;
+        *self.health.write() = health;
     }
 
     fn stop(&mut self, id: &str) {
@@ -363,8 +356,7 @@ impl Runner {
 
     /// The properties of a query, lowered to the current maxima of sessions.
     fn properties_of(&self, query: &Persistent) -> Properties {
-        let (state, mut properties) =
-            (self.state.read().unwrap_or_else(PoisonError::into_inner), query.properties.clone());
+        let (state, mut properties) = (self.state.read(), query.properties.clone());
         for (name, value) in &mut properties.0 {
             if let Some(maximum) = session_limits::exceeded_maximum(&state.engine.properties, name, value) {
                 tracing::warn!(

@@ -18,9 +18,10 @@ mod startup;
 mod values;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::{Mutex, MutexGuard};
 use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::response::ErrorResponse;
 use service::http::{Access, LoginBudget};
@@ -107,7 +108,7 @@ struct Cancellations(Mutex<HashMap<(i32, i32), Arc<Notify>>>);
 
 impl Cancellations {
     fn lock(&self) -> MutexGuard<'_, HashMap<(i32, i32), Arc<Notify>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use security::quota::QuotaType;
 use tokio::runtime::Handle;
@@ -270,12 +271,12 @@ fn run_inline(
         budget,
     };
     pull_executor::execute(plan, &resources, &|row| {
-        let (rows, size) = &mut *found.lock().unwrap_or_else(PoisonError::into_inner);
+        let (rows, size) = &mut *found.lock();
         rows.push(row.to_vec());
         *size += memory_size(row);
         if *size > INLINE_BYTES_MAX { Err(pull_executor::Stop::Done) } else { Ok(()) }
     })?;
-    let (found, size) = found.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let (found, size) = found.into_inner();
     if size > INLINE_BYTES_MAX {
         return Ok(None);
     }
@@ -308,7 +309,7 @@ impl Cluster {
     /// Fails unless the topic of a source exists, and is the one that the first call found.
     pub(super) async fn check_topic(&self, source: &Source) -> Result<()> {
         let id = self.server.topic_id(source).await?;
-        let mut known = self.topic_ids.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.topic_ids.lock();
         if *known.entry(source.topic.clone()).or_insert_with(|| id.clone()) != id {
             return Err(deleted(format_args!("the topic '{}' was created again", source.topic)));
         }

@@ -1,8 +1,9 @@
 //! The running push queries, so that they can be listed, and terminated by case-insensitive id.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::processing_errors::Problems;
@@ -21,25 +22,20 @@ pub(super) struct Clients(Mutex<BTreeMap<String, (PushQuery, watch::Sender<bool>
 
 impl Clients {
     pub(super) fn add(&self, query: PushQuery, stop: watch::Sender<bool>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(query.id.to_uppercase(), (query, stop));
+        self.0.lock().insert(query.id.to_uppercase(), (query, stop));
     }
 
     pub(super) fn list(&self) -> Vec<PushQuery> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .values()
-            .map(|(query, _)| query.clone())
-            .collect()
+        self.0.lock().values().map(|(query, _)| query.clone()).collect()
     }
 
     pub(super) fn count(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.0.lock().len()
     }
 
     /// Terminates a query. Returns `false` if it does not exist.
     pub(super) fn remove(&self, id: &str) -> bool {
-        let stop = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&id.to_uppercase());
+        let stop = self.0.lock().remove(&id.to_uppercase());
         stop.is_some_and(|(_, stop)| {
             stop.send_replace(true);
             true

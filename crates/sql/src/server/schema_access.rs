@@ -3,9 +3,10 @@
 //! A record names its schema by an id, and any producer can choose that. The decoded values and the errors show the schema.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use registry::{Kind, Schema, topic_of};
 use service::blocking::off_workers;
 use service::http::{Caller, Operation};
@@ -81,7 +82,7 @@ impl Schemas for Restricted {
         let Some(topic) = self.topic.as_ref().filter(|_| self.access.owners.has_acls()) else {
             return Ok(schema);
         };
-        let refused = || self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = || self.refused.lock();
         refused().retain(|_, at| at.elapsed() < REFUSAL_VALIDITY);
         if !refused().contains_key(&id) && self.allows(id, topic)? {
             return Ok(schema);

@@ -3,9 +3,10 @@
 //! Formats run on the threads of queries and cannot wait for the cluster: schemas are registered before a query begins.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use formats::{RegistryClient, SchemaChoice};
 use registry::{Definition, Kind, Schema, SchemaRegistry};
 
@@ -106,7 +107,7 @@ impl Local {
     /// Waits briefly for an id that another server may just have assigned, but not again for every record that has it.
     fn wait_for(&self, id: i32) {
         let is_near = || self.0.read(|registry| (1..=100).contains(&id.saturating_sub(registry.last_id())));
-        let failed = || self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed = || self.1.lock();
         if !is_near() || failed().get(&id).is_some_and(|at| at.elapsed() < Duration::from_secs(30)) {
             return;
         }

@@ -3,8 +3,9 @@
 //! They are stored with the statement in the command topic, so that every server replays it identically.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use registry::{Kind, Schema};
 
 use crate::error::Result;
@@ -25,7 +26,7 @@ impl Facts {
     }
 
     pub(super) fn subjects(&self) -> Subjects {
-        self.subjects.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.subjects.lock().clone()
     }
 }
 
@@ -35,14 +36,14 @@ impl Schemas for Facts {
     }
 
     fn latest(&self, subject: &str) -> Result<Option<(i32, Arc<Schema>)>> {
-        let known = self.subjects.lock().unwrap_or_else(PoisonError::into_inner).get(subject).copied();
+        let known = self.subjects.lock().get(subject).copied();
         match known {
             Some(None) => Ok(None),
             Some(Some(id)) => Ok(Some((id, self.inner.0.schema(id)?))),
             None => {
                 let found = self.inner.0.latest(subject)?;
                 let id = found.as_ref().map(|(id, _)| *id);
-                self.subjects.lock().unwrap_or_else(PoisonError::into_inner).insert(subject.to_owned(), id);
+                self.subjects.lock().insert(subject.to_owned(), id);
                 Ok(found)
             }
         }

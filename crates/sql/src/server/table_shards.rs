@@ -16,9 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use follower::Followers;
 use halts::Halts;
 use membership::{Peers, Status};
@@ -82,10 +83,6 @@ pub(super) struct Tables {
 }
 
 const SPILL_DIRECTORY: &str = "spill";
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Takes the first numbered directory below `parent` that no other server uses. Returns it with its lock and its server's id.
 fn claim_directory(parent: &Path) -> io::Result<(PathBuf, File, u64)> {
@@ -152,13 +149,13 @@ impl Tables {
     }
 
     pub(super) fn status(&self) -> Status {
-        *lock(&self.status)
+        *self.status.lock()
     }
 
     /// For each table, the number of shards that are ready here and their bytes on disk.
     pub(super) fn usage(&self) -> BTreeMap<String, (u64, u64)> {
         let mut usage = BTreeMap::<_, (u64, u64)>::new();
-        for replica in lock(&self.replicas).values() {
+        for replica in self.replicas.lock().values() {
             let (shards, bytes) = usage.entry(replica.source.name.clone()).or_default();
             (*shards, *bytes) = (*shards + u64::from(replica.is_ready()), *bytes + replica.store.size());
         }
@@ -172,7 +169,7 @@ impl Tables {
 
     /// Opens and drops replicas as tables and servers come and go, until the task is aborted.
     pub(super) async fn maintain(self: Arc<Self>, state: Shared<State>) {
-        let read = || state.read().unwrap_or_else(PoisonError::into_inner);
+        let read = || state.read();
         let mut changes = read().changes();
         loop {
             let (sources, tables): (Vec<_>, _) =
@@ -189,8 +186,8 @@ impl Tables {
     fn reconcile(&self, sources: &[Arc<Source>]) {
         halts::resume_dropped(sources);
         let members = self.peers.members();
-        lock(&self.leases).retain(|_, until| *until > Instant::now());
-        let leased: BTreeSet<ShardId> = lock(&self.leases).keys().copied().collect();
+        self.leases.lock().retain(|_, until| *until > Instant::now());
+        let leased: BTreeSet<ShardId> = self.leases.lock().keys().copied().collect();
         let is_assigned = |id: ShardId| {
             placement::ranked(&members, id, self.copies)
                 .iter()
@@ -210,18 +207,19 @@ impl Tables {
             replica.is_closed()
                 || !wanted.contains_key(id) && (is_handed_over || !replica.is_ready() || !exists(id.0))
         };
-        let obsolete: Vec<_> = lock(&self.replicas).extract_if(.., is_obsolete).collect();
+        let obsolete: Vec<_> = self.replicas.lock().extract_if(.., is_obsolete).collect();
         obsolete.iter().for_each(|(_, replica)| replica.close());
         let missing: Vec<_> =
-            wanted.iter().filter(|(id, _)| !lock(&self.replicas).contains_key(id)).collect();
+            wanted.iter().filter(|(id, _)| !self.replicas.lock().contains_key(id)).collect();
         let opened: Vec<_> = missing
             .into_iter()
             .map(|(id, source)| Arc::new(Replica::open(source, id.1, self.path(*id))))
             .collect();
-        lock(&self.replicas)
+        self.replicas
+            .lock()
             .extend(opened.iter().map(|replica| ((replica.source.id, replica.shard), replica.clone())));
         self.followers.load(opened);
-        let held: BTreeSet<PathBuf> = lock(&self.replicas).keys().map(|id| self.path(*id)).collect();
+        let held: BTreeSet<PathBuf> = self.replicas.lock().keys().map(|id| self.path(*id)).collect();
         for entry in std::fs::read_dir(&self.directory).into_iter().flatten().flatten() {
             if is_handed_over
                 && entry.file_name().to_string_lossy().starts_with("table-")
@@ -231,8 +229,8 @@ impl Tables {
             }
         }
         let is_settled =
-            lock(&self.replicas).values().all(|replica| replica.is_ready() || replica.halt().is_some());
-        *lock(&self.status) = Status { view, is_settled };
+            self.replicas.lock().values().all(|replica| replica.is_ready() || replica.halt().is_some());
+        *self.status.lock() = Status { view, is_settled };
     }
 
     fn path(&self, (table, shard): ShardId) -> PathBuf {
@@ -241,7 +239,7 @@ impl Tables {
 
     pub(super) fn local_page(&self, request: &PageRequest) -> Result<Page, Miss> {
         let replica =
-            lock(&self.replicas).get(&(request.table, request.shard)).cloned().ok_or(Miss::Absent)?;
+            self.replicas.lock().get(&(request.table, request.shard)).cloned().ok_or(Miss::Absent)?;
         if let Some(reason) = replica.halt() {
             return Err(Miss::Halted(reason));
         }
@@ -256,7 +254,7 @@ impl Tables {
     }
 
     fn lease(&self, id: ShardId) {
-        if lock(&self.leases).insert(id, Instant::now() + LEASE).is_none() {
+        if self.leases.lock().insert(id, Instant::now() + LEASE).is_none() {
             self.wake.notify_one();
         }
     }

@@ -1,9 +1,10 @@
 //! What a server keeps for each user: the quotas, and the count of running queries.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::{Mutex, MutexGuard};
 use client::Admin;
 use client::admin::QuotaEntity;
 use security::quota::{CLIENT_ID, QuotaType, USER};
@@ -87,7 +88,7 @@ impl Tenants {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Quotas apply to every user, as in Kafka. The number of queries is not limited for administrators.

@@ -1,8 +1,10 @@
 //! Grouped streams and their non-windowed aggregations: count, reduce and aggregate.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use base::sync::Mutex;
 
 use super::graph::{Graph, GraphNode, Place, stores};
 use super::repartition::through_topic;
@@ -258,7 +260,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
         let prefix = self.given.as_deref().unwrap_or(store);
         let node = through_topic(graph, prefix, None, &self.keys, &self.values);
         let source = node.name.clone();
-        let mut shared = self.repartitioned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.repartitioned.lock();
         let node = match *shared {
             Some(node) if self.given.is_some() => node,
             _ => graph.add(node),

@@ -114,7 +114,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let (keys, values) = (self.key_serde(), self.value_serde());
         let node = through_topic(&mut graph, &prefix, None, &keys, &values);
         let name = node.name.clone();
-        let mut shared = self.repartitioned.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut shared = self.repartitioned.lock();
         let node = match *shared {
             Some(node) if prefix == self.place.name => node,
             _ => graph.add_below(&[self.place.node], node),

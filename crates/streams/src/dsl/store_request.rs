@@ -1,6 +1,6 @@
 //! Checks that the options of each `materialized` call take effect.
 
-use std::sync::{Mutex, PoisonError};
+use base::sync::Mutex;
 
 use crate::error::{Error, Result};
 use crate::store::Materialized;
@@ -29,14 +29,14 @@ impl StoreRequest {
     }
 
     pub(super) fn apply(&self, kind: StoreUse) -> Materialized {
-        self.uses.lock().unwrap_or_else(PoisonError::into_inner).push(kind);
+        self.uses.lock().push(kind);
         self.options.clone()
     }
 
     /// Refuses options that no operator applied, or that its store does not have.
     pub(super) fn check(&self) -> Result<()> {
         let name = self.options.name.as_deref().unwrap_or("without a name");
-        let uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        let uses = self.uses.lock();
         if uses.is_empty() {
             return Err(Error::Topology(format!(
                 "no operator creates the store {name}: `materialized` configures the operator that follows it, as in \

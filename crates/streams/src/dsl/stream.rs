@@ -1,7 +1,9 @@
 //! `KStream` and its stateless operators.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use base::sync::Mutex;
 
 use super::consumed_and_produced::Produced;
 use super::graph::{GraphNode, Place, no_stores};
@@ -261,7 +263,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let branches: Predicates<K, V> = Arc::default();
         let shared = branches.clone();
         let make: Make = Arc::new(move |_| {
-            let branches = shared.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let branches = shared.lock().clone();
             Ok(step(move |context, flow| {
                 let takes = |branch: &Predicate<K, V>| {
                     branch
@@ -393,7 +395,7 @@ impl<K: 'static, V: 'static> Split<K, V> {
     }
 
     fn add(&mut self, takes: Predicate<K, V>) -> usize {
-        let mut branches = self.branches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut branches = self.branches.lock();
         branches.push(takes);
         branches.len()
     }

@@ -8,9 +8,10 @@
 //! ```
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
+use base::sync::Mutex;
 use bytes::{BufMut, Bytes};
 
 use super::aggregate::{AddValue, Aggregate, ChangeValue};
@@ -211,7 +212,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
     /// Returns the repartition node and the name of its source. Aggregations of one named grouping share
     /// them.
     fn gathered(&self, graph: &mut Graph, store: &str, (sink, source): (String, String)) -> (usize, String) {
-        let mut shared = self.repartitioned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.repartitioned.lock();
         let (node, source) = match &*shared {
             Some(known) if self.given.is_some() => known.clone(),
             _ => {

@@ -1,6 +1,6 @@
 //! A typed view of a table's key-value or versioned store.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -77,9 +77,7 @@ impl<K, V> TableStore<K, V> {
     ) -> Result<Option<(V, i64)>, BoxError> {
         let found = match &self.store {
             StoreRef::Own(index) => read(&mut context.state.stores[*index], key, as_of)?,
-            StoreRef::Global(store) => {
-                read(&mut store.write().unwrap_or_else(PoisonError::into_inner), key, as_of)?
-            }
+            StoreRef::Global(store) => read(&mut store.write(), key, as_of)?,
         };
         let Some((bytes, timestamp)) = found else { return Ok(None) };
         Ok(from_bytes(&*self.values, &self.topic, Some(&bytes))?.map(|value| (value, timestamp)))
@@ -101,9 +99,7 @@ impl<K, V> TableStore<K, V> {
         };
         let put = match &self.store {
             StoreRef::Own(index) => write(&mut context.state.stores[*index], outbox),
-            StoreRef::Global(store) => {
-                write(&mut store.write().unwrap_or_else(PoisonError::into_inner), outbox)
-            }
+            StoreRef::Global(store) => write(&mut store.write(), outbox),
         };
         let put = put.map_err(|source| Error::store(&self.topic, source))?;
         if put == Put::Expired {

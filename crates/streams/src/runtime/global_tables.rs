@@ -1,10 +1,11 @@
 //! Maintains the global tables. One consumer serves all threads, and catches up before the first task starts.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::ids::Offset;
+use base::sync::RwLock;
 use client::{AutoOffsetReset, Consumer, TopicPartition};
 
 use super::Shared;
@@ -47,7 +48,7 @@ pub(crate) async fn stores(topology: &Topology, options: &StreamsOptions) -> Res
 /// Frees the stores and closes their files. Query handles may outlive the application.
 pub(crate) fn close(shared: &Shared) {
     for (name, store) in &shared.globals {
-        let mut store = store.write().unwrap_or_else(PoisonError::into_inner);
+        let mut store = store.write();
         if let Some(spec) = shared.topology.store(name) {
             *store = StateStore::in_memory(spec, store.log().clone());
         }

@@ -96,7 +96,7 @@ impl<K: DefaultSerde, V: DefaultSerde> Local<'_, K, V> {
         let stopped = || Error::Config("the application has stopped".to_owned());
         let mut all = Entries::new();
         if let Some(global) = self.instance.shared.globals.get(&self.name) {
-            let mut global = global.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut global = global.write();
             if *self.instance.shared.stop.borrow() {
                 return Err(stopped());
             }

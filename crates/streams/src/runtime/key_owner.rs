@@ -1,7 +1,5 @@
 //! Finds the instance that hosts a partition of a store, from the last assignment.
 
-use std::sync::PoisonError;
-
 use super::Shared;
 use crate::error::{Error, Result};
 
@@ -22,8 +20,7 @@ pub(super) fn owners(shared: &Shared, store: &str) -> Result<Vec<Owner>> {
     if shared.globals.contains_key(store) {
         return Ok(vec![Owner { partition: 0, is_local: true, server: shared.options.server.clone() }]);
     }
-    let (layout, hosts) =
-        (shared.layout.borrow().clone(), shared.hosts.lock().unwrap_or_else(PoisonError::into_inner));
+    let (layout, hosts) = (shared.layout.borrow().clone(), shared.hosts.lock());
     let tasks = layout.tasks.iter().filter(|(_, task)| task.stores.iter().any(|spec| spec.name == store));
     let owner = |id: &crate::task::TaskId| {
         let (process, host) = hosts.iter().find(|(_, host)| host.active.contains(id))?;

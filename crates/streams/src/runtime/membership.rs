@@ -58,7 +58,7 @@ pub(crate) enum Standing {
 struct Liveness {
     member: Mutex<GroupMember>,
     standing: AtomicU8,
-    polled: std::sync::Mutex<Instant>,
+    polled: base::sync::Mutex<Instant>,
 }
 
 impl Liveness {
@@ -113,7 +113,7 @@ impl Membership {
         let liveness = Arc::new(Liveness {
             member: Mutex::new(GroupMember::new(cluster, options).with_instance_id(instance_id)),
             standing: AtomicU8::new(Standing::Rebalancing as u8),
-            polled: std::sync::Mutex::new(Instant::now()),
+            polled: base::sync::Mutex::new(Instant::now()),
         });
         let heartbeats =
             tokio::spawn(beat(shared.clone(), thread, liveness.clone(), poll_interval)).abort_handle();
@@ -131,7 +131,7 @@ impl Membership {
 
     /// Records a poll, which resets the `max.poll.interval.ms` timer.
     pub(crate) fn came_back(&self) {
-        *self.liveness.polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Instant::now();
+        *self.liveness.polled.lock() = Instant::now();
     }
 
     /// Joins the group and returns this thread's assignment. The group leader computes the assignment and
@@ -255,8 +255,7 @@ async fn beat(shared: Arc<Shared>, thread: usize, liveness: Arc<Liveness>, poll_
         if liveness.standing() == Standing::Lost || member.id().is_empty() {
             continue;
         }
-        if liveness.polled.lock().unwrap_or_else(std::sync::PoisonError::into_inner).elapsed() > poll_interval
-        {
+        if liveness.polled.lock().elapsed() > poll_interval {
             tracing::error!(
                 application = shared.application_id(),
                 thread,

@@ -4,7 +4,8 @@
 use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+
+use base::sync::Mutex;
 
 /// The process id, and the locked file that reserves it.
 pub(crate) struct Process {
@@ -51,7 +52,7 @@ impl Process {
 
     /// Unlocks the state directory, which query handles must not keep locked.
     pub(crate) fn release(&self) {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.file.lock().take();
     }
 }
 

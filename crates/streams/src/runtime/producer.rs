@@ -8,9 +8,10 @@
 //! committed. With exactly-once, the two are atomic for `read_committed` consumers.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
+use base::sync::Mutex;
 use client::producer::BatchObserver;
 use client::{
     Cluster, OffsetAndMetadata, Producer, ProducerOptions, Record, RecordMetadata, TopicPartition,
@@ -47,9 +48,7 @@ impl<F: Fn(&RecordMetadata) + Send + Sync> BatchObserver for Reporter<F> {
     fn on_delivery(&self, result: client::error::Result<RecordMetadata>) {
         match result {
             Ok(metadata) => (self.delivered)(&metadata),
-            Err(error) => {
-                _ = self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error)
-            }
+            Err(error) => _ = self.undelivered.lock().get_or_insert(error),
         }
     }
 }
@@ -101,8 +100,7 @@ impl Output {
 
     /// Stores a copy of the record and returns its location. Frees the copies of delivered records.
     fn keep_copy(&mut self, task: TaskId, record: &Record) -> (Copies, usize) {
-        let is_full =
-            |copies: &Copies| copies.lock().unwrap_or_else(PoisonError::into_inner).len() == COPIES_MAX;
+        let is_full = |copies: &Copies| copies.lock().len() == COPIES_MAX;
         if self.in_flight.back().is_none_or(is_full) {
             // Two for each new one, so that the allocator can reuse what is freed.
             for _ in 0..2 {
@@ -111,7 +109,7 @@ impl Output {
             self.in_flight.push_back(Arc::new(Mutex::new(Vec::with_capacity(COPIES_MAX))));
         }
         let copies = self.in_flight[self.in_flight.len() - 1].clone();
-        let mut records = copies.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = copies.lock();
         records.push((task, record.clone()));
         let index = records.len() - 1;
         drop(records);
@@ -143,7 +141,7 @@ impl Output {
 
     /// Returns the first delivery error so far, unless the error handler skips its record.
     pub(super) async fn check_deliveries(&mut self) -> Result<()> {
-        let rejected = std::mem::take(&mut *self.rejected.lock().unwrap_or_else(PoisonError::into_inner));
+        let rejected = std::mem::take(&mut *self.rejected.lock());
         for (task, record, error) in rejected {
             let failed = Failed {
                 stage: Stage::Production,
@@ -164,7 +162,7 @@ impl Output {
             }
             tracing::warn!(topic = &*record.topic, %error, "skipping a record that the broker rejected");
         }
-        let undelivered = self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let undelivered = self.undelivered.lock().take();
         undelivered.map_or(Ok(()), |error| Err(error.into()))
     }
 
@@ -197,9 +195,8 @@ impl Output {
                 let told = move |result: client::error::Result<RecordMetadata>| match result {
                     // The producer splits oversized batches, so only this error is known to be the record's own.
                     Err(error) if error.code() == Some(ErrorCode::MESSAGE_TOO_LARGE) => {
-                        let (task, record) =
-                            copies.lock().unwrap_or_else(PoisonError::into_inner)[index].clone();
-                        rejected.lock().unwrap_or_else(PoisonError::into_inner).push((task, record, error));
+                        let (task, record) = copies.lock()[index].clone();
+                        rejected.lock().push((task, record, error));
                     }
                     result => observer.on_delivery(result),
                 };
@@ -245,7 +242,7 @@ impl Output {
             Writer::InTransactions { producer, .. } => {
                 let ended = end(producer, offsets, membership).await;
                 // Prefer the delivery error: it is the cause of the failed commit.
-                match self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                match self.undelivered.lock().take() {
                     Some(error) if ended.is_err() => return Err(error.into()),
                     _ => ended.map_err(plain),
                 }
@@ -279,7 +276,7 @@ impl Output {
                 *producer = options.clone().transactional(id.as_str()).await.map_err(plain)?;
             }
         }
-        self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.undelivered.lock().take();
         Ok(())
     }
 }

@@ -1,9 +1,10 @@
 //! Tracks the records that a thread has sent to a topic of its own application and not yet read back.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::ids::Offset;
+use base::sync::Mutex;
 
 /// The last acknowledged offset of each partition.
 type Acknowledged = Arc<Mutex<HashMap<i32, Offset>>>;
@@ -23,7 +24,7 @@ pub(super) struct Receipt(Acknowledged);
 
 impl Receipt {
     pub(super) fn acknowledge(&self, partition: i32, offset: Offset) {
-        let mut acknowledged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acknowledged = self.0.lock();
         let last = acknowledged.entry(partition).or_insert(offset);
         *last = offset.max(*last);
     }
@@ -48,7 +49,7 @@ impl InFlight {
         self.batches.clear();
         self.is_batch_open = false;
         self.read.retain(|partition, _| is_running(*partition));
-        let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut acknowledged = self.acknowledged.lock().clone();
         acknowledged.retain(|partition, _| is_running(*partition));
         self.acknowledged = Arc::new(Mutex::new(acknowledged));
     }
@@ -67,8 +68,7 @@ impl InFlight {
     }
 
     pub(super) fn has_unread(&self, partition: i32) -> bool {
-        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).get(&partition)
-            > self.read.get(&partition)
+        self.acknowledged.lock().get(&partition) > self.read.get(&partition)
     }
 }
 

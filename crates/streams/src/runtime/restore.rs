@@ -5,8 +5,8 @@
 //! assigned.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use base::ids::Offset;
@@ -428,7 +428,7 @@ async fn open(
             && !layout.tasks[&id].inputs.iter().any(|input| shares(&stored, &input.topic)))
         .then_some(Provenance::OtherInputs),
     };
-    shared.provenance.lock().unwrap_or_else(PoisonError::into_inner).extend(provenance.map(|it| (id, it)));
+    shared.provenance.lock().extend(provenance.map(|it| (id, it)));
     if disk.committed().is_some_and(|offset| !is_valid(offset)) {
         disk.clear().map_err(|source| Error::store(&spec.name, source))?;
     }

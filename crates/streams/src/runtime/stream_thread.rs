@@ -19,8 +19,8 @@ mod sending;
 mod task_startup;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use client::producer::BatchObserver;
@@ -292,8 +292,7 @@ impl Worker {
             standbys = share.standby.len(),
             "joined the group"
         );
-        *self.shared.hosts.lock().unwrap_or_else(PoisonError::into_inner) =
-            share.hosts_seen_by(&info.process);
+        *self.shared.hosts.lock() = share.hosts_seen_by(&info.process);
         self.stages = event_time_order::plan(&layout.subtopologies, self.shared.options.output_order).into();
         self.progress.resize_with(layout.subtopologies.len(), Default::default);
         self.consumer.resume(&self.paused.drain().collect::<Vec<_>>())?;

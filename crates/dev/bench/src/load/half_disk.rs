@@ -4,8 +4,9 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use base::sync::Mutex;
 
 use super::Topic;
 use super::steady::Steady;
@@ -44,7 +45,7 @@ impl HalfDisk {
 }
 
 fn disk_rate(dir: &Path) -> Result<f64> {
-    let mut known = DISK_RATE.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut known = DISK_RATE.lock();
     if let Some(rate) = *known {
         return Ok(rate);
     }

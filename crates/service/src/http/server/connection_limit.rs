@@ -3,9 +3,10 @@
 //! Invariant: a connection with a request in progress, such as a push query, is neither timed out nor evicted.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::Mutex;
 use net::transport::LOGIN_TIMEOUT_MS;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
@@ -94,7 +95,7 @@ impl Connections {
     }
 
     fn try_admit(self: &Arc<Self>) -> Option<Slot> {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         if open.len() >= self.limits.connections {
             let idle = open.values().filter_map(|activity| Some((activity.idle_since()?, activity)));
             let (since, oldest) = idle.min_by_key(|(since, _)| *since)?;
@@ -112,33 +113,33 @@ impl Connections {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        lock(&self.connections.open).remove(&Arc::as_ptr(&self.activity).addr());
+        self.connections.open.lock().remove(&Arc::as_ptr(&self.activity).addr());
         self.connections.closed.notify_one();
     }
 }
 
 impl Activity {
     pub(super) fn begin_request(self: &Arc<Self>) -> Busy {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         (state.requests, state.has_had_request) = (state.requests + 1, true);
         Busy(self.clone())
     }
 
     /// The end of a response may wait in a buffer long after its handler has finished.
     pub(super) fn record_write(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.has_had_request {
             state.since = Instant::now();
         }
     }
 
     fn idle_since(&self) -> Option<Instant> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         (state.requests == 0).then_some(state.since)
     }
 
     fn deadline(&self) -> Instant {
-        match *lock(&self.state) {
+        match *self.state.lock() {
             State { has_had_request: false, since, .. } => since + self.limits.first_request,
             State { requests: 0, since, .. } => since + self.limits.idle,
             _ => Instant::now() + self.limits.idle,
@@ -158,11 +159,7 @@ impl Activity {
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         (state.requests, state.since) = (state.requests - 1, Instant::now());
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,10 +1,11 @@
 //! Finds the streams, tables and topics that a statement names, and those that the catalog lists.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use analytics::{CatalogUse, Listing};
+use base::sync::{Mutex, MutexGuard};
 use service::http::{Operation, ResourceType};
 
 use super::names;
@@ -30,7 +31,7 @@ pub(in crate::server) struct SampledColumns(Mutex<Samples>);
 
 impl SampledColumns {
     fn lock(&self) -> MutexGuard<'_, Samples> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

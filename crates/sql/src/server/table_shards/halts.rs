@@ -1,14 +1,14 @@
 //! Why a server stops following the topic of one table. Its replicas keep their rows, but serve none.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::Mutex;
 use registry::Shared;
 use service::http::Operation;
 use service::suspension;
 
-use super::lock;
 use crate::catalog::Source;
 use crate::server::command_replay::State;
 use crate::server::owners::{Owners, Verdict};
@@ -31,7 +31,7 @@ impl Halts {
         let suspended = suspension::reason(&work(&source.topic));
         suspended
             .map(|reason| format!("It is {reason}. DROP all tables of its topic to try again."))
-            .or_else(|| lock(&self.0).get(&source.id).cloned())
+            .or_else(|| self.0.lock().get(&source.id).cloned())
     }
 
     /// Checks the owners until the task is aborted. The output table of a query needs no check: the query is paused instead.
@@ -39,7 +39,7 @@ impl Halts {
         loop {
             let mut owned = Vec::new();
             {
-                let engine = &state.read().unwrap_or_else(PoisonError::into_inner).engine;
+                let engine = &state.read().engine;
                 let declared = engine.catalog.sources.values().filter(|source| !source.is_filled_by_query);
                 for table in declared.filter(|source| source.is_queryable()) {
                     owned.extend(
@@ -57,7 +57,7 @@ impl Halts {
 
     /// While an owner cannot be checked, its tables stay as they are.
     fn update(&self, verdicts: BTreeMap<i64, Verdict>) {
-        let mut reasons = lock(&self.0);
+        let mut reasons = self.0.lock();
         reasons.retain(|id, _| matches!(verdicts.get(id), Some(Verdict::Unknown(_))));
         for (id, verdict) in verdicts {
             if let Verdict::Denied(reason) = verdict {

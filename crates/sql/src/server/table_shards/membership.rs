@@ -4,9 +4,10 @@
 //! first, and responses the second.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use registry::Shared;
 use serde::{Deserialize, Serialize};
 use service::http::{Client, StatusCode};
 
-use super::{Miss, PageRequest, ShardId, lock, placement};
+use super::{Miss, PageRequest, ShardId, placement};
 use crate::server::command_replay::State;
 use crate::sorted_runs::{put_entry, take_entry};
 use crate::table_store::Page;
@@ -119,7 +120,8 @@ impl Peers {
 
     /// Including this server.
     pub(crate) fn members(&self) -> Vec<u64> {
-        lock(&self.others)
+        self.others
+            .lock()
             .iter()
             .filter(|(_, peer)| peer.is_member())
             .map(|(id, _)| *id)
@@ -128,13 +130,13 @@ impl Peers {
     }
 
     pub(super) fn all_report(&self, status: Status) -> bool {
-        lock(&self.others).values().all(|peer| !peer.is_member() || peer.status == Some(status))
+        self.others.lock().values().all(|peer| !peer.is_member() || peer.status == Some(status))
     }
 
     /// The other members in the order in which to ask them for a shard: by rank, but those that failed come last.
     pub(super) fn candidates(&self, shard: ShardId, copies: usize) -> Vec<Arc<Announcement>> {
         let ranked = placement::ranked(&self.members(), shard, copies);
-        let others = lock(&self.others);
+        let others = self.others.lock();
         let mut peers: Vec<&Peer> = ranked.iter().filter_map(|id| others.get(id)).collect();
         peers.sort_by_key(|peer| peer.status.is_none());
         peers.into_iter().map(|peer| peer.announcement.clone()).collect()
@@ -143,7 +145,7 @@ impl Peers {
     /// Probes the announced servers until the task is aborted.
     pub(crate) async fn watch(&self, state: &Shared<State>) {
         loop {
-            let announced = state.read().unwrap_or_else(PoisonError::into_inner).servers.clone();
+            let announced = state.read().servers.clone();
             let due = self.due(announced);
             futures_util::future::join_all(due.iter().map(|peer| self.probe(peer))).await;
             tokio::time::sleep(PROBE_INTERVAL / 4).await;
@@ -151,7 +153,7 @@ impl Peers {
     }
 
     fn due(&self, announced: BTreeMap<u64, Arc<Announcement>>) -> Vec<Arc<Announcement>> {
-        let (mut others, now) = (lock(&self.others), Instant::now());
+        let (mut others, now) = (self.others.lock(), Instant::now());
         others.retain(|id, _| announced.contains_key(id));
         for (id, announcement) in announced.into_iter().filter(|(id, _)| *id != self.id) {
             let known = others.get(&id);
@@ -169,7 +171,7 @@ impl Peers {
     async fn probe(&self, announcement: &Announcement) {
         let response = self.get(announcement, STATUS_PATH).await;
         let status = response.and_then(|(_, body)| serde_json::from_slice(&body).ok());
-        let mut others = lock(&self.others);
+        let mut others = self.others.lock();
         let Some(peer) = others.get_mut(&announcement.id) else { return };
         if status.is_some() != peer.status.is_some() {
             tracing::info!(
@@ -215,7 +217,7 @@ impl Peers {
             }
             Some(_) => Err(Miss::Absent),
             None => {
-                lock(&self.others).entry(peer.id).and_modify(|peer| peer.status = None);
+                self.others.lock().entry(peer.id).and_modify(|peer| peer.status = None);
                 Err(Miss::Absent)
             }
         }

@@ -1,10 +1,11 @@
 //! This server's copy of a shard.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
-use super::lock;
+use base::sync::Mutex;
+
 use crate::catalog::Source;
 use crate::table_store::TableStore;
 
@@ -63,18 +64,18 @@ impl Replica {
     }
 
     pub(super) fn halt(&self) -> Option<String> {
-        lock(&self.halt).clone()
+        self.halt.lock().clone()
     }
 
     pub(super) fn set_halt(&self, reason: Option<String>) {
-        *lock(&self.halt) = reason;
+        *self.halt.lock() = reason;
     }
 
     pub(super) fn problem(&self) -> Option<String> {
-        lock(&self.problem).clone()
+        self.problem.lock().clone()
     }
 
     pub(super) fn set_problem(&self, problem: Option<String>) {
-        *lock(&self.problem) = problem;
+        *self.problem.lock() = problem;
     }
 }
