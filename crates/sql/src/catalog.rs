@@ -12,6 +12,7 @@ use crate::data::value::{Key, Row};
 use crate::error::{Error, Result, did_you_mean};
 use crate::formats::schema_registry::{SchemasRef, subject};
 use crate::formats::{Codec, Encoding, Format, check, codec};
+use crate::plan_version::PlanVersion;
 use crate::schema::{Column, Role, Schema, is_pseudo};
 use crate::schema_inference;
 use crate::settings::{Properties, With};
@@ -117,7 +118,7 @@ pub(crate) struct Catalog {
     /// The log format of the statement that is being replayed, if there is one.
     pub(crate) replayed_format: Option<u32>,
     /// The plan version of the query that is being replaced, whose state the new one continues.
-    pub(crate) replaced_version: Option<u32>,
+    pub(crate) replaced_version: Option<PlanVersion>,
 }
 
 impl Catalog {
@@ -131,18 +132,14 @@ impl Catalog {
     }
 
     /// The version of the rules that plan the current statement.
-    pub(crate) fn plan_version(&self) -> u32 {
+    pub(crate) fn plan_version(&self) -> PlanVersion {
         self.replaced_version.unwrap_or(match self.replayed_format {
-            Some(..6) => 1,
-            Some(6) => 2,
-            Some(7) => 3,
-            Some(8) => 4,
-            _ => crate::stored_plan::VERSION,
+            Some(..6) => PlanVersion(1),
+            Some(6) => PlanVersion(2),
+            Some(7) => PlanVersion(3),
+            Some(8) => PlanVersion(4),
+            _ => PlanVersion::LATEST,
         })
-    }
-
-    pub(crate) fn has_version_1_plan(&self) -> bool {
-        self.plan_version() == 1
     }
 
     /// The columns of a statement of log format 1 or 2 stay as they were, even duplicate or unreadable ones.
@@ -268,7 +265,7 @@ impl Catalog {
             if encoding.format.registers().is_some() && encoding.schema_id.is_none() {
                 encoding.reader_id = match self.schemas.0.latest(&subject(&topic, is_key)) {
                     // Earlier releases did not need the registry here.
-                    Err(_) if self.has_version_1_plan() => None,
+                    Err(_) if !self.plan_version().requires_latest_schema() => None,
                     latest => latest?.map(|(id, _)| id),
                 };
             }

@@ -10,7 +10,7 @@ pub(crate) mod memory;
 mod rest;
 mod run;
 mod server;
-pub(crate) mod udfs;
+mod udfs;
 
 use base::sync::Mutex;
 use cases::Case;

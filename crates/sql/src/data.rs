@@ -2,8 +2,7 @@
 
 pub(crate) mod codec;
 pub(crate) mod slab;
-pub(crate) mod sort_key;
-pub(crate) mod user_function;
 pub(crate) mod value;
 
 pub(crate) use formats::data::{cast, decimal, time, types, zone};
+pub(crate) use sql_core::data::{sort_key, user_function};

@@ -14,10 +14,6 @@ use tokio::net::TcpListener;
 use crate::error::{Error, Result};
 use crate::server::{Options, Server};
 
-/// The stack size for threads that run a server or a prompt. Syntax trees are processed recursively and may
-/// be deep.
-pub const STACK_BYTES: usize = 64 << 20;
-
 /// The running services and their addresses.
 #[derive(Clone)]
 pub struct Beside {

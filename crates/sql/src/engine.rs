@@ -12,11 +12,9 @@ use std::sync::Arc;
 use client::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::budget::Budget;
 use crate::catalog::{Catalog, Source};
 use crate::error::{Error, Result};
 use crate::formats::check;
-use crate::functions::user_defined;
 use crate::insert_values;
 use crate::schema::{Column, Role};
 use crate::settings::Properties;
@@ -25,6 +23,7 @@ use crate::syntax::expression::Expression;
 use crate::syntax::parser::{Parsed, statements};
 use crate::syntax::statement::{Constraint, Create, Kind, Query, Settings, Statement};
 use crate::syntax::variables::substitute;
+use crate::user_functions;
 
 /// The user whose ACLs and quotas apply to a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,7 +151,7 @@ impl Engine {
                 if self.sql_function(&create.name)? && !create.or_replace {
                     return Err(Error::statement(format!("Function {} already exists.", create.name)));
                 }
-                let function = user_defined::define(create, &self.catalog, sql)?;
+                let function = user_functions::define(create, &self.catalog, sql)?;
                 self.catalog.functions.insert(create.name.clone(), Arc::new(function));
                 Ok(Effect::Done("Function created".to_owned()))
             }
@@ -214,7 +213,8 @@ impl Engine {
                     false => Ok(value.clone()),
                 };
                 let values = values.iter().map(resolve).collect::<Result<Vec<_>>>()?;
-                Budget::of(&self.properties)
+                self.properties
+                    .row_budget()
                     .run(|| insert_values::record(source, columns, &values, now))?
                     .map(Effect::Insert)
             }

@@ -4,6 +4,8 @@
 //! text ──► syntax trees ──► engine (catalog, running queries) ──► streaming_query ──► a topology of `streams`
 //!               └──► pull_plan ──► pull_executor ──► `analytics`     └──► expression, functions, aggregates ──► data
 //! ```
+//! Syntax, expressions and functions are in the crate `sql_core`.
+//!
 //! Invariant: the engine has no clock, no thread and no broker. The same statements over the same records give the same results,
 //! on the test driver of `streams` as in a cluster.
 
@@ -12,50 +14,48 @@
     expect(dead_code, reason = "joins, groups and sorts are planned, but not run")
 )]
 
-mod aggregates;
 #[cfg(feature = "analytics")]
 mod analytics_errors;
-mod budget;
+#[cfg(test)]
+mod budget_tests;
 mod catalog;
-mod clock_and_random;
 #[cfg(test)]
 mod conformance_tests;
 mod data;
 mod embedded_server;
 mod engine;
-mod error;
-mod expression;
 mod formats;
-mod functions;
+mod function_reference;
 mod http_client;
 mod insert_values;
 mod json_column_inference;
-mod plan_size;
 mod processing_errors;
 pub mod prompt;
 mod pull_executor;
 mod pull_plan;
 mod schema;
 mod schema_inference;
-mod schemaless_filter;
-pub mod script;
 mod server;
 mod settings;
 mod sorted_runs;
 mod state_dir;
 mod stored_plan;
 mod streaming_query;
-mod syntax;
-mod table_functions;
 mod table_store;
 mod throttle;
+mod user_functions;
+
+use sql_core::{
+    aggregates, budget, clock_and_random, error, expression, functions, plan_size, plan_version, syntax,
+    table_functions,
+};
 
 pub use ::formats::data::value::Value;
 pub use data::types::{Field, SqlType};
-pub use embedded_server::{Beside, STACK_BYTES, beside_node, beside_node_with, registry_on_demand};
+pub use embedded_server::{Beside, beside_node, beside_node_with, registry_on_demand};
 pub use error::{Error, ErrorKind, Result};
-pub use functions::user_defined::Function;
-pub use schemaless_filter::{Candidate, Predicate};
 pub use server::{Options, Server};
+pub use sql_core::{Candidate, Predicate, STACK_BYTES, script};
+pub use user_functions::Function;
 
 const NEEDS_ANALYTICS: &str = "Standard SQL and Parquet output need a build with the feature `analytics`.";

@@ -5,20 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use base::sync::Mutex;
 
+use crate::error::shorten;
+
 const KEPT: usize = 20;
 /// The most that wait for the processing log. Others are only counted.
 const UNLOGGED_MAX: usize = 1000;
-/// Longer messages, which quote large values, are truncated.
-const TEXT_MAX: usize = 1000;
 
 /// Replaces a message for users that may not read the records that it could quote.
 pub(crate) const HIDDEN: &str = "The message is shown only to users with Read on the query's input.";
-
-/// Truncates a message, and frees the rest of its memory.
-pub(crate) fn shorten(text: &mut String) {
-    text.truncate(text.floor_char_boundary(TEXT_MAX));
-    text.shrink_to(TEXT_MAX);
-}
 
 #[derive(Debug)]
 pub(crate) struct Problem {

@@ -285,11 +285,10 @@ impl Prompt {
 
     async fn statements(&mut self, text: &str) -> Result<()> {
         let sql = substitute(text, &self.variables)?;
-        let pieces = match self.dialect {
-            Dialect::Ksql => vec![sql.to_string()],
-            Dialect::Standard => {
-                standard::split(&sql).into_iter().map(|piece| format!("{};", &sql[piece])).collect()
-            }
+        let pieces = if self.dialect == Dialect::Standard {
+            standard::split(&sql).into_iter().map(|piece| format!("{};", &sql[piece])).collect()
+        } else {
+            vec![sql.to_string()]
         };
         // A query in standard SQL is parsed by the server.
         let mut all = Vec::new();

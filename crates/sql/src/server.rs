@@ -56,9 +56,9 @@ use client::{Admin, ClientOptions, Producer, Secured, Security};
 use registry::{SchemaRegistry, Shared};
 
 use crate::error::{Error, Result};
-use crate::functions::user_defined::{Function, check_name};
 use crate::settings::{Properties, limits};
 use crate::state_dir;
+use crate::user_functions::{Function, check_name};
 use command_replay::State;
 use command_topic::Statements;
 use owners::Owners;

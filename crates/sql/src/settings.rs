@@ -6,6 +6,7 @@ pub(crate) mod session_limits;
 
 use std::collections::BTreeMap;
 
+use crate::budget::Budget;
 use crate::catalog::{TimestampColumn, Windowing};
 use crate::error::{Error, Result, did_you_mean};
 use crate::formats::{Encoding, Format, Nulls};
@@ -40,6 +41,10 @@ impl Properties {
 
     pub(crate) fn limit(&self, (name, default, _): limits::Limit) -> u64 {
         self.get(name).and_then(|text| text.trim().parse().ok()).unwrap_or(default)
+    }
+
+    pub(crate) fn row_budget(&self) -> Budget {
+        Budget::new(self.limit(limits::ROW_MEMORY) as usize)
     }
 
     pub(crate) fn is(&self, name: &str, default: bool) -> bool {

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+use crate::plan_version::PlanVersion;
 use crate::syntax::statement::WindowKind;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -44,15 +45,6 @@ pub(crate) fn aggregation(calls: &[String], groups: &[String], window: Option<Wi
     format!("{}{by}{}", calls.join(", "), window.unwrap_or_default())
 }
 
-/// The version of the planning rules. A change that renames a store or an internal topic needs a new version, and must leave the
-/// rules of the older versions in place.
-///
-/// Version 2 repartitions every input of a store, has three-valued logic and checked integers, and deletes empty groups. Version 3 has
-/// exact sums over tables, orders a key's updates across partitions, and keeps state that waits for time in one partition. Version 4
-/// checks the expressions of joins for overflow, orders updates by their record timestamps, and pins the partitions of a table's keys.
-/// Version 5 numbers the rows of sessions from a store, not from the clock.
-pub(crate) const VERSION: u32 = 5;
-
 /// The plan of a persistent query, as it is stored with its statement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoredPlan {
@@ -80,7 +72,7 @@ impl StoredPlan {
         state.sort();
         state.dedup();
         Self {
-            version: planned.version,
+            version: planned.version.0,
             queries_before,
             operators: outline.to_string().lines().map(str::to_owned).collect(),
             state,
@@ -89,9 +81,10 @@ impl StoredPlan {
 
     /// Checks that the statement, as it was just planned, continues with the state of this plan.
     pub(crate) fn check_continued_by(&self, current: &Self) -> Result<()> {
-        if self.version > VERSION {
+        let PlanVersion(latest) = PlanVersion::LATEST;
+        if self.version > latest {
             return Err(Error::statement(format!(
-                "Its plan has version {}, and this server knows {VERSION}. Upgrade the server.",
+                "Its plan has version {}, and this server knows {latest}. Upgrade the server.",
                 self.version
             )));
         }

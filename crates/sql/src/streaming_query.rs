@@ -39,7 +39,7 @@ use crate::catalog::{Catalog, Source, Windowing};
 use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::Compiled;
-use crate::functions::user_defined::fingerprints;
+use crate::plan_version::PlanVersion;
 use crate::processing_errors::Problems;
 use crate::schema::Schema;
 use crate::settings::Properties;
@@ -47,6 +47,7 @@ use crate::stored_plan::Step;
 use crate::syntax::expression::Expression;
 use crate::syntax::statement::{Create, Emit, From, Kind, Query, Relation as Named, SelectItem};
 use crate::throttle::Throttle;
+use crate::user_functions::fingerprints;
 pub(crate) use name_resolution::{Part, Scope, Slot};
 use plan::{KeyColumn, Node, Relation};
 use projection::Projection;
@@ -72,8 +73,7 @@ pub(crate) enum Target<'a> {
 /// A query that is ready to run.
 #[derive(Clone)]
 pub(crate) struct Planned {
-    /// See [`crate::stored_plan::VERSION`].
-    pub(crate) version: u32,
+    pub(crate) version: PlanVersion,
     pub(crate) topology: Topology,
     /// A stream that other queries read stays in timestamp order.
     pub(crate) output_order: streams::OutputOrder,
@@ -125,7 +125,7 @@ struct Guard {
     problems: Arc<Problems>,
     /// Whether the query's result is a table, which is known once it is planned.
     computes_table: Arc<AtomicBool>,
-    plan_version: u32,
+    plan_version: PlanVersion,
 }
 
 impl Guard {
@@ -166,7 +166,7 @@ impl Guard {
 
     /// Returns the key with these columns. State finds keys by their bytes, so equal numbers must have equal bits.
     fn key(&self, mut columns: Vec<Value>) -> Key {
-        if self.plan_version >= 3 {
+        if self.plan_version.normalizes_keys() {
             columns.iter_mut().for_each(crate::data::value::normalize);
         }
         Key::of(columns)
@@ -202,7 +202,7 @@ pub(crate) fn plan(
         notes: BTreeSet::new(),
         merges_partitions: false,
         guard: Guard {
-            budget: Budget::of(properties),
+            budget: properties.row_budget(),
             problems: Arc::default(),
             computes_table: Arc::default(),
             plan_version: catalog.plan_version(),
@@ -299,7 +299,7 @@ impl Planner<'_> {
         let mut relation = self.joined(query, &[named, &query.named].concat())?;
         // Its store would hold a second copy of the first rows, only so that WHERE could see what they replace.
         if let Node::Materialize(_, store) = &mut *relation.node
-            && self.catalog.plan_version() >= 3
+            && self.catalog.plan_version().skips_first_rows_store()
             && ranking::keeps_all_first_rows(query)
         {
             *store = None;
@@ -428,7 +428,10 @@ impl Planner<'_> {
 
     /// An old row is evaluated again to retract it, so the expression must give the same result each time.
     fn check_repeatable(&self, expression: &Expression, clause: &str) -> Result<()> {
-        match expression.volatile_call().filter(|_| self.catalog.plan_version() >= 4) {
+        match expression
+            .volatile_call()
+            .filter(|_| self.catalog.plan_version().refuses_volatile_retractions())
+        {
             None => Ok(()),
             Some(name) => Err(Error::statement(format!(
                 "{clause} cannot call {name}: its result changes, so updated and deleted rows would stay. Call it in the \

@@ -2,8 +2,8 @@
 
 use serde_json::{Value as Json, json};
 use service::http::{Method, Response};
-use sql::script::Dialect;
-pub use sql::script::Effect;
+use sql_core::script::Dialect;
+pub use sql_core::script::Effect;
 
 use crate::Service::Sql;
 use crate::session::items;
@@ -14,8 +14,9 @@ use crate::{Error, Result, Session};
 /// # Errors
 /// A syntax error, with its line.
 pub fn split(script: &str) -> Result<Vec<(String, Effect)>> {
-    sql::script::split(script).or_else(|_| {
-        sql::script::split(&format!("{script}\n;")).map_err(|error| Error::invalid(error.explain(script)))
+    sql_core::script::split(script).or_else(|_| {
+        sql_core::script::split(&format!("{script}\n;"))
+            .map_err(|error| Error::invalid(error.explain(script)))
     })
 }
 
@@ -24,9 +25,9 @@ pub fn split(script: &str) -> Result<Vec<(String, Effect)>> {
 /// # Errors
 /// An unknown dialect, or a syntax error.
 pub fn split_in(dialect: Option<&str>, script: &str) -> Result<Vec<(String, Effect)>> {
-    let invalid = |error: sql::Error| Error::invalid(error.explain(script));
+    let invalid = |error: sql_core::Error| Error::invalid(error.explain(script));
     match dialect.map(str::parse).transpose().map_err(invalid)? {
-        Some(Dialect::Standard) => sql::script::split_standard(script).map_err(invalid),
+        Some(Dialect::Standard) => sql_core::script::split_standard(script).map_err(invalid),
         _ => split(script),
     }
 }
@@ -59,7 +60,7 @@ pub async fn catalog(session: &Session) -> Result<Json> {
         let columns = items(&source["fields"]).iter().map(|field| json!({"name": field["name"], "type": field["schema"]["type"]}));
         json!({"name": source["name"], "type": source["type"], "topic": source["topic"], "columns": columns.collect::<Json>()})
     });
-    Ok(json!({"sources": sources.collect::<Json>(), "functions": sql::script::function_names()}))
+    Ok(json!({"sources": sources.collect::<Json>(), "functions": sql_core::script::function_names()}))
 }
 
 /// Lists the persistent queries with their state and last error.

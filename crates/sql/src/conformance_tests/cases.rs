@@ -53,6 +53,7 @@ impl Case {
 
 /// All cases of a folder, one for each format that they name.
 pub(super) fn load(folder: &str) -> Vec<Case> {
+    super::udfs::register();
     let entries = std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{folder}: {error}"));
     let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.sort();

@@ -9,11 +9,17 @@ use crate::data::value::Value;
 use crate::functions::{Call, Evaluate, Function, Nulls};
 use crate::table_functions::TableFunction;
 
+pub(super) fn register() {
+    crate::functions::register_for_tests(SCALARS);
+    crate::aggregates::register_for_tests(AGGREGATES);
+    crate::table_functions::register_for_tests(TABLE_FUNCTIONS);
+}
+
 const fn scalar(name: &'static str, signatures: &'static str, evaluate: Evaluate) -> Function {
     Function { name, signatures, about: "", nulls: Nulls::Seen, evaluate }
 }
 
-pub(crate) const SCALARS: &[Function] = &[
+const SCALARS: &[Function] = &[
     scalar("WHENCONDITION", "(BOOLEAN, BOOLEAN) -> BOOLEAN", if_expected),
     scalar("WHENRESULT", "(INT, BOOLEAN) -> INT", if_expected),
     scalar("BAD_UDF", "(BOOLEAN) -> INT; (INT) -> STRING", |call| match call.arguments[0] {
@@ -50,7 +56,7 @@ fn name_of_overload(call: &Call<'_>) -> Result<Value, String> {
     })
 }
 
-pub(crate) const TABLE_FUNCTIONS: &[(&str, &str, TableFunction)] = &[
+const TABLE_FUNCTIONS: &[(&str, &str, TableFunction)] = &[
     ("TEST_UDTF", "(DECIMAL) -> DECIMAL(30, 10); (T) -> T; (A, B, C, D, E, F, G) -> STRING", |call| {
         let texts = call.arguments.iter().zip(call.kinds.iter().flatten()).map(first_as_text);
         Ok(if call.has(1) { texts.collect() } else { call.arguments.to_vec() })
@@ -81,7 +87,7 @@ const fn aggregate(
 /// More columns than any case passes.
 const VARIADIC: usize = 100;
 
-pub(crate) const AGGREGATES: &[Definition] = &[
+const AGGREGATES: &[Definition] = &[
     aggregate("VAR_ARG", "(BIGINT) -> BIGINT; (BIGINT, STRING...) -> BIGINT", VARIADIC, total),
     aggregate("MULTI_ARG", "(BIGINT, STRING, INT, STRING...) -> BIGINT", 2, total),
     aggregate("FOUR_ARG", "(BIGINT, STRING, STRING, STRING, INT, STRING...) -> BIGINT", 4, total),

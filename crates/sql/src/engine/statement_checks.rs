@@ -47,7 +47,7 @@ _ => None,
                 )));
             }
         }
-        if create.query.is_none() && self.catalog.plan_version() >= 3 {
+        if create.query.is_none() && self.catalog.plan_version().validates_windows() {
             if source.windowing.is_some() && source.schema.keys().is_empty() {
                 return Err(Error::statement("Windowed sources require a key column."));
             }

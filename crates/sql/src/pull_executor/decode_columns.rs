@@ -233,7 +233,7 @@ impl<'a> ColumnDecoder<'a> {
             (Ok(row), _) => append_row(row, self.slots, size(record), rows),
             (Err(reason), Some(skipped)) => skipped.add_unreadable(&self.scan.source.topic, reason),
             (Err(mut reason), None) => {
-                crate::processing_errors::shorten(&mut reason);
+                crate::error::shorten(&mut reason);
                 return Err(Error::statement(format!(
                     "Cannot decode the record at {reason}. To leave such records out: SET '{SKIP_UNDECODABLE}' = 'true'"
                 )));

@@ -520,7 +520,7 @@ pub(super) async fn start(
         .client(super::client_of(options))
         .threads(1)
         .task_colocation(true)
-        .decompression_limit(crate::budget::Budget::of(properties).bytes())
+        .decompression_limit(properties.row_budget().bytes())
         .output_order(planned.output_order)
         .state_dir(&options.state_dir)
         .state_subdirectory(state_dir::name(id))

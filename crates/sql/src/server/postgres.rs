@@ -21,7 +21,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::sync::{Mutex, MutexGuard};
+use base::sync::Mutex;
 use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::response::ErrorResponse;
 use service::http::{Access, LoginBudget};
@@ -103,14 +103,7 @@ impl From<Rejection> for Failure {
 }
 
 /// The connections, by the process id and secret with which a client cancels their query.
-#[derive(Default)]
-struct Cancellations(Mutex<HashMap<(i32, i32), Arc<Notify>>>);
-
-impl Cancellations {
-    fn lock(&self) -> MutexGuard<'_, HashMap<(i32, i32), Arc<Notify>>> {
-        self.0.lock()
-    }
-}
+type Cancellations = Mutex<HashMap<(i32, i32), Arc<Notify>>>;
 
 /// Serves connections until the future is dropped.
 pub(super) async fn serve(server: Server, listener: TcpListener, access: Arc<Access>, dialect: Dialect) {

@@ -99,7 +99,7 @@ impl Server {
                         _ => &[],
                     }));
                 tenant
-                    .evaluate(is_brief, || run_inline(&plan, &fetched, &problems, Budget::of(properties)))
+                    .evaluate(is_brief, || run_inline(&plan, &fetched, &problems, properties.row_budget()))
                     .await?
             }
             None => None,
@@ -206,7 +206,7 @@ impl Server {
         for scan in plan.scans() {
             cluster.check_topic(&scan.source).await?;
         }
-        let budget = Budget::of(properties);
+        let budget = properties.row_budget();
         let run = move || {
             let client = cluster.clone();
             let resources = Resources {

@@ -71,7 +71,7 @@ impl Server {
                     .collect(),
             )?;
             let ((sender, rows), problems) = (mpsc::channel(WAITING), Arc::<Problems>::default());
-            let (server, budget) = (self.clone(), Budget::of(&engine.properties));
+            let (server, budget) = (self.clone(), engine.properties.row_budget());
             let follower = Follower {
                 server,
                 topic,

@@ -16,10 +16,10 @@ use super::{
 };
 use crate::engine::{Effect, Engine, Owner, Persistent};
 use crate::error::{Error, ErrorKind, Result};
-use crate::functions::user_defined::Function;
 use crate::settings::{With, property_validation, session_limits};
 use crate::syntax::statement::Statement;
 use crate::throttle::record_size;
+use crate::user_functions::Function;
 
 /// The most bytes in the names and values of a session's properties. They are stored with each of its statements.
 const PROPERTY_BYTES_MAX: usize = 64 << 10;

@@ -22,7 +22,6 @@ use super::query_dispatch::StandardRequest;
 use super::results::{Found, Results, WAITING};
 use super::session::Session;
 use crate::analytics_errors::{from_analytics, to_analytics};
-use crate::budget::Budget;
 use crate::error::Result;
 use crate::processing_errors::Problems;
 use crate::pull_executor::Stop;
@@ -66,7 +65,7 @@ impl Server {
         let ((sender, readers), problems) = (mpsc::channel(1), Arc::<Problems>::default());
         let limits = Limits {
             memory: admission.memory,
-            value_bytes: Budget::of(&engine.properties).bytes(),
+            value_bytes: engine.properties.row_budget().bytes(),
             spill_bytes: admission.spill_bytes,
             spill_directory: self.0.tables.spill_directory(),
             threads: admission.threads,

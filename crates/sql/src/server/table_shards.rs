@@ -29,7 +29,6 @@ use replica::Replica;
 use tokio::sync::Notify;
 
 use super::command_replay::State;
-use crate::budget::Budget;
 use crate::catalog::Source;
 use crate::error::{Error, Result};
 use crate::settings::{Properties, limits};
@@ -134,7 +133,7 @@ impl Tables {
             replicas: Mutex::default(),
             leases: Mutex::default(),
             status: Mutex::default(),
-            followers: Followers::start(client, Budget::of(properties), halts.clone(), wake.clone()).await?,
+            followers: Followers::start(client, properties.row_budget(), halts.clone(), wake.clone()).await?,
             halts,
             wake,
         }))

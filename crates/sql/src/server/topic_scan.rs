@@ -10,7 +10,6 @@ use client::{AutoOffsetReset, Consumer, ConsumerRecord, IsolationLevel, TopicPar
 use security::quota::QuotaType;
 
 use super::{Server, unreachable};
-use crate::budget::Budget;
 use crate::error::{Error, Result};
 use crate::pull_executor::RawRecord;
 use crate::streaming_query::Place;
@@ -46,7 +45,7 @@ impl TopicScan {
         (options.max_poll_records, options.fetch_max_bytes) =
             (quotas.records_per_poll().unwrap_or(2000), 8 << 20);
         let consumer = options.build().await.map_err(unreachable)?;
-        consumer.limit_decompression(Budget::of(&server.0.properties).bytes());
+        consumer.limit_decompression(server.0.properties.row_budget().bytes());
         Ok(Self { consumer, open: Ranges::new(), quotas: quotas.clone() })
     }
 

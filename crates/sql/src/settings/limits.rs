@@ -1,5 +1,7 @@
 //! The numeric properties that limit queries, each with its default and its least value.
 
+use crate::budget;
+
 pub(crate) type Limit = (&'static str, u64, u64);
 
 pub(crate) const MEMORY: Limit = ("ksql.query.pull.memory.bytes", 64 << 20, 64 << 10);
@@ -8,7 +10,7 @@ pub(crate) const THREADS: Limit = ("ksql.query.pull.threads", 8, 1);
 pub(crate) const CONCURRENCY: Limit = ("ksql.query.pull.max.concurrent.requests", 64, 1);
 pub(crate) const TABLE_REPLICAS: Limit = ("ksql.query.pull.table.replicas", 2, 1);
 
-pub(crate) const ROW_MEMORY: Limit = ("ksql.query.row.memory.bytes", 64 << 20, 64 << 10);
+pub(crate) const ROW_MEMORY: Limit = (budget::PROPERTY, budget::BYTES_DEFAULT as u64, 64 << 10);
 pub(crate) const USER_PERSISTENT: Limit = ("ksql.user.max.persistent.queries", 20, 0);
 pub(crate) const USER_CONCURRENCY: Limit = ("ksql.user.max.concurrent.queries", 16, 1);
 

@@ -137,7 +137,8 @@ impl Grouping {
         }
         // A group exists only while it has rows.
         let mut has_rows = None;
-        if rows == Input::Updates && query.group_by.is_some() && !catalog.has_version_1_plan() {
+        if rows == Input::Updates && query.group_by.is_some() && catalog.plan_version().deletes_empty_groups()
+        {
             let count = Expression::Call {
                 name: "COUNT".to_owned(),
                 arguments: vec![Expression::Star],
@@ -235,7 +236,11 @@ impl Planner<'_> {
         query: &Query,
         is_client: bool,
     ) -> Result<(Relation, Projection)> {
-        query.window.filter(|_| self.catalog.plan_version() >= 3).map_or(Ok(()), check_window)?;
+        if let Some(window) = query.window
+            && self.catalog.plan_version().validates_windows()
+        {
+            check_window(window)?;
+        }
         let (input, mut names) = (&relation.output, relation.output.scope.clone());
         add_window_bounds(&mut names, query);
         let free_names = is_client || query.window.is_some();
@@ -272,7 +277,7 @@ impl Planner<'_> {
         self.row_rules.extend((query.emit == Some(Emit::Final)).then(|| "EMIT FINAL".to_owned()));
         let (by, calls) = shown.split_at(groups.len());
         let name = self.next_name("Aggregate");
-        let is_first = name == "Aggregate-1" || self.catalog.has_version_1_plan();
+        let is_first = name == "Aggregate-1" || !self.catalog.plan_version().numbers_aggregate_stores();
         let operator = Aggregation {
             groups: groups.iter().map(|group| names.compile(group)).collect::<Result<_>>()?,
             totals: Arc::new(totals),
@@ -281,7 +286,8 @@ impl Planner<'_> {
             store: format!("{}-Materialize", if is_first { "Aggregate" } else { &name }),
         };
         let keyed = if input.is_table() { relation } else { self.keyed_for_grouping(relation, &groups)? };
-        let is_gathered = query.emit == Some(Emit::Final) && self.catalog.plan_version() >= 3;
+        let is_gathered =
+            query.emit == Some(Emit::Final) && self.catalog.plan_version().waits_in_one_partition();
         let keyed = if is_gathered { self.in_partition_of_key(keyed, Route::OnePartition) } else { keyed };
         let mut result = keyed.then(|input| Node::Aggregate(input, operator));
         let output = &mut result.output;

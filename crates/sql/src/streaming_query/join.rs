@@ -155,10 +155,10 @@ impl Planner<'_> {
         if !is_legacy && !is_foreign {
             check_windows(left, right)?;
         }
-        if self.catalog.plan_version() >= 3 && left.windowing.is_some() && !is_foreign {
+        if self.catalog.plan_version().validates_windows() && left.windowing.is_some() && !is_foreign {
             check_window_equalities(left, right, &scope, &mut residual, join.kind)?;
         }
-        if is_left_key && !self.catalog.has_version_1_plan() {
+        if is_left_key && self.catalog.plan_version().checks_optional_join_keys() {
             // The record has a key also where this column of an earlier outer join is null.
             let optional = left.keys.iter().zip(&of_left).filter(|(key, value)| key.optional.contains(value));
             residual
@@ -180,7 +180,7 @@ impl Planner<'_> {
         let mut route = plan::Route::ByKey;
         if let Method::Within(within) = &mut method
             && join.kind != JoinKind::Inner
-            && self.catalog.plan_version() >= 3
+            && self.catalog.plan_version().waits_in_one_partition()
         {
             self.notes.extend(within.grace.is_none().then_some(DEFAULT_GRACE));
             (within.grace, route) = (within.grace.or(Some(GRACE)), plan::Route::OnePartition);
@@ -190,7 +190,7 @@ impl Planner<'_> {
             self.notes.extend(join_time::lookup_note(&self.reads));
         }
         let (time_spread, delay) = match &mut method {
-            Method::Within(within) if self.catalog.plan_version() >= 4 => {
+            Method::Within(within) if self.catalog.plan_version().widens_join_windows() => {
                 join_time::widen(within, join.kind, left, right, GRACE)
             }
             _ => (left.time_spread, left.delay),
@@ -226,7 +226,7 @@ impl Planner<'_> {
             if is_foreign { left.placement.clone() } else { Some(placement::common(both[0], both[1])) };
         let mut routes = [None, None];
         match &placement {
-            _ if !self.catalog.has_version_1_plan() => {}
+            _ if self.catalog.plan_version().repartitions_store_inputs() => {}
             // Subscriptions are sent to the partition that the right table's key format gives.
             _ if is_foreign => right.placement.iter().for_each(Placement::rely_on),
             Some(target) => {
@@ -242,14 +242,14 @@ impl Planner<'_> {
             time: Time::Derived,
             time_spread,
             delay,
-            is_unordered: is_foreign && self.catalog.plan_version() >= 4
+            is_unordered: is_foreign && self.catalog.plan_version().has_unordered_foreign_key_joins()
                 || left.is_unordered
                 || right.is_unordered,
             is_partitioned: false,
             ..left.clone()
         };
         let checks_foreign_key = is_foreign
-            && self.catalog.plan_version() >= 4
+            && self.catalog.plan_version().checks_join_overflow()
             && of_left.iter().any(|one| !matches!(one, Expression::Slot(_)));
         // A new key step counts them itself.
         for (side, _) in
@@ -257,17 +257,20 @@ impl Planner<'_> {
         {
             side.count_null_values();
         }
-        let sides = match self.catalog.has_version_1_plan() {
-            true => [left_input, right_input],
-            false => [
+        let sides = if self.catalog.plan_version().repartitions_store_inputs() {
+            [
                 self.keyed_for_join(left_input, new_keys[0], route)?,
                 self.keyed_for_join(right_input, new_keys[1], route)?,
-            ],
+            ]
+        } else {
+            [left_input, right_input]
         };
         output.partitioning = sides[0].output.partitioning;
         let (filter, residual) =
             if join.kind == JoinKind::Inner { (residual, None) } else { (None, residual) };
-        let has_store = is_foreign && join.kind == JoinKind::Inner && !self.catalog.has_version_1_plan();
+        let has_store = is_foreign
+            && join.kind == JoinKind::Inner
+            && self.catalog.plan_version().stores_foreign_key_joins();
         let result_store = has_store.then(|| self.next_name("Join"));
         let node = Node::Join(Box::new(Join {
             sides,

@@ -35,7 +35,7 @@ impl Residual {
         let outcome = self.guard.budget.run(|| self.condition.holds(&pair.0));
         self.guard.problems.collect();
         match outcome {
-            Err(exceeded) if exceeded.is_overflow() && self.guard.plan_version >= 4 => {
+            Err(exceeded) if exceeded.is_overflow() && self.guard.plan_version.checks_join_overflow() => {
                 self.has_overflowed.store(true, Ordering::Relaxed);
                 true
             }
@@ -45,7 +45,7 @@ impl Residual {
 
     /// Adds the step that stops the query at such a pair, or skips the pair if the result is a stream.
     pub(super) fn checked(self: Arc<Self>, joined: Flow) -> Flow {
-        if self.guard.plan_version < 4 {
+        if !self.guard.plan_version.checks_join_overflow() {
             return joined;
         }
         joined.filtered(move |row| {

@@ -59,7 +59,7 @@ pub(super) fn keys(serde: SerdeRef<Key>, sink: &Source, guard: &Guard) -> SerdeR
     Arc::new(Keys {
         serde,
         format: sink.key.format,
-        skips: sink.kind == Kind::Table && guard.plan_version >= 4,
+        skips: sink.kind == Kind::Table && guard.plan_version.skips_lost_null_keys(),
         problems: guard.problems.clone(),
     })
 }

@@ -92,7 +92,11 @@ impl Scope {
         catalog: &Catalog,
     ) -> Result<Expression> {
         let resolved = self.resolve_inside(expression, clause, catalog, &[])?;
-        Ok(if catalog.has_version_1_plan() { resolved.with_version_1_rules() } else { resolved })
+        Ok(if catalog.plan_version().has_standard_operators() {
+            resolved
+        } else {
+            resolved.with_version_1_rules()
+        })
     }
 
     /// Compiles a resolved expression.

@@ -21,9 +21,9 @@ pub(super) enum Partitioning {
 impl Planner<'_> {
     /// Repartitions records by the key that they have, unless they are in its partition.
     pub(super) fn in_partition_of_key(&mut self, relation: Relation, route: Route) -> Relation {
-        let route = if self.catalog.plan_version() >= 3 { route } else { Route::ByKey };
+        let route = if self.catalog.plan_version().routes_repartitions() { route } else { Route::ByKey };
         if relation.output.partitioning == Partitioning::ByKey && route != Route::OnePartition
-            || self.catalog.has_version_1_plan()
+            || !self.catalog.plan_version().repartitions_store_inputs()
         {
             return relation;
         }
@@ -40,8 +40,8 @@ impl Planner<'_> {
     /// Makes a table of the updates in a relation.
     pub(super) fn materialized(&mut self, mut updates: Relation, store: String, is_source: bool) -> Relation {
         // Two producers, or one before and after partitions were added, can write one key to two partitions.
-        self.merges_partitions |=
-            updates.output.partitioning == Partitioning::Unknown && !self.catalog.has_version_1_plan();
+        self.merges_partitions |= updates.output.partitioning == Partitioning::Unknown
+            && self.catalog.plan_version().repartitions_store_inputs();
         updates =
             self.in_partition_of_key(updates, if is_source { Route::LatestUpdates } else { Route::ByKey });
         updates.then(|input| Node::Materialize(input, Some(store)))
@@ -51,7 +51,7 @@ impl Planner<'_> {
     pub(super) fn keyed_for_grouping(&self, mut stream: Relation, groups: &[Expression]) -> Result<Relation> {
         let output = &stream.output;
         let is_key = output.has_keys(groups) && output.windowing.is_none();
-        if is_key && self.catalog.has_version_1_plan() {
+        if is_key && !self.catalog.plan_version().repartitions_store_inputs() {
             output.placement.iter().for_each(super::placement::Placement::group_in_place);
             stream.count_null_values();
             return Ok(stream);

@@ -347,9 +347,10 @@ pub(super) fn project(
     is_client: bool,
 ) -> Result<Projection> {
     let items = items(&relation.scope, relation.new_keys(), select, catalog, is_client, is_client)?;
-    let (keys, items) = match catalog.plan_version() >= 3 && !is_client {
-        true => without_optional_keys(relation.keys.clone(), items),
-        false => (relation.keys.clone(), items),
+    let (keys, items) = if catalog.plan_version().tracks_optional_keys() && !is_client {
+        without_optional_keys(relation.keys.clone(), items)
+    } else {
+        (relation.keys.clone(), items)
     };
     assemble(items, &keys, &relation.scope.kinds(), &relation.scope, is_client)
 }

@@ -157,7 +157,8 @@ pub(super) fn partitioned(
     let keys = keys.map(|key| relation.output.scope.resolve(key, "PARTITION BY", catalog));
     let keys = keys.collect::<Result<Vec<_>>>()?;
     let mut columns = relation.output.keys.iter().zip(&keys);
-    let may_be_null = guard.plan_version >= 3 && columns.any(|(column, key)| column.optional.contains(key));
+    let may_be_null = guard.plan_version.tracks_optional_keys()
+        && columns.any(|(column, key)| column.optional.contains(key));
     if !keys.is_empty() && relation.output.has_keys(&keys) && !may_be_null {
         return Ok(relation);
     }

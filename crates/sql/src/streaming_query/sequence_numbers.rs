@@ -17,7 +17,7 @@ pub(super) fn append(
     aggregate_store: &str,
     arguments: impl Fn(&Row) -> Result<Row, BoxError> + Send + Sync + 'static,
 ) -> KStream<Key, Row> {
-    if builder.guard.plan_version < 5 {
+    if !builder.guard.plan_version.stores_sequence_numbers() {
         return stream.try_map_values(move |row| Ok(numbered(arguments(row)?, next_from_clock())));
     }
     let (store, arguments) = (format!("{aggregate_store}-Sequence"), Arc::new(arguments));

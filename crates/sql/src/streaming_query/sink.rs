@@ -120,12 +120,12 @@ impl Planner<'_> {
                         source.name
                     )));
                 }
-                if self.catalog.plan_version() >= 3 {
+                if self.catalog.plan_version().validates_windows() {
                     check_windows(relation.output.windowing, &source)?;
                 }
                 let schema = projection.schema();
                 let casts = adapted(&schema, &source.schema)?;
-                if self.catalog.plan_version() >= 4 {
+                if self.catalog.plan_version().refuses_rounding_inserts() {
                     check_not_rounded(&schema, &source.schema)?;
                 }
                 let stream = results(builder, relation, projection)?;
@@ -185,7 +185,9 @@ impl Planner<'_> {
         let pinned_partitions =
             (self.catalog.sources.get(&create.name).and_then(|replaced| replaced.pinned_partitions))
                 .or(self.catalog.partitions.get(&topic).copied())
-                .filter(|_| create.kind == Kind::Table && self.catalog.plan_version() >= 4);
+                .filter(|_| {
+                    create.kind == Kind::Table && self.catalog.plan_version().pins_table_partitions()
+                });
         let number = |name: &str| with.number(name);
         Ok(self.catalog.with_length_prefix(Source {
             id: self.catalog.id_of(&create.name),

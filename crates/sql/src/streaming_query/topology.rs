@@ -89,7 +89,8 @@ impl Builder {
         stream: &KStream<Key, Row>,
         topic: Repartitioned,
     ) -> KStream<Key, Row> {
-        let keys = if self.guard.plan_version >= 3 { normalizing_keys() } else { Key::default_serde() };
+        let keys =
+            if self.guard.plan_version.normalizes_keys() { normalizing_keys() } else { Key::default_serde() };
         stream.with_key_serde(keys).repartition(topic)
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn latest_updates(
 ) -> KStream<Key, Row> {
     let store = format!("{name}-Order");
     builder.streams.add_state_store(StoreBuilder::key_value(&store));
-    let has_timestamp = builder.guard.plan_version >= 4;
+    let has_timestamp = builder.guard.plan_version.orders_updates_by_timestamp();
     let updates = builder.repartitioned(
         &updates.process_values(move || AddPartition { has_timestamp }, &[]),
         Repartitioned::named(name),

@@ -150,7 +150,7 @@ pub fn run(arguments: &[String], serve: Serve) -> ExitCode {
     let cli = Cli::parse_from(["ottla"].into_iter().chain(arguments.iter().map(String::as_str)));
     // A filter is a tree that may be deep.
     #[cfg(feature = "services")]
-    let stack_bytes = sql::STACK_BYTES;
+    let stack_bytes = sql_core::STACK_BYTES;
     #[cfg(not(feature = "services"))]
     let stack_bytes = 8 << 20;
     let thread = std::thread::Builder::new().stack_size(stack_bytes).spawn(move || dispatch(cli, serve));

@@ -1,7 +1,7 @@
 //! Tests records against a SQL condition.
 
 use client::ConsumerRecord;
-use sql::{Candidate, Predicate};
+use sql_core::{Candidate, Predicate};
 
 use crate::{Error, Result};
 

@@ -11,7 +11,7 @@ use super::{entity, schema};
 use crate::catalog::Source;
 use crate::engine::{Effect, Persistent};
 use crate::error::{Error, Result};
-use crate::functions::reference::{self, Entry};
+use crate::function_reference::{self, Entry};
 use crate::processing_errors::HIDDEN;
 use crate::schema::{Role, Schema};
 use crate::server::query_dispatch::Explained;
@@ -142,7 +142,7 @@ pub(super) async fn all(
 pub(super) fn function(server: &Server, name: &str, text: &str) -> Result<Json> {
     let name = name.to_uppercase();
     let found = server
-        .read(|state| reference::all(&state.engine.catalog))
+        .read(|state| function_reference::all(&state.engine.catalog))
         .into_iter()
         .find(|entry| entry.name == name);
     let Entry { signatures, about, kind, .. } =

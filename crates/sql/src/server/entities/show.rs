@@ -14,7 +14,7 @@ use super::super::{Server, unreachable};
 use super::{entity, schema};
 use crate::catalog::Source;
 use crate::error::{Error, Result};
-use crate::functions::reference;
+use crate::function_reference;
 use crate::syntax::statement::{Kind, Show};
 
 fn listed(source: &Source) -> Json {
@@ -86,7 +86,7 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
             Ok(entity("properties", text, &fields))
         }
         Show::Functions => {
-            let entries = server.read(|state| reference::all(&state.engine.catalog)).into_iter();
+            let entries = server.read(|state| function_reference::all(&state.engine.catalog)).into_iter();
             let mut all: Vec<Json> = entries
                 .map(|one| json!({"name": one.name, "type": one.kind, "category": one.category}))
                 .collect();

@@ -16,10 +16,10 @@ use super::startup::{Client, Outgoing};
 use super::{Failure, PROTOCOL_VIOLATION, QUERY_CANCELED, Result, SERVER_VERSION, pg_catalog};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
-use crate::functions::user_defined::Function;
 use crate::script::Dialect;
 use crate::server::Server;
 use crate::server::session::Session;
+use crate::user_functions::Function;
 
 /// The most prepared statements and portals of a connection.
 const NAMES_MAX: usize = 1000;
@@ -241,10 +241,12 @@ impl Connection {
 
     async fn simple_query(&mut self, sql: &str) -> Result<()> {
         sql.clone_into(&mut self.sql);
-        let mut pieces = match self.dialect {
-            Dialect::Standard => crate::syntax::standard::split(sql),
-            Dialect::Ksql if pg_catalog::is_catalog_query(sql) => Vec::new(),
-            Dialect::Ksql => crate::syntax::parser::split(sql)?,
+        let mut pieces = if self.dialect == Dialect::Standard {
+            crate::syntax::standard::split(sql)
+        } else if pg_catalog::is_catalog_query(sql) {
+            Vec::new()
+        } else {
+            crate::syntax::parser::split(sql)?
         };
         if pieces.len() < 2 {
             pieces = std::iter::once(0..sql.len()).collect();

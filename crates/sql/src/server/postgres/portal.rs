@@ -66,12 +66,11 @@ impl Prepared {
                 let kind = kind_of(*oid).map_or("value", |kind| type_of(&kind).name);
                 Failure::new("22P02", format!("parameter ${} is not a valid {kind}", index + 1))
             };
-            match dialect {
-                Dialect::Ksql => parameters.push(values::decode(*oid, bytes, is_binary).ok_or_else(invalid)?),
-                Dialect::Standard => {
-                    let text = bytes.map(|bytes| parameter_text(*oid, bytes, is_binary).ok_or_else(invalid));
-                    arguments.push((*oid, text.transpose()?));
-                }
+            if dialect == Dialect::Standard {
+                let text = bytes.map(|bytes| parameter_text(*oid, bytes, is_binary).ok_or_else(invalid));
+                arguments.push((*oid, text.transpose()?));
+            } else {
+                parameters.push(values::decode(*oid, bytes, is_binary).ok_or_else(invalid)?);
             }
         }
         let command = parse(&self.sql, parameters.clone(), dialect)?;
@@ -87,10 +86,7 @@ impl Prepared {
 }
 
 fn parse(sql: &str, parameters: Vec<Expression>, dialect: Dialect) -> Result<Command> {
-    match dialect {
-        Dialect::Ksql => command::parse(sql, parameters),
-        Dialect::Standard => standard_command::parse(sql),
-    }
+    if dialect == Dialect::Standard { standard_command::parse(sql) } else { command::parse(sql, parameters) }
 }
 
 impl Portal {

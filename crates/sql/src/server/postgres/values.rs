@@ -283,7 +283,7 @@ mod tests {
                 encode(&mut bytes, &value, &kind, is_binary);
                 let literal = decode(type_of(&kind).oid, Some(&bytes), is_binary).unwrap();
                 assert_eq!(
-                    display(&crate::expression::compile_constant(&literal).unwrap().evaluate(&[])),
+                    display(&crate::expression::compile(&literal, &[]).unwrap().evaluate(&[])),
                     display(&value)
                 );
             }

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use super::super::session::Session;
 use super::super::{Server, unreachable};
 use super::responses::{Answer, Failure, JSON, read, streamed};
-use crate::budget::{Budget, decoded_json_size};
+use crate::budget::decoded_json_size;
 use crate::catalog::Source;
 use crate::insert_values;
 use crate::syntax::parser::identifier;
@@ -131,7 +131,7 @@ async fn send_rows(
             () = sent.closed() => return,
             outcome = sending => outcome,
         };
-        outcome.as_mut().err().into_iter().for_each(crate::processing_errors::shorten);
+        outcome.as_mut().err().into_iter().for_each(crate::error::shorten);
         place.send(outcome);
     }
 }
@@ -162,7 +162,7 @@ async fn answer_rows(mut sent: mpsc::Receiver<Sent>, sender: mpsc::Sender<Bytes>
 }
 
 fn record(server: &Server, target: &Source, line: &Bytes) -> Result<client::Record, String> {
-    Budget::of(&server.0.properties).admit(decoded_json_size(line))?;
+    server.0.properties.row_budget().admit(decoded_json_size(line))?;
     let fields: serde_json::Map<String, Json> =
         serde_json::from_slice(line).map_err(|error| error.to_string())?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

@@ -108,7 +108,7 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, ses
     options.max_poll_records = tenant.quotas.records_per_poll().unwrap_or(options.max_poll_records);
     let open = async || {
         let mut consumer = options.build().await?;
-        consumer.limit_decompression(crate::budget::Budget::of(&server.0.properties).bytes());
+        consumer.limit_decompression(server.0.properties.row_budget().bytes());
         let partitions = consumer.partitions_of(topic).await?;
         consumer.assign(partitions)?;
         if *from_beginning {

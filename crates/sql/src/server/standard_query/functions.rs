@@ -6,7 +6,6 @@ use std::sync::Arc;
 use analytics::{BoundFunction, Function};
 
 use super::{names, to_analytics};
-use crate::budget::Budget;
 use crate::data::types::SqlType;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
@@ -45,7 +44,7 @@ fn bind(name: &str, kinds: &[SqlType], engine: &Engine) -> Result<BoundFunction>
         crate::expression::compile(&scope.resolve(&call, "SELECT", &engine.catalog)?, &scope.kinds())?;
     let (kind, budget, problems) = (
         compiled.kind.clone().unwrap_or(SqlType::String),
-        Budget::of(&engine.properties),
+        engine.properties.row_budget(),
         Problems::default(),
     );
     let (result, mut bytes) = (names::folded_type(&kind), 0);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use analytics::{CatalogUse, Listing};
-use base::sync::{Mutex, MutexGuard};
+use base::sync::Mutex;
 use service::http::{Operation, ResourceType};
 
 use super::names;
@@ -26,14 +26,7 @@ const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
 type Samples = BTreeMap<(Option<String>, String), (Instant, Vec<Field>)>;
 
 /// The columns that the catalog lists for undeclared topics. A query infers its own.
-#[derive(Default)]
-pub(in crate::server) struct SampledColumns(Mutex<Samples>);
-
-impl SampledColumns {
-    fn lock(&self) -> MutexGuard<'_, Samples> {
-        self.0.lock()
-    }
-}
+pub(in crate::server) type SampledColumns = Mutex<Samples>;
 
 /// The sources that the caller may describe, by their names in standard SQL.
 fn visible_sources(engine: &Engine, session: &Session) -> BTreeMap<String, Arc<Source>> {
