@@ -20,7 +20,7 @@ from typing import Any
 
 CRATES = ("client", "streams", "connect", "formats", "sql")
 BASELINE = Path(__file__).with_name("released-api.txt")
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")) / "api-check"
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target"))
 Item = dict[str, Any]
 
 

@@ -20,6 +20,14 @@ jobs:
       - uses: actions/setup-node@v4
         with: {node-version: 20}
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/ottla-ci
+            ~/.cache/ottla-compat
+            /usr/local/cargo/registry
+          key: ci-${{ hashFiles('rust-toolchain.toml') }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          restore-keys: ci-${{ hashFiles('rust-toolchain.toml') }}-
       - run: |
           git config --global --add safe.directory "$PWD"
           apt-get update && apt-get install -y kcat python3-venv
