@@ -38,6 +38,8 @@ def test_tarball(home):
     tarball = artifact("ottla-*ic.tar.gz")
     run(*as_user("nobody"), "tar", "-xz", "--strip-components=1", "--no-overwrite-dir", cwd=home, stdin=tarball.open())
     assert ("INTERP" not in run("readelf", "-l", home / "bin/ottla")) == tarball.name.endswith("-static.tar.gz")
+    assert ".symtab" not in run("readelf", "--sections", home / "bin/ottla")
+    assert ".symtab" in run("readelf", "--sections", artifact("ottla-*.debug"))
     start = [*as_user("nobody"), "bin/kafka-server-start.sh", "config/server.properties"]
     serve(start, home, home / "log", stop=[*as_user("nobody"), home / "bin/kafka-server-stop.sh"])
 
