@@ -8,6 +8,29 @@ use service::http::{Client, Method, Response, describe};
 /// For the response's header; its rows may take any time. ASSERT and DROP can wait for minutes.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HttpError {
+    #[error("'{0}' is not a server URL such as http://127.0.0.1:8088")]
+    InvalidUrl(String),
+    #[error("{server} does not answer: {cause}")]
+    Unreachable { server: String, cause: String },
+    /// The message of an error response.
+    #[error("{0}")]
+    Refused(String),
+    /// Why the body of the response ended early.
+    #[error("{0}")]
+    Interrupted(String),
+    /// The body, which is often a proxy's error page.
+    #[error("{0}")]
+    NotJson(String),
+}
+
+impl From<HttpError> for crate::Error {
+    fn from(error: HttpError) -> Self {
+        Self::server(error.to_string())
+    }
+}
+
 /// A server's base URL, and the client for it.
 pub(crate) struct Address(String, Client);
 
@@ -22,11 +45,11 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    pub(crate) fn parse(url: &str) -> Result<Self, String> {
+    pub(crate) fn parse(url: &str) -> Result<Self, HttpError> {
         let (scheme, host) =
             url.trim_end_matches('/').split_once("://").unwrap_or(("http", url.trim_end_matches('/')));
         if !["http", "https"].contains(&scheme) || host.is_empty() || host.contains('/') {
-            return Err(format!("'{url}' is not a server URL such as http://127.0.0.1:8088"));
+            return Err(HttpError::InvalidUrl(url.to_owned()));
         }
         let port = if host.rsplit('@').next().is_some_and(|host| host.contains(':')) || scheme == "https" {
             ""
@@ -36,8 +59,8 @@ impl Address {
         Ok(Self(format!("{scheme}://{host}{port}"), service::http::client()))
     }
 
-    async fn ask(&self, method: Method, path: &str, body: String) -> Result<Response, String> {
-        let unreachable = |error: &dyn fmt::Display| format!("{self} does not answer: {error}");
+    async fn ask(&self, method: Method, path: &str, body: String) -> Result<Response, HttpError> {
+        let unreachable = |cause| HttpError::Unreachable { server: self.to_string(), cause };
         let request = self
             .1
             .request(method, format!("{}{path}", self.0))
@@ -45,45 +68,52 @@ impl Address {
             .body(body);
         tokio::time::timeout(TIMEOUT, request.send())
             .await
-            .map_err(|error| unreachable(&error))?
-            .map_err(|error| unreachable(&describe(error)))
+            .map_err(|error| unreachable(error.to_string()))?
+            .map_err(|error| unreachable(describe(error)))
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Result<Json, String> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Json, HttpError> {
         whole(self.ask(Method::GET, path, String::new()).await?).await
     }
 
     /// Sends a POST request, and returns the status and body.
-    pub(crate) async fn post(&self, path: &str, body: &Json) -> Result<(u16, Json), String> {
+    pub(crate) async fn post(&self, path: &str, body: &Json) -> Result<(u16, Json), HttpError> {
         self.call(Method::POST, path, body.to_string()).await
     }
 
     /// Sends a request, and returns the status and body. An empty body is null.
-    pub(crate) async fn call(&self, method: Method, path: &str, body: String) -> Result<(u16, Json), String> {
+    pub(crate) async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: String,
+    ) -> Result<(u16, Json), HttpError> {
         let response = self.ask(method, path, body).await?;
         let status = response.status().as_u16();
         Ok((status, if status == 204 { Json::Null } else { whole(response).await? }))
     }
 
     /// Sends a request and streams the response's lines.
-    pub(crate) async fn stream(&self, path: &str, body: &Json) -> Result<Lines, String> {
+    pub(crate) async fn stream(&self, path: &str, body: &Json) -> Result<Lines, HttpError> {
         self.text(path, body.to_string()).await
     }
 
     /// Like `stream`, with a request body that is not a single JSON value.
-    pub(crate) async fn text(&self, path: &str, body: String) -> Result<Lines, String> {
+    pub(crate) async fn text(&self, path: &str, body: String) -> Result<Lines, HttpError> {
         let response = self.ask(Method::POST, path, body).await?;
         if !response.status().is_success() {
             let answer = whole(response).await?;
-            return Err(answer["message"].as_str().map_or_else(|| answer.to_string(), str::to_owned));
+            let message = answer["message"].as_str().map_or_else(|| answer.to_string(), str::to_owned);
+            return Err(HttpError::Refused(message));
         }
         Ok(Lines { body: response, rest: bytes::BytesMut::new() })
     }
 }
 
-async fn whole(response: Response) -> Result<Json, String> {
-    let bytes = response.bytes().await.map_err(describe)?;
-    serde_json::from_slice(&bytes).map_err(|_| String::from_utf8_lossy(&bytes).into_owned())
+async fn whole(response: Response) -> Result<Json, HttpError> {
+    let bytes = response.bytes().await.map_err(|error| HttpError::Interrupted(describe(error)))?;
+    serde_json::from_slice(&bytes)
+        .map_err(|_| HttpError::NotJson(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 pub(crate) struct Lines {
@@ -93,13 +123,13 @@ pub(crate) struct Lines {
 
 impl Lines {
     /// Returns the next line. Cancel safe.
-    pub(crate) async fn line(&mut self) -> Result<Option<String>, String> {
+    pub(crate) async fn line(&mut self) -> Result<Option<String>, HttpError> {
         loop {
             if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
                 let line = self.rest.split_to(end + 1);
                 return Ok(Some(String::from_utf8_lossy(&line[..end]).into_owned()));
             }
-            match self.body.chunk().await.map_err(describe)? {
+            match self.body.chunk().await.map_err(|error| HttpError::Interrupted(describe(error)))? {
                 Some(chunk) => self.rest.extend_from_slice(&chunk),
                 None => return Ok(None),
             }

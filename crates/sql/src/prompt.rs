@@ -344,7 +344,7 @@ impl Prompt {
             Statement::Print { .. } => self.lines(text).await?,
             _ => {
                 let body = json!({"ksql": text, "streamsProperties": self.properties, "sessionVariables": self.variables});
-                let (status, answer) = self.server.post("/ksql", &body).await.map_err(Error::server)?;
+                let (status, answer) = self.server.post("/ksql", &body).await?;
                 if status != 200 {
                     return Err(refused(&answer));
                 }
@@ -373,13 +373,13 @@ impl Prompt {
         if self.output.is_file() && std::mem::replace(&mut self.has_exported, true) {
             return Err(Error::statement(ONE_QUERY));
         }
-        let mut answer = self.server.stream(path, &request).await.map_err(Error::server)?;
+        let mut answer = self.server.stream(path, &request).await?;
         let mut export: Option<Export> = None;
         let mut live: Option<table::Live> = None;
         let (mut count, mut interrupted) = (0_u64, std::pin::pin!(tokio::signal::ctrl_c()));
         loop {
             let line = tokio::select! {
-                line = answer.line() => line.map_err(Error::server)?,
+                line = answer.line() => line?,
                 _ = &mut interrupted, if goes_on || self.is_interactive => None,
             };
             let Some(line) = line else { break };
@@ -416,12 +416,11 @@ impl Prompt {
 
     /// Prints the output of a PRINT statement.
     async fn lines(&self, text: &str) -> Result<()> {
-        let mut answer =
-            self.server.stream("/query-stream", &self.query(text)).await.map_err(Error::server)?;
+        let mut answer = self.server.stream("/query-stream", &self.query(text)).await?;
         let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
         loop {
             let line = tokio::select! {
-                line = answer.line() => line.map_err(Error::server)?,
+                line = answer.line() => line?,
                 _ = &mut interrupted => None,
             };
             let Some(line) = line else { return Ok(()) };

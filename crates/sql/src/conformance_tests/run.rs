@@ -18,6 +18,7 @@ use crate::engine::{Effect, Engine, Persistent};
 use crate::error::Error;
 use crate::formats::schema_registry::{self, SchemasRef};
 use crate::formats::{Codec, Format, codec, json};
+use crate::http_client::HttpError;
 use crate::schema::Role;
 use crate::settings::Properties;
 use crate::syntax::statement::{Constraint, Query, Statement};
@@ -31,6 +32,12 @@ pub(super) struct Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self { text: format!("ERROR {error}"), error: Some(error) }
+    }
+}
+
+impl From<HttpError> for Failure {
+    fn from(error: HttpError) -> Self {
+        error.to_string().into()
     }
 }
 

@@ -260,7 +260,7 @@ impl Run<'_> {
             .sql
             .stream("/query", &json!({"ksql": sql, "streamsProperties": properties}))
             .await
-            .map_err(|message| refusal(&message))?;
+            .map_err(|error| refusal(&error.to_string()))?;
         let mut body = String::new();
         while let Some(line) = lines.line().await? {
             body += &line;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value as Json, json};
 
 use super::table;
-use crate::http_client::Address;
+use crate::http_client::{Address, HttpError};
 
 const BEGIN: &str = "\
 CREATE STREAM shop_invoices (id STRING KEY, store STRING, amount DECIMAL(10, 2), sold BIGINT)
@@ -51,32 +51,49 @@ fn euros(cents: i64) -> String {
     format!("{}.{:02}", cents / 100, cents % 100)
 }
 
+#[derive(Debug, thiserror::Error)]
+enum DemoError {
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    /// What the server said about a statement or a row.
+    #[error("{0}")]
+    Refused(String),
+    #[error("{sql}\nstill returns an unexpected result: {rows:?}")]
+    WrongResult { sql: String, rows: Vec<Vec<String>> },
+    #[error("{store} sold {cents} cents in {count} invoices, but SQL returned {found:?}")]
+    WrongTotal { store: &'static str, cents: i64, count: i64, found: (i64, i64) },
+}
+
 struct Shop(Address);
 
 impl Shop {
-    async fn run(&self, sql: &str) -> Result<(), String> {
+    async fn run(&self, sql: &str) -> Result<(), DemoError> {
         let (status, answer) = self.0.post("/ksql", &json!({"ksql": sql})).await?;
-        if status == 200 { Ok(()) } else { Err(answer["message"].as_str().unwrap_or("refused").to_owned()) }
+        if status == 200 {
+            Ok(())
+        } else {
+            Err(DemoError::Refused(answer["message"].as_str().unwrap_or("refused").to_owned()))
+        }
     }
 
-    async fn insert(&self, stream: &str, rows: impl Iterator<Item = Json>) -> Result<(), String> {
+    async fn insert(&self, stream: &str, rows: impl Iterator<Item = Json>) -> Result<(), DemoError> {
         let body =
             rows.fold(format!("{}\n", json!({"target": stream})), |body, row| format!("{body}{row}\n"));
         let mut answers = self.0.text("/inserts-stream", body).await?;
         while let Some(line) = answers.line().await? {
             if !line.contains("\"ok\"") {
-                return Err(line);
+                return Err(DemoError::Refused(line));
             }
         }
         Ok(())
     }
 
-    async fn rows(&self, sql: &str) -> Result<Vec<Vec<String>>, String> {
+    async fn rows(&self, sql: &str) -> Result<Vec<Vec<String>>, DemoError> {
         let mut answers = self.0.stream("/query-stream", &json!({"sql": sql})).await?;
         let mut rows = Vec::new();
         answers.line().await?;
         while let Some(line) = answers.line().await? {
-            rows.push(table::cells(&line).map_err(|_| line)?);
+            rows.push(table::cells(&line).map_err(|_| DemoError::Refused(line))?);
         }
         Ok(rows)
     }
@@ -86,7 +103,7 @@ impl Shop {
         &self,
         sql: &str,
         right: impl Fn(&[Vec<String>]) -> bool,
-    ) -> Result<Vec<Vec<String>>, String> {
+    ) -> Result<Vec<Vec<String>>, DemoError> {
         let began = Instant::now();
         loop {
             let rows = self.rows(sql).await?;
@@ -94,13 +111,13 @@ impl Shop {
                 return Ok(rows);
             }
             if began.elapsed() > PATIENCE {
-                return Err(format!("{sql}\nstill returns an unexpected result: {rows:?}"));
+                return Err(DemoError::WrongResult { sql: sql.to_owned(), rows });
             }
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
 
-    async fn play(&self) -> Result<(), String> {
+    async fn play(&self) -> Result<(), DemoError> {
         outln!("{BEGIN}\n");
         self.run(BEGIN).await?;
         let began = Instant::now();
@@ -148,9 +165,7 @@ impl Shop {
             });
             let late = i64::from(*store == "Kiel");
             if found != (count + late, cents + 100 * late) {
-                return Err(format!(
-                    "{store} sold {cents} cents in {count} invoices, but SQL returned {found:?}"
-                ));
+                return Err(DemoError::WrongTotal { store, cents: *cents, count: *count, found });
             }
         }
         outln!("{hours}");

@@ -28,9 +28,10 @@ async fn ask(
     let url = server.0.properties.get("ksql.connect.url").unwrap_or("http://127.0.0.1:8083");
     let away =
         |why| Error::server(format!("Kafka Connect (ksql.connect.url; `ottla connect` starts it): {why}"));
-    let worker = Address::parse(url).map_err(away)?;
+    let worker = Address::parse(url).map_err(|error| away(error.to_string()))?;
     let answer = tokio::time::timeout(PATIENCE, worker.call(method, path, body)).await;
-    match answer.unwrap_or_else(|_| Err(format!("{worker} does not answer"))).map_err(away)? {
+    let answer = answer.map_err(|_| away(format!("{worker} does not answer")))?;
+    match answer.map_err(|error| away(error.to_string()))? {
         (200..300, answer) => Ok(Some(answer)),
         (status, _) if Some(status) == tolerated => Ok(None),
         (_, answer) => {
