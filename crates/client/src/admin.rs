@@ -46,6 +46,7 @@ pub use topics::{CreatedTopic, NewTopic, TopicDescription, TopicName, TopicParti
 pub use transactions::{ProducerState, TransactionDescription, TransactionListing};
 
 use crate::api_versions::{VersionRange, usable};
+use crate::boxed::BoxFuture;
 use crate::cluster::{Broker, Cluster};
 use crate::error::{Error, Result};
 use crate::options::ClientOptions;
@@ -126,14 +127,21 @@ impl Admin {
     /// # Errors
     /// If no broker responds in time.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription> {
-        let described = self.cluster.retry("describing the cluster", || self.cluster.describe_nodes(false));
-        let response = match described.await {
-            Err(Error::Unsupported(_)) => return self.cluster_from_metadata().await,
-            response => response?,
-        };
-        let brokers = response.brokers.into_iter().map(|row| endpoint(row).node).collect();
-        let controller = (response.controller_id >= 0).then_some(NodeId(response.controller_id));
-        Ok(ClusterDescription { cluster_id: response.cluster_id, controller, brokers })
+        self.describe_cluster_boxed().await
+    }
+
+    fn describe_cluster_boxed(&self) -> BoxFuture<'_, Result<ClusterDescription>> {
+        Box::pin(async move {
+            let described =
+                self.cluster.retry("describing the cluster", || self.cluster.describe_nodes(false));
+            let response = match described.await {
+                Err(Error::Unsupported(_)) => return self.cluster_from_metadata().await,
+                response => response?,
+            };
+            let brokers = response.brokers.into_iter().map(|row| endpoint(row).node).collect();
+            let controller = (response.controller_id >= 0).then_some(NodeId(response.controller_id));
+            Ok(ClusterDescription { cluster_id: response.cluster_id, controller, brokers })
+        })
     }
 
     /// Returns the brokers' endpoints sorted by ID, or the controllers' if the client is connected to

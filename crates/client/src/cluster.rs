@@ -24,6 +24,7 @@ pub(crate) use backoff::Backoff;
 pub use metadata::{Broker, Metadata, Partition, Topic};
 
 use crate::Secured;
+use crate::boxed::BoxFuture;
 use crate::call::Call;
 use crate::connection::Connection;
 use crate::error::{Error, Result};
@@ -87,35 +88,40 @@ impl Cluster {
         Self::open(options.into(), EndpointType::Controller).await
     }
 
-    pub(crate) async fn open(mut options: Secured, endpoint_type: EndpointType) -> Result<Self> {
-        options.clamp_durations();
-        if options.bootstrap_servers.is_empty() {
-            return Err(Error::Invalid("No bootstrap servers given (bootstrap.servers).".to_owned()));
-        }
-        for server in &options.bootstrap_servers {
-            let port = server.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-            if port.is_none() {
-                return Err(Error::Invalid(format!("Invalid url in bootstrap.servers: {server}")));
+    pub(crate) fn open(
+        mut options: Secured,
+        endpoint_type: EndpointType,
+    ) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            options.clamp_durations();
+            if options.bootstrap_servers.is_empty() {
+                return Err(Error::Invalid("No bootstrap servers given (bootstrap.servers).".to_owned()));
             }
-        }
-        let cached = CachedMetadata {
-            metadata: Arc::default(),
-            at: Instant::now(),
-            last_known: LastKnownTopics::new(),
-        };
-        let cluster = Self {
-            inner: Arc::new(Inner {
-                endpoint_type,
-                pool: Pool::new(&options, options.security.connector()?),
-                options,
-                metadata: RwLock::new(cached),
-                topics: Mutex::default(),
-                refreshing: tokio::sync::Mutex::default(),
-                changes: watch::Sender::default(),
-            }),
-        };
-        cluster.retry("asking for metadata", || async { cluster.refresh().await }).await?;
-        Ok(cluster)
+            for server in &options.bootstrap_servers {
+                let port = server.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+                if port.is_none() {
+                    return Err(Error::Invalid(format!("Invalid url in bootstrap.servers: {server}")));
+                }
+            }
+            let cached = CachedMetadata {
+                metadata: Arc::default(),
+                at: Instant::now(),
+                last_known: LastKnownTopics::new(),
+            };
+            let cluster = Self {
+                inner: Arc::new(Inner {
+                    endpoint_type,
+                    pool: Pool::new(&options, options.security.connector()?),
+                    options,
+                    metadata: RwLock::new(cached),
+                    topics: Mutex::default(),
+                    refreshing: tokio::sync::Mutex::default(),
+                    changes: watch::Sender::default(),
+                }),
+            };
+            cluster.retry("asking for metadata", || async { cluster.refresh().await }).await?;
+            Ok(cluster)
+        })
     }
 
     /// Returns the client options.
@@ -212,25 +218,27 @@ impl Cluster {
         self.refresh_after(None, false).await
     }
 
-    async fn refresh_after(&self, seen: Option<u64>, create: bool) -> Result<()> {
-        let _guard = self.inner.refreshing.lock().await;
-        if seen.is_some_and(|seen| self.metadata().version != seen) && !create {
-            return Ok(());
-        }
-        let topics: Vec<Arc<str>> = {
-            let topics = self.inner.topics.lock();
-            topics.iter().cloned().collect()
-        };
-        let response = match self.inner.endpoint_type {
-            EndpointType::Broker => self.ask_metadata(Some(&topics), create).await?,
-            EndpointType::Controller => to_metadata_response(self.describe_nodes(false).await?),
-        };
-        let mut cached = self.inner.metadata.write();
-        let CachedMetadata { metadata, at, last_known } = &mut *cached;
-        (*metadata, *at) = (Arc::new(metadata.updated(response, last_known)), Instant::now());
-        drop(cached);
-        self.inner.changes.send_replace(());
-        Ok(())
+    fn refresh_after(&self, seen: Option<u64>, create: bool) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let _guard = self.inner.refreshing.lock().await;
+            if seen.is_some_and(|seen| self.metadata().version != seen) && !create {
+                return Ok(());
+            }
+            let topics: Vec<Arc<str>> = {
+                let topics = self.inner.topics.lock();
+                topics.iter().cloned().collect()
+            };
+            let response = match self.inner.endpoint_type {
+                EndpointType::Broker => self.ask_metadata(Some(&topics), create).await?,
+                EndpointType::Controller => to_metadata_response(self.describe_nodes(false).await?),
+            };
+            let mut cached = self.inner.metadata.write();
+            let CachedMetadata { metadata, at, last_known } = &mut *cached;
+            (*metadata, *at) = (Arc::new(metadata.updated(response, last_known)), Instant::now());
+            drop(cached);
+            self.inner.changes.send_replace(());
+            Ok(())
+        })
     }
 
     /// Returns a receiver that is signalled after every later refresh.
@@ -244,17 +252,27 @@ impl Cluster {
     /// # Errors
     /// If no broker responds.
     pub async fn ask_metadata(&self, topics: Option<&[Arc<str>]>, create: bool) -> Result<MetadataResponse> {
-        let topics = topics.map(|names| {
-            names
-                .iter()
-                .map(|name| MetadataRequestTopic { name: Some(name.to_string()), ..Default::default() })
-                .collect()
-        });
-        let request =
-            MetadataRequest { topics, allow_auto_topic_creation: create, ..MetadataRequest::default() };
-        let response = self.call_any(&request).await?;
-        Error::check(response.error_code, None)?;
-        Ok(response)
+        self.ask_metadata_boxed(topics, create).await
+    }
+
+    fn ask_metadata_boxed<'a>(
+        &'a self,
+        topics: Option<&'a [Arc<str>]>,
+        create: bool,
+    ) -> BoxFuture<'a, Result<MetadataResponse>> {
+        Box::pin(async move {
+            let topics = topics.map(|names| {
+                names
+                    .iter()
+                    .map(|name| MetadataRequestTopic { name: Some(name.to_string()), ..Default::default() })
+                    .collect()
+            });
+            let request =
+                MetadataRequest { topics, allow_auto_topic_creation: create, ..MetadataRequest::default() };
+            let response = self.call_any(&request).await?;
+            Error::check(response.error_code, None)?;
+            Ok(response)
+        })
     }
 
     /// Sends DescribeCluster to any node, and returns the nodes of the client's endpoint type sorted by ID.

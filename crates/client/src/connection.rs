@@ -37,6 +37,7 @@ use wire::reader::Reader;
 use base::error_code::ErrorCode;
 
 use crate::api_versions::{ServerVersions, VersionRange};
+use crate::boxed::BoxFuture;
 use crate::call::Call;
 use crate::error::{Error, Result};
 use crate::options::ClientOptions;
@@ -122,34 +123,36 @@ impl Connection {
         Self::open_with(address, options, &Connector::default()).await
     }
 
-    pub(crate) async fn open_with(
-        address: &str,
-        options: &ClientOptions,
-        connector: &Connector,
-    ) -> Result<Self> {
-        let unavailable = |why: &dyn std::fmt::Display| {
-            Error::Unavailable(format!("Connection to {address} could not be established: {why}"))
-        };
-        let stream = match timeout(options.connect_timeout, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return Err(unavailable(&error)),
-            Err(_) => return Err(unavailable(&"timed out")),
-        };
-        stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
-        let secured = timeout(options.request_timeout, Box::pin(connector.secure(stream, address)))
-            .await
-            .map_err(|_| unavailable(&"the login timed out"))?;
-        let (transport, renew_at) = secured.map_err(|error| error.context(address))?;
-        let mut connection = Self::start(
-            address,
-            transport,
-            reader_writer::Reauthentication { connector: connector.clone(), at: renew_at },
-            options,
-        );
-        let versions = connection.negotiate(options.request_timeout).await?;
-        Arc::get_mut(&mut connection.inner).expect("the new connection has not been cloned").versions =
-            versions;
-        Ok(connection)
+    pub(crate) fn open_with<'a>(
+        address: &'a str,
+        options: &'a ClientOptions,
+        connector: &'a Connector,
+    ) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let unavailable = |why: &dyn std::fmt::Display| {
+                Error::Unavailable(format!("Connection to {address} could not be established: {why}"))
+            };
+            let stream = match timeout(options.connect_timeout, TcpStream::connect(address)).await {
+                Ok(Ok(stream)) => stream,
+                Ok(Err(error)) => return Err(unavailable(&error)),
+                Err(_) => return Err(unavailable(&"timed out")),
+            };
+            stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
+            let secured = timeout(options.request_timeout, Box::pin(connector.secure(stream, address)))
+                .await
+                .map_err(|_| unavailable(&"the login timed out"))?;
+            let (transport, renew_at) = secured.map_err(|error| error.context(address))?;
+            let mut connection = Self::start(
+                address,
+                transport,
+                reader_writer::Reauthentication { connector: connector.clone(), at: renew_at },
+                options,
+            );
+            let versions = connection.negotiate(options.request_timeout).await?;
+            Arc::get_mut(&mut connection.inner).expect("the new connection has not been cloned").versions =
+                versions;
+            Ok(connection)
+        })
     }
 
     fn start(

@@ -54,6 +54,7 @@ pub use offset_reset::AutoOffsetReset;
 pub use options::{ConsumerOptions, IsolationLevel};
 
 use crate::admin::{ListedOffset, OffsetSpec, list_offsets};
+use crate::boxed::BoxFuture;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::options::MAX_DURATION;
@@ -101,25 +102,27 @@ impl Consumer {
         ConsumerOptions::new(bootstrap_servers)
     }
 
-    pub(crate) async fn start(
+    pub(crate) fn start(
         crate::Secured { mut options, security, .. }: crate::Secured<ConsumerOptions>,
-    ) -> Result<Self> {
-        options.group.validate()?;
-        options.clamp_durations();
-        let cluster = security.attach(options.client.clone()).connect().await?;
-        let group = Group::new(&cluster, &options).await?.map(Arc::new);
-        let shared = Arc::new(Shared {
-            cluster: cluster.clone(),
-            auto_offset_reset: options.auto_offset_reset,
-            state: Mutex::default(),
-            wakeup: Notify::new(),
-            application_wakeup: Notify::new(),
-        });
-        let fetcher = Fetcher::new(cluster.clone(), options.clone(), shared.clone(), group.clone());
-        let task = tokio::spawn(fetcher.run()).abort_handle();
-        let interval = options.group.auto_commit_interval;
-        let group_runtime = group.map(|group| GroupRuntime::start(&cluster, group, &shared, interval));
-        Ok(Self { cluster, options, shared, task, group_runtime })
+    ) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            options.group.validate()?;
+            options.clamp_durations();
+            let cluster = security.attach(options.client.clone()).connect().await?;
+            let group = Group::new(&cluster, &options).await?.map(Arc::new);
+            let shared = Arc::new(Shared {
+                cluster: cluster.clone(),
+                auto_offset_reset: options.auto_offset_reset,
+                state: Mutex::default(),
+                wakeup: Notify::new(),
+                application_wakeup: Notify::new(),
+            });
+            let fetcher = Fetcher::new(cluster.clone(), options.clone(), shared.clone(), group.clone());
+            let task = tokio::spawn(fetcher.run()).abort_handle();
+            let interval = options.group.auto_commit_interval;
+            let group_runtime = group.map(|group| GroupRuntime::start(&cluster, group, &shared, interval));
+            Ok(Self { cluster, options, shared, task, group_runtime })
+        })
     }
 
     /// Returns the cluster handle that this consumer uses.

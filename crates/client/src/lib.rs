@@ -31,6 +31,7 @@
 
 pub mod admin;
 mod api_versions;
+mod boxed;
 pub mod call;
 mod callback;
 pub mod cluster;

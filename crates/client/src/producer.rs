@@ -37,6 +37,7 @@ pub use options::{Acks, ProducerOptions};
 pub use partitioner::{murmur2, partition_of_key};
 pub use send_future::Delivery;
 
+use crate::boxed::BoxFuture;
 use crate::cluster::{Cluster, Topic};
 use crate::error::{Error, Result};
 use crate::random::Random;
@@ -104,45 +105,47 @@ impl Producer {
         ProducerOptions::new(bootstrap_servers)
     }
 
-    pub(crate) async fn start(
+    pub(crate) fn start(
         mut options: crate::Secured<ProducerOptions>,
         transactional_id: Option<String>,
-    ) -> Result<Self> {
-        options.apply_compression_level();
-        let crate::Secured { mut options, security, .. } = options;
-        options.clamp_durations();
-        let idempotent = options.validated()?;
-        let cluster = security.attach(options.client.clone()).connect().await?;
-        let lost_records = Arc::<LostRecords>::default();
-        let settings = AccumulatorSettings {
-            batch_size: options.batch_size,
-            linger: options.linger,
-            compression: options.compression,
-            delivery_timeout: options.delivery_timeout,
-            max_request_size: options.max_request_size,
-            idempotent,
-            transactional: transactional_id.is_some(),
-            one_batch_in_flight: options.max_in_flight == 1,
-            lost_records: transactional_id.is_none().then(|| lost_records.clone()),
-        };
-        let shared = Arc::new(Shared {
-            accumulator: Mutex::new(RecordAccumulator::new(settings, Random::new())),
-            memory: Semaphore::new(options.buffer_memory.min(Semaphore::MAX_PERMITS)),
-            memory_waiters: AtomicUsize::new(0),
-            sender_wakeup: Notify::new(),
-            batch_finished: Notify::new(),
-            transactional_id,
-            delivery_error: Mutex::default(),
-            lost_records,
-        });
-        let (done, finished) = watch::channel(false);
-        let sender = Sender::new(cluster.clone(), options.clone(), shared.clone());
-        let end = SenderExitGuard { shared: shared.clone(), done };
-        tokio::spawn(async move {
-            let _end = end;
-            sender.run().await;
-        });
-        Ok(Self { inner: Arc::new(Inner { cluster, options, shared, finished }) })
+    ) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            options.apply_compression_level();
+            let crate::Secured { mut options, security, .. } = options;
+            options.clamp_durations();
+            let idempotent = options.validated()?;
+            let cluster = security.attach(options.client.clone()).connect().await?;
+            let lost_records = Arc::<LostRecords>::default();
+            let settings = AccumulatorSettings {
+                batch_size: options.batch_size,
+                linger: options.linger,
+                compression: options.compression,
+                delivery_timeout: options.delivery_timeout,
+                max_request_size: options.max_request_size,
+                idempotent,
+                transactional: transactional_id.is_some(),
+                one_batch_in_flight: options.max_in_flight == 1,
+                lost_records: transactional_id.is_none().then(|| lost_records.clone()),
+            };
+            let shared = Arc::new(Shared {
+                accumulator: Mutex::new(RecordAccumulator::new(settings, Random::new())),
+                memory: Semaphore::new(options.buffer_memory.min(Semaphore::MAX_PERMITS)),
+                memory_waiters: AtomicUsize::new(0),
+                sender_wakeup: Notify::new(),
+                batch_finished: Notify::new(),
+                transactional_id,
+                delivery_error: Mutex::default(),
+                lost_records,
+            });
+            let (done, finished) = watch::channel(false);
+            let sender = Sender::new(cluster.clone(), options.clone(), shared.clone());
+            let end = SenderExitGuard { shared: shared.clone(), done };
+            tokio::spawn(async move {
+                let _end = end;
+                sender.run().await;
+            });
+            Ok(Self { inner: Arc::new(Inner { cluster, options, shared, finished }) })
+        })
     }
 
     /// Returns the cluster handle that this producer uses.

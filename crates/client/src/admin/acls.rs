@@ -7,6 +7,7 @@ use protocol::messages::describe_acls_request::DescribeAclsRequest;
 use security::acl::{Acl, AclFilter};
 
 use super::Admin;
+use crate::boxed::BoxFuture;
 use crate::error::{Error, Result};
 
 impl Admin {
@@ -32,30 +33,36 @@ impl Admin {
 
     /// Returns the ACLs that a filter selects, sorted.
     pub async fn describe_acls(&self, filter: AclFilter) -> Result<Vec<Acl>> {
-        let request = DescribeAclsRequest {
-            resource_type_filter: filter.resource_type as i8,
-            resource_name_filter: filter.name,
-            pattern_type_filter: filter.pattern as i8,
-            principal_filter: filter.principal,
-            host_filter: filter.host,
-            operation: filter.operation as i8,
-            permission_type: filter.permission as i8,
-        };
-        self.request("describing ACLs", request, |response| {
-            let mut acls = Vec::new();
-            for resource in response.resources {
-                let pattern = (resource.resource_type, resource.resource_name, resource.pattern_type);
-                acls.extend(resource.acls.into_iter().map(|acl| {
-                    Acl::from_codes(
-                        pattern.clone(),
-                        (acl.principal, acl.host, acl.operation, acl.permission_type),
-                    )
-                }));
-            }
-            acls.sort();
-            Error::check(response.error_code, response.error_message).map(|()| acls)
+        self.describe_acls_boxed(filter).await
+    }
+
+    fn describe_acls_boxed(&self, filter: AclFilter) -> BoxFuture<'_, Result<Vec<Acl>>> {
+        Box::pin(async move {
+            let request = DescribeAclsRequest {
+                resource_type_filter: filter.resource_type as i8,
+                resource_name_filter: filter.name,
+                pattern_type_filter: filter.pattern as i8,
+                principal_filter: filter.principal,
+                host_filter: filter.host,
+                operation: filter.operation as i8,
+                permission_type: filter.permission as i8,
+            };
+            self.request("describing ACLs", request, |response| {
+                let mut acls = Vec::new();
+                for resource in response.resources {
+                    let pattern = (resource.resource_type, resource.resource_name, resource.pattern_type);
+                    acls.extend(resource.acls.into_iter().map(|acl| {
+                        Acl::from_codes(
+                            pattern.clone(),
+                            (acl.principal, acl.host, acl.operation, acl.permission_type),
+                        )
+                    }));
+                }
+                acls.sort();
+                Error::check(response.error_code, response.error_message).map(|()| acls)
+            })
+            .await
         })
-        .await
     }
 
     /// Deletes the ACLs that the filters select and returns the number of matches.

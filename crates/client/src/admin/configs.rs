@@ -12,6 +12,7 @@ use protocol::messages::list_config_resources_request::ListConfigResourcesReques
 use protocol::messages::list_config_resources_response::ConfigResource;
 
 use super::Admin;
+use crate::boxed::BoxFuture;
 use crate::call::Call;
 use crate::error::{Error, Result};
 
@@ -150,27 +151,39 @@ impl Admin {
         name: &str,
         changes: &[(String, ConfigChange)],
     ) -> Result<()> {
-        let config = |(name, change): &(String, ConfigChange)| {
-            let (config_operation, value) = match change {
-                ConfigChange::Set(value) => (0, value.clone()),
-                ConfigChange::Delete => (1, String::new()),
-                ConfigChange::Append(value) => (2, value.clone()),
-                ConfigChange::Subtract(value) => (3, value.clone()),
+        self.alter_config_boxed(resource_type, name, changes).await
+    }
+
+    fn alter_config_boxed<'a>(
+        &'a self,
+        resource_type: ResourceType,
+        name: &'a str,
+        changes: &'a [(String, ConfigChange)],
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let config = |(name, change): &(String, ConfigChange)| {
+                let (config_operation, value) = match change {
+                    ConfigChange::Set(value) => (0, value.clone()),
+                    ConfigChange::Delete => (1, String::new()),
+                    ConfigChange::Append(value) => (2, value.clone()),
+                    ConfigChange::Subtract(value) => (3, value.clone()),
+                };
+                AlterableConfig { name: name.clone(), config_operation, value: Some(value) }
             };
-            AlterableConfig { name: name.clone(), config_operation, value: Some(value) }
-        };
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![AlterConfigsResource {
-                resource_type: resource_type.number(),
-                resource_name: name.to_owned(),
-                configs: changes.iter().map(config).collect(),
-            }],
-            validate_only: false,
-        };
-        let response = self.send_config_request("altering configs", resource_type, name, &request).await?;
-        let row = response.responses.into_iter().next();
-        let row = row.ok_or_else(|| Error::Corrupt(format!("the response omits {name}")))?;
-        Error::check(row.error_code, row.error_message)
+            let request = IncrementalAlterConfigsRequest {
+                resources: vec![AlterConfigsResource {
+                    resource_type: resource_type.number(),
+                    resource_name: name.to_owned(),
+                    configs: changes.iter().map(config).collect(),
+                }],
+                validate_only: false,
+            };
+            let response =
+                self.send_config_request("altering configs", resource_type, name, &request).await?;
+            let row = response.responses.into_iter().next();
+            let row = row.ok_or_else(|| Error::Corrupt(format!("the response omits {name}")))?;
+            Error::check(row.error_code, row.error_message)
+        })
     }
 
     /// Returns the named configs of one broker. Names that the broker does not know are omitted.
@@ -191,24 +204,26 @@ impl Admin {
         )
     }
 
-    async fn send_describe_configs(
-        &self,
+    fn send_describe_configs<'a>(
+        &'a self,
         resource_type: ResourceType,
-        names: &[&str],
+        names: &'a [&'a str],
         include_synonyms: bool,
-    ) -> Result<DescribeConfigsResponse> {
-        let resource = |name: &&str| DescribeConfigsResource {
-            resource_type: resource_type.number(),
-            resource_name: (*name).to_owned(),
-            configuration_keys: None,
-        };
-        let request = DescribeConfigsRequest {
-            resources: names.iter().map(resource).collect(),
-            include_synonyms,
-            include_documentation: false,
-        };
-        let first = names.first().copied().unwrap_or_default();
-        self.send_config_request("describing configs", resource_type, first, &request).await
+    ) -> BoxFuture<'a, Result<DescribeConfigsResponse>> {
+        Box::pin(async move {
+            let resource = |name: &&str| DescribeConfigsResource {
+                resource_type: resource_type.number(),
+                resource_name: (*name).to_owned(),
+                configuration_keys: None,
+            };
+            let request = DescribeConfigsRequest {
+                resources: names.iter().map(resource).collect(),
+                include_synonyms,
+                include_documentation: false,
+            };
+            let first = names.first().copied().unwrap_or_default();
+            self.send_config_request("describing configs", resource_type, first, &request).await
+        })
     }
 
     /// Sends a config request, with retries: to the named broker for broker resources, and otherwise to any

@@ -18,6 +18,7 @@ pub use share_and_streams::{StreamsGroupDescription, StreamsMember, StreamsTasks
 pub use share_offsets::SharePartitionOffset;
 
 use super::Admin;
+use crate::boxed::BoxFuture;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
@@ -105,12 +106,22 @@ impl Admin {
     /// If a broker returns an error or does not respond in time. [`Error::Unsupported`] if it cannot filter
     /// by state or type.
     pub async fn list_groups(&self, states: &[GroupState], types: &[GroupType]) -> Result<Vec<GroupListing>> {
-        let request = ListGroupsRequest {
-            states_filter: states.iter().map(ToString::to_string).collect(),
-            types_filter: types.iter().map(ToString::to_string).collect(),
-        };
-        self.cluster.retry("asking for metadata", || async { self.cluster.refresh().await }).await?;
-        self.cluster.retry("listing groups", || self.list_groups_once(&request, types)).await
+        self.list_groups_boxed(states, types).await
+    }
+
+    fn list_groups_boxed<'a>(
+        &'a self,
+        states: &'a [GroupState],
+        types: &'a [GroupType],
+    ) -> BoxFuture<'a, Result<Vec<GroupListing>>> {
+        Box::pin(async move {
+            let request = ListGroupsRequest {
+                states_filter: states.iter().map(ToString::to_string).collect(),
+                types_filter: types.iter().map(ToString::to_string).collect(),
+            };
+            self.cluster.retry("asking for metadata", || async { self.cluster.refresh().await }).await?;
+            self.cluster.retry("listing groups", || self.list_groups_once(&request, types)).await
+        })
     }
 
     /// A retry asks all brokers again, because the groups of one that has failed move to the others.

@@ -9,6 +9,7 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use tokio::task::JoinSet;
 
 use super::Admin;
+use crate::boxed::BoxFuture;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -81,7 +82,14 @@ impl Admin {
         &self,
         partitions: &[(TopicPartition, OffsetSpec)],
     ) -> Result<HashMap<TopicPartition, Result<ListedOffset>>> {
-        list_offsets(&self.cluster, partitions, 0).await
+        self.list_offsets_boxed(partitions).await
+    }
+
+    fn list_offsets_boxed<'a>(
+        &'a self,
+        partitions: &'a [(TopicPartition, OffsetSpec)],
+    ) -> BoxFuture<'a, Result<HashMap<TopicPartition, Result<ListedOffset>>>> {
+        Box::pin(list_offsets(&self.cluster, partitions, 0))
     }
 }
 

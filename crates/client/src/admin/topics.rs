@@ -22,6 +22,7 @@ use protocol::messages::describe_topic_partitions_response::{
 use protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 
 use super::Admin;
+use crate::boxed::BoxFuture;
 use crate::call::Call;
 use crate::error::{Error, Result};
 
@@ -132,26 +133,36 @@ impl Admin {
         topics: &[NewTopic],
         validate_only: bool,
     ) -> Result<Vec<Result<CreatedTopic>>> {
-        let request = CreateTopicsRequest {
-            topics: topics.iter().map(creatable).collect(),
-            timeout_ms: self.timeout_ms(),
-            validate_only,
-        };
-        let response = self.send_to_controller("creating topics", &request).await?;
-        let mut rows: BTreeMap<String, _> =
-            response.topics.into_iter().map(|row| (row.name.clone(), row)).collect();
-        Ok(topics
-            .iter()
-            .map(|topic| {
-                let row = rows.remove(&topic.name).ok_or_else(|| missing_from_response(&topic.name))?;
-                Error::check(row.error_code, row.error_message)?;
-                Ok(CreatedTopic {
-                    id: TopicId(row.topic_id),
-                    partitions: row.num_partitions,
-                    replication_factor: row.replication_factor,
+        self.create_topics_boxed(topics, validate_only).await
+    }
+
+    fn create_topics_boxed<'a>(
+        &'a self,
+        topics: &'a [NewTopic],
+        validate_only: bool,
+    ) -> BoxFuture<'a, Result<Vec<Result<CreatedTopic>>>> {
+        Box::pin(async move {
+            let request = CreateTopicsRequest {
+                topics: topics.iter().map(creatable).collect(),
+                timeout_ms: self.timeout_ms(),
+                validate_only,
+            };
+            let response = self.send_to_controller("creating topics", &request).await?;
+            let mut rows: BTreeMap<String, _> =
+                response.topics.into_iter().map(|row| (row.name.clone(), row)).collect();
+            Ok(topics
+                .iter()
+                .map(|topic| {
+                    let row = rows.remove(&topic.name).ok_or_else(|| missing_from_response(&topic.name))?;
+                    Error::check(row.error_code, row.error_message)?;
+                    Ok(CreatedTopic {
+                        id: TopicId(row.topic_id),
+                        partitions: row.num_partitions,
+                        replication_factor: row.replication_factor,
+                    })
                 })
-            })
-            .collect())
+                .collect())
+        })
     }
 
     /// Deletes topics. Returns one result per topic, in order.
@@ -160,28 +171,34 @@ impl Admin {
     /// If the controller does not respond in time. If it is too old to delete by ID, each such topic gets an
     /// error of its own.
     pub async fn delete_topics(&self, topics: &[TopicName]) -> Result<Vec<Result<()>>> {
-        let names = topics.iter().filter_map(|topic| match topic {
-            TopicName::Name(name) => Some(name.to_string()),
-            TopicName::Id(_) => None,
-        });
-        let mut request = DeleteTopicsRequest {
-            topics: topics.iter().map(delete_state).collect(),
-            topic_names: names.collect(),
-            timeout_ms: self.timeout_ms(),
-        };
-        if !self.has_version::<DeleteTopicsRequest>(6).await? {
-            request.topics.clear();
-        }
-        let response = self.send_to_controller("deleting topics", &request).await?;
-        let result_of = |topic: &TopicName| {
-            let row = response.responses.iter().find(|row| match topic {
-                TopicName::Name(name) => row.name.as_deref() == Some(name),
-                TopicName::Id(id) => row.topic_id == id.0,
+        self.delete_topics_boxed(topics).await
+    }
+
+    fn delete_topics_boxed<'a>(&'a self, topics: &'a [TopicName]) -> BoxFuture<'a, Result<Vec<Result<()>>>> {
+        Box::pin(async move {
+            let names = topics.iter().filter_map(|topic| match topic {
+                TopicName::Name(name) => Some(name.to_string()),
+                TopicName::Id(_) => None,
             });
-            let row = row.ok_or_else(|| missing_from_response("topic"))?;
-            Error::check(row.error_code, row.error_message.clone())
-        };
-        Ok(topics.iter().map(result_of).collect())
+            let mut request = DeleteTopicsRequest {
+                topics: topics.iter().map(delete_state).collect(),
+                topic_names: names.collect(),
+                timeout_ms: self.timeout_ms(),
+            };
+            if !self.has_version::<DeleteTopicsRequest>(6).await? {
+                request.topics.clear();
+            }
+            let response = self.send_to_controller("deleting topics", &request).await?;
+            let result_of = |topic: &TopicName| {
+                let row = response.responses.iter().find(|row| match topic {
+                    TopicName::Name(name) => row.name.as_deref() == Some(name),
+                    TopicName::Id(id) => row.topic_id == id.0,
+                });
+                let row = row.ok_or_else(|| missing_from_response("topic"))?;
+                Error::check(row.error_code, row.error_message.clone())
+            };
+            Ok(topics.iter().map(result_of).collect())
+        })
     }
 
     /// Increases a topic's partition count to `count`. `assignments`, if not empty, gives the replicas of
@@ -218,15 +235,24 @@ impl Admin {
     /// # Errors
     /// If no broker responds in time.
     pub async fn describe_topics(&self, names: &[Arc<str>]) -> Result<Vec<Result<TopicDescription>>> {
-        let mut rows = match self.describe_by_pages(names).await {
-            Err(Error::Unsupported(_)) => self.describe_by_metadata(names).await?,
-            rows => rows?,
-        };
-        let result_of = |name: &Arc<str>| {
-            rows.remove(name)
-                .unwrap_or_else(|| Err(Error::refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None)))
-        };
-        Ok(names.iter().map(result_of).collect())
+        self.describe_topics_boxed(names).await
+    }
+
+    fn describe_topics_boxed<'a>(
+        &'a self,
+        names: &'a [Arc<str>],
+    ) -> BoxFuture<'a, Result<Vec<Result<TopicDescription>>>> {
+        Box::pin(async move {
+            let mut rows = match self.describe_by_pages(names).await {
+                Err(Error::Unsupported(_)) => self.describe_by_metadata(names).await?,
+                rows => rows?,
+            };
+            let result_of = |name: &Arc<str>| {
+                rows.remove(name)
+                    .unwrap_or_else(|| Err(Error::refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None)))
+            };
+            Ok(names.iter().map(result_of).collect())
+        })
     }
 
     async fn describe_by_pages(&self, names: &[Arc<str>]) -> Result<Rows> {

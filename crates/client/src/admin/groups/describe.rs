@@ -15,6 +15,7 @@ use wire::reader::Reader;
 use super::{GroupState, GroupType};
 use crate::admin::Admin;
 use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
+use crate::boxed::BoxFuture;
 use crate::cluster::{Broker, Cluster};
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -69,7 +70,14 @@ impl Admin {
         &self,
         groups: &[&str],
     ) -> HashMap<String, Result<ConsumerGroupDescription>> {
-        self.call_coordinators(groups, &Describe).await
+        self.describe_consumer_groups_boxed(groups).await
+    }
+
+    fn describe_consumer_groups_boxed<'a>(
+        &'a self,
+        groups: &'a [&'a str],
+    ) -> BoxFuture<'a, HashMap<String, Result<ConsumerGroupDescription>>> {
+        Box::pin(self.call_coordinators(groups, &Describe))
     }
 }
 

@@ -17,6 +17,7 @@ use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use crate::OffsetAndMetadata;
 use crate::admin::Admin;
 use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
+use crate::boxed::BoxFuture;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
@@ -47,7 +48,14 @@ impl Admin {
         &self,
         groups: &[&str],
     ) -> HashMap<String, Result<CommittedOffsets>> {
-        self.call_coordinators(groups, &Fetch).await
+        self.list_consumer_group_offsets_boxed(groups).await
+    }
+
+    fn list_consumer_group_offsets_boxed<'a>(
+        &'a self,
+        groups: &'a [&'a str],
+    ) -> BoxFuture<'a, HashMap<String, Result<CommittedOffsets>>> {
+        Box::pin(self.call_coordinators(groups, &Fetch))
     }
 
     /// Sets the committed offsets of a group without active members. Returns one result per partition.
