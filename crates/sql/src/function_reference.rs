@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn the_function_reference_is_current() {
         let mut page = "# SQL functions\n\nThe built-in functions of [SQL](../sql.md). `T`, `K`, `V` and other single letters stand for any type.\n\
-                        This page is generated: `UPDATE_TRANSCRIPTS=1 cargo test -p sql function_reference`.\n".to_owned();
+                        This page is generated: `UPDATE_TRANSCRIPTS=1 cargo unit sql function_reference`.\n".to_owned();
         for entries in all(&Catalog::default()).chunk_by(|a, b| a.category == b.category) {
             let (first, rest) = entries[0].category.split_at(1);
             page += &format!(
