@@ -13,10 +13,11 @@ mod reader_writer;
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use base::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
 use net::connector::Connector;
 use net::transport::Transport;
@@ -36,6 +37,7 @@ use wire::reader::Reader;
 use base::error_code::ErrorCode;
 
 use crate::api_versions::{ServerVersions, VersionRange};
+use crate::boxed::BoxFuture;
 use crate::call::Call;
 use crate::error::{Error, Result};
 use crate::options::ClientOptions;
@@ -96,7 +98,7 @@ struct ConnectionState {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, ConnectionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Marks the connection as broken and fails all pending requests. The first error is kept.
@@ -121,34 +123,36 @@ impl Connection {
         Self::open_with(address, options, &Connector::default()).await
     }
 
-    pub(crate) async fn open_with(
-        address: &str,
-        options: &ClientOptions,
-        connector: &Connector,
-    ) -> Result<Self> {
-        let unavailable = |why: &dyn std::fmt::Display| {
-            Error::Unavailable(format!("Connection to {address} could not be established: {why}"))
-        };
-        let stream = match timeout(options.connect_timeout, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return Err(unavailable(&error)),
-            Err(_) => return Err(unavailable(&"timed out")),
-        };
-        stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
-        let secured = timeout(options.request_timeout, Box::pin(connector.secure(stream, address)))
-            .await
-            .map_err(|_| unavailable(&"the login timed out"))?;
-        let (transport, renew_at) = secured.map_err(|error| error.context(address))?;
-        let mut connection = Self::start(
-            address,
-            transport,
-            reader_writer::Reauthentication { connector: connector.clone(), at: renew_at },
-            options,
-        );
-        let versions = connection.negotiate(options.request_timeout).await?;
-        Arc::get_mut(&mut connection.inner).expect("the new connection has not been cloned").versions =
-            versions;
-        Ok(connection)
+    pub(crate) fn open_with<'a>(
+        address: &'a str,
+        options: &'a ClientOptions,
+        connector: &'a Connector,
+    ) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let unavailable = |why: &dyn std::fmt::Display| {
+                Error::Unavailable(format!("Connection to {address} could not be established: {why}"))
+            };
+            let stream = match timeout(options.connect_timeout, TcpStream::connect(address)).await {
+                Ok(Ok(stream)) => stream,
+                Ok(Err(error)) => return Err(unavailable(&error)),
+                Err(_) => return Err(unavailable(&"timed out")),
+            };
+            stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
+            let secured = timeout(options.request_timeout, Box::pin(connector.secure(stream, address)))
+                .await
+                .map_err(|_| unavailable(&"the login timed out"))?;
+            let (transport, renew_at) = secured.map_err(|error| error.context(address))?;
+            let mut connection = Self::start(
+                address,
+                transport,
+                reader_writer::Reauthentication { connector: connector.clone(), at: renew_at },
+                options,
+            );
+            let versions = connection.negotiate(options.request_timeout).await?;
+            Arc::get_mut(&mut connection.inner).expect("the new connection has not been cloned").versions =
+                versions;
+            Ok(connection)
+        })
     }
 
     fn start(

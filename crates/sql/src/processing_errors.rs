@@ -2,22 +2,17 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use base::sync::Mutex;
+
+use crate::error::shorten;
 
 const KEPT: usize = 20;
 /// The most that wait for the processing log. Others are only counted.
 const UNLOGGED_MAX: usize = 1000;
-/// Longer messages, which quote large values, are truncated.
-const TEXT_MAX: usize = 1000;
 
 /// Replaces a message for users that may not read the records that it could quote.
 pub(crate) const HIDDEN: &str = "The message is shown only to users with Read on the query's input.";
-
-/// Truncates a message, and frees the rest of its memory.
-pub(crate) fn shorten(text: &mut String) {
-    text.truncate(text.floor_char_boundary(TEXT_MAX));
-    text.shrink_to(TEXT_MAX);
-}
 
 #[derive(Debug)]
 pub(crate) struct Problem {
@@ -60,13 +55,13 @@ impl Problems {
     }
 
     pub(crate) fn take_unlogged(&self) -> Vec<Problem> {
-        std::mem::take(&mut self.unlogged.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.unlogged.lock())
     }
 
     fn record(&self, count: u64, mut text: String, unreadable_in: Option<&str>) {
         shorten(&mut text);
         self.count.fetch_add(count, Ordering::Relaxed);
-        let mut unlogged = self.unlogged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unlogged = self.unlogged.lock();
         if unlogged.len() < UNLOGGED_MAX {
             unlogged.push(Problem {
                 text: text.clone(),
@@ -74,7 +69,7 @@ impl Problems {
                 unreadable_in: unreadable_in.map(str::to_owned),
             });
         }
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         if last.len() == KEPT {
             last.pop_front();
         }
@@ -92,6 +87,6 @@ impl Problems {
 
     /// Returns the latest errors, oldest first.
     pub(crate) fn last(&self) -> Vec<String> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.last.lock().iter().cloned().collect()
     }
 }

@@ -1,10 +1,11 @@
 //! Finds the streams, tables and topics that a statement names, and those that the catalog lists.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use analytics::{CatalogUse, Listing};
+use base::sync::Mutex;
 use service::http::{Operation, ResourceType};
 
 use super::names;
@@ -25,14 +26,7 @@ const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
 type Samples = BTreeMap<(Option<String>, String), (Instant, Vec<Field>)>;
 
 /// The columns that the catalog lists for undeclared topics. A query infers its own.
-#[derive(Default)]
-pub(in crate::server) struct SampledColumns(Mutex<Samples>);
-
-impl SampledColumns {
-    fn lock(&self) -> MutexGuard<'_, Samples> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub(in crate::server) type SampledColumns = Mutex<Samples>;
 
 /// The sources that the caller may describe, by their names in standard SQL.
 fn visible_sources(engine: &Engine, session: &Session) -> BTreeMap<String, Arc<Source>> {
