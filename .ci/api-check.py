@@ -105,7 +105,7 @@ def children(crate: str, path: str, ids: list[int | None]) -> Iterator[str]:
     for item in items(crate, ids):
         if not (use := item["inner"].get("use")):
             yield from facts(crate, f"{path}::{item['name']}", item)
-        elif found := resolve(crate, use["id"]):
+        elif use["source"] not in CRATES and (found := resolve(crate, use["id"])):
             yield from facts(found[0], path if use["is_glob"] else f"{path}::{use['name']}", found[1])
         else:
             yield f"{path}::{use['name']} is re-exported"

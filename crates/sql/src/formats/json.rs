@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use formats::codec::json::{read_fields, write_fields};
-pub(crate) use formats::codec::json::{read_value, to_json, write_value};
+pub(crate) use formats::codec::json::{read_value, write_value};
 
 use super::Codec;
 use super::json_scan::{self, Name};
