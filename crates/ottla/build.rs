@@ -1,4 +1,4 @@
-//! Makes the executable smaller, as far as the linker and the C library allow.
+//! Makes the executable smaller and quicker to start, as far as the linker and the C library allow.
 
 use std::env::var;
 use std::path::PathBuf;
@@ -40,8 +40,15 @@ fn main() {
         // Unpacked, they are 4 MiB that every start reads.
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
+    let is_release = var("PROFILE").is_ok_and(|profile| profile == "release");
     // A backtrace can name the wrong one of two merged functions, so development builds keep both.
-    if var("PROFILE").is_ok_and(|profile| profile == "release") && linker_accepts(FOLD_IDENTICAL_CODE) {
+    if is_release && linker_accepts(FOLD_IDENTICAL_CODE) {
         println!("cargo::rustc-link-arg-bins={FOLD_IDENTICAL_CODE}");
+    }
+    // Relocating the unoptimized executable is most of a short command's time, and the tests run thousands. Only
+    // development builds give up address randomization for that.
+    let is_static = var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|features| features.contains("crt-static"));
+    if is_native && !is_release && !is_static {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
     }
 }
