@@ -27,6 +27,7 @@ use storage::quarantine;
 use crate::broker::Broker;
 use crate::partition::{Health, PartitionHandle, PartitionShared};
 use crate::repair_state::Repair;
+use crate::shard::Closed;
 use crate::share::{DeadLetterHealth, LostState};
 pub use backup::max_age_ms as backup_max_age_ms;
 
@@ -271,9 +272,7 @@ fn replica_findings(broker: &Broker) -> Vec<Finding> {
         })
     });
     let closed = "takes no records until `ottla restore` has finished";
-    let closed = finding(&partitions, closed, |one| {
-        one.reader().tiering().is_some_and(|tiering| tiering.is_restoring)
-    });
+    let closed = finding(&partitions, closed, |shared| shared.write_state().is(Closed::Restoring));
     let store = broker.tiered_storage().map(|tiers| tiers.store_problems()).unwrap_or_default();
     label(Check::Integrity, Scope::Replica, damage.into_iter().flatten())
         .chain(label(Check::Store, Scope::Replica, tiers.into_iter().chain(store.into_iter().take(EXAMPLES))))

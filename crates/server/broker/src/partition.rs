@@ -22,7 +22,7 @@ use storage::read::LogReader;
 
 use crate::log_dirs::LogDirState;
 use crate::repair_state::Repair;
-use crate::shard::ShardQueue;
+use crate::shard::{CheckEvent, Closed, ShardQueue, StoreCheck, WriteState};
 
 /// A partition's position in its shard. The generation distinguishes successive partitions in the same
 /// position.
@@ -154,8 +154,8 @@ pub struct PartitionShared {
     leader_epoch: AtomicI32,
     /// This node is the leader.
     leads: AtomicBool,
-    /// The log has the leader epochs of a mirror's source.
-    is_mirrored: AtomicBool,
+    writer: Mutex<Writer>,
+    store_check: Mutex<StoreCheck>,
     /// The log end offset at which a mirror's leader was elected, which its leader epoch cache does not have.
     pub(crate) elected_at: AtomicI64,
     /// [`Health`] as a number.
@@ -190,7 +190,6 @@ pub struct PartitionShared {
     pub(crate) traffic: OnceLock<Arc<crate::metrics::Traffic>>,
     /// The broker's tiered storage, if it has any.
     pub(crate) tiers: OnceLock<Arc<crate::remote::TieredStorage>>,
-    pub(crate) log_end_check: crate::remote::LogEndCheck,
 }
 
 /// The fetches that wait for one of a log's offsets to advance.
@@ -231,12 +230,12 @@ impl PartitionShared {
             leads: AtomicBool::new(standing.leads()),
             health: AtomicU8::new(Health::of(standing) as u8),
             lag: AtomicI64::new(0),
-            is_mirrored: AtomicBool::new(standing.writer == Writer::Mirror),
+            writer: Mutex::new(standing.writer),
+            store_check: Mutex::default(),
             elected_at: AtomicI64::new(i64::MAX),
             is_move_paused: AtomicBool::new(false),
             traffic: OnceLock::new(),
             tiers: OnceLock::new(),
-            log_end_check: Default::default(),
             synced: AtomicBool::new(false),
             offline: AtomicBool::new(false),
             readers: Waiters::default(),
@@ -259,6 +258,25 @@ impl PartitionShared {
     /// Returns the topic name and partition index.
     pub(crate) fn name(&self) -> TopicPartition {
         TopicPartition::new(self.topic.as_ref(), self.index.0)
+    }
+
+    /// Returns what closes the partition according to the latest metadata, which its shard may not have applied yet.
+    pub(crate) fn write_state(&self) -> WriteState {
+        // The role is read first, because an election requires its check before it publishes the role.
+        let leads = self.leads();
+        let writer = *self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_restoring = self.reader.tiering().is_some_and(|tiering| tiering.is_restoring);
+        WriteState { leads, writer, is_restoring, store_check: self.store_check() }
+    }
+
+    pub(crate) fn store_check(&self) -> StoreCheck {
+        *self.store_check.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Applies `event` at once. It also affects the appends that are already in the shard's queue.
+    pub(crate) fn advance_store_check(&self, event: CheckEvent) {
+        let mut check = self.store_check.lock().unwrap_or_else(PoisonError::into_inner);
+        *check = check.after(event);
     }
 
     pub(crate) fn repair(&self) -> Repair {
@@ -386,7 +404,7 @@ impl PartitionShared {
         let elected_at = || Offset(self.elected_at.load(Ordering::Acquire)).min(self.reader.ends().log_end);
         self.reader
             .start_of_epoch(self.leader_epoch())
-            .or_else(|| self.is_mirrored.load(Ordering::Acquire).then(elected_at))
+            .or_else(|| self.write_state().is(Closed::Mirrored).then(elected_at))
     }
 
     /// Returns the largest epoch up to `fetched` with its end offset, for the divergence check of a fetch. The follower
@@ -400,13 +418,13 @@ impl PartitionShared {
         };
         self.reader
             .end_offset_for_epoch(fetched)
-            .or_else(|| self.is_mirrored.load(Ordering::Acquire).then(latest))
+            .or_else(|| self.write_state().is(Closed::Mirrored).then(latest))
     }
 
     /// Publishes a new role, leader epoch and ISR state.
     pub fn set_standing(&self, standing: &Standing) {
         self.health.store(Health::of(standing) as u8, Ordering::Relaxed);
-        self.is_mirrored.store(standing.writer == Writer::Mirror, Ordering::Release);
+        *self.writer.lock().unwrap_or_else(PoisonError::into_inner) = standing.writer;
         self.leads.store(standing.leads(), Ordering::Release);
         self.set_leader_epoch(standing.epoch);
     }

@@ -45,7 +45,6 @@ use crate::shard::Op;
 use chunk_cache::Cache;
 pub use executor::TieringWorker;
 use executor::{Clock, Permit, Permits, Signal, Task};
-pub(crate) use log_end::LogEndCheck;
 pub use log_end::ReadSavedEnd;
 use metadata_cache::Catalog;
 use ownership::{Lease, NotOwner};

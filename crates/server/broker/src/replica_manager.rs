@@ -41,7 +41,7 @@ use crate::alter_partition_sender::InSync;
 use crate::broker::{Broker, Random};
 use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionHandle, PartitionShared, Writer};
-use crate::shard::{Adopt, Op, ShardQueue};
+use crate::shard::{Adopt, CheckEvent, Op, ShardQueue};
 use crate::transactions::TransactionCoordinators;
 
 mod config_and_leader_state;
@@ -465,7 +465,9 @@ impl Hosting {
         let is_tiered = config.tiering.is_some();
         // The partitions of a topic that is created now have nothing in the store.
         let is_created = self.is_published && self.broker.image().partition(topic.id, index).is_none();
-        shared.log_end_check.set_pending(is_tiered && !is_created && self.broker.tiered_storage().is_some());
+        if is_tiered && !is_created && self.broker.tiered_storage().is_some() {
+            shared.advance_store_check(CheckEvent::Required);
+        }
         self.repairs.adopt(&shared, !self.is_published);
         let (config, in_sync) = (config.log, self.in_sync.clone());
         let adopt = Adopt { slot, log, shared: shared.clone(), config, standing, in_sync };

@@ -17,6 +17,7 @@ mod appender;
 mod queue;
 mod replica;
 mod transaction_verification;
+mod write_state;
 
 use std::sync::Arc;
 
@@ -42,6 +43,7 @@ use replica::HostedReplica;
 pub use replica::{Follow, Followed, MirrorError, MirrorOp, Mirrored, OnFollowed, OnMirrored};
 use transaction_verification::Verifications;
 pub use transaction_verification::{Verdict, Verification};
+pub(crate) use write_state::{CheckEvent, Closed, Comparison, StoreCheck, WriteState};
 
 /// An operation on one partition, or on all partitions of a shard.
 pub enum Op {

@@ -2,21 +2,14 @@
 //! offset is used twice. That happens in a restore, after a lost disk or a power loss, and after an unclean election.
 //! [`super::rollback`] covers a log that has records, when `__remote_log_metadata` is as old as the log.
 //!
-//! Invariant: while its [`LogEndCheck`] is pending, a leader rejects appends with NOT_LEADER_OR_FOLLOWER, in
-//! `HostedReplica::stage`. Only transaction markers are admitted earlier, once the log end is right.
-//!
-//! On a broker with tiered storage, the check of a tiered replica becomes pending when its log is opened
-//! (unless the partition was just created), when it is outside the ISR, when it wins an unclean election, and
-//! when a later comparison in [`super::rollback`] finds it behind the store or diverged. Enabling tiering on
-//! an existing topic makes only the comparison due. [`Context::check_log_end`] clears the check, even if it
-//! had to postpone the comparison. `Hosting` clears it when tiering is disabled, and for an in-sync follower
-//! of another broker, which has every record below the high watermark, and so every uploaded one.
+//! Invariant: until its log end is checked, a leader rejects appends with NOT_LEADER_OR_FOLLOWER. Only transaction
+//! markers are admitted earlier, once the log end is right. [`CheckEvent`] says when the check is required or waived.
+//! [`Context::check_log_end`] completes it, even if it had to postpone the comparison in [`super::rollback`].
 //!
 //! The `ottla` test `a_replica_on_a_new_disk_continues_after_its_stored_segments` checks only a sole replica
 //! that has lost its disk.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
 
 use base::config::remote::METADATA_TOPIC;
 use base::ids::{Offset, TopicId};
@@ -26,10 +19,9 @@ use storage::remote::{Call, History, OpenTransactions, Rebuilt, RemoteLog, Remot
 
 use super::metadata_cache::SegmentState;
 use super::ownership::NotOwner;
-use super::rollback::Comparison;
 use super::{Context, Failure, Replica, TieredStorage};
 use crate::partition::TopicIdPartition;
-use crate::shard::{Appender, Op, ShardOps};
+use crate::shard::{Appender, CheckEvent, Op, ShardOps};
 use crate::transactions::markers::write_marker_locally;
 
 /// Reads a partition's end offset from the backup of the cluster whose `__remote_log_metadata` has the given id. The
@@ -43,57 +35,19 @@ impl TieredStorage {
     }
 }
 
-const CHECKED: u8 = 0;
-const UNCHECKED: u8 = 1;
-/// The log end is right, but transactions whose markers were lost are still open.
-const ABORTING: u8 = 2;
-
-/// Whether a replica's log is known to reach the end of the uploaded segments.
-#[derive(Default)]
-pub(crate) struct LogEndCheck {
-    state: AtomicU8,
-    pub(super) comparison: Comparison,
-}
-
-impl LogEndCheck {
-    pub(crate) fn set_pending(&self, is_pending: bool) {
-        if is_pending {
-            self.comparison.set_due();
-        }
-        self.state.store(if is_pending { UNCHECKED } else { CHECKED }, Ordering::Release);
-    }
-
-    /// Makes the next upload wait for a comparison with the store, without closing the partition.
-    pub(crate) fn require_comparison(&self) {
-        self.comparison.set_due();
-    }
-
-    pub(crate) fn is_pending(&self) -> bool {
-        self.state.load(Ordering::Acquire) != CHECKED
-    }
-
-    /// Returns whether the leader may append a batch.
-    pub(crate) fn admits(&self, is_marker: bool) -> bool {
-        let state = self.state.load(Ordering::Acquire);
-        state == CHECKED || (is_marker && state == ABORTING)
-    }
-
-    fn advance(&self, from: u8, to: u8) {
-        let _ = self.state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
-    }
-}
-
 impl Context {
     /// Moves the leader's log past the uploaded segments, and aborts the transactions whose markers were lost with it.
     pub(super) async fn check_log_end(&self, replica: &Replica) -> Result<(), Failure> {
-        let (shared, reader) = (replica.shared(), replica.shared().reader());
+        let shared = replica.shared();
+        let reader = shared.reader();
         replica.check_leads(&self.broker)?;
         let folder = replica.partition().folder(&self.tiers.settings.key_prefix);
         if self.broker.image().topic_by_name(METADATA_TOPIC).is_none() && !self.has_segments(&folder).await? {
             return self.abort_transactions(replica, Offset::ZERO).await;
         }
         self.catch_up_on(shared.replica()).await?;
-        let (ends, is_restoring) = (reader.ends(), replica.is_restoring());
+        let ends = reader.ends();
+        let is_restoring = replica.is_restoring();
         // `__remote_log_metadata` may have been on the same disk.
         if ends.log_end == Offset::ZERO || (is_restoring && ends.log_start == ends.log_end) {
             self.import_stored_segments(replica).await?;
@@ -101,15 +55,16 @@ impl Context {
         if ends.log_end == Offset::ZERO && !is_restoring {
             self.add_gap_to_saved_end(replica).await?;
         }
-        let saved_end = match ends.log_end > Offset::ZERO && !is_restoring {
-            true => self.import_later_segments(replica).await?,
-            false => None,
+        let saved_end = if ends.log_end > Offset::ZERO && !is_restoring {
+            self.import_later_segments(replica).await?
+        } else {
+            None
         };
         let remote = self.listed_log(shared)?;
         self.continue_after(replica, &remote).await?;
         if let Some(saved_end) = saved_end {
             self.skip_to(replica, saved_end).await?;
-            shared.log_end_check.comparison.set_done();
+            shared.advance_store_check(CheckEvent::Compared);
         }
         let history = reader.history();
         let uploaded_end = remote.spans(&history, reader.ends().log_start).last();
@@ -234,7 +189,8 @@ impl Context {
     /// uploaded, so these had ended, and their outcome is lost.
     async fn abort_transactions(&self, replica: &Replica, uploaded_end: Offset) -> Result<(), Failure> {
         let open = || {
-            let (own, broker) = (replica.clone(), self.broker.clone());
+            let leader = replica.clone();
+            let broker = self.broker.clone();
             replica.visit(move |log, _| {
                 let open = log
                     .producers()
@@ -247,11 +203,9 @@ impl Context {
                     is_epoch_new: false,
                 };
                 let markers: Vec<_> = open.map(abort).collect();
-                if own.check_leads(&broker).is_ok() {
-                    own.shared().log_end_check.advance(UNCHECKED, ABORTING);
-                    if markers.is_empty() {
-                        own.shared().log_end_check.advance(ABORTING, CHECKED);
-                    }
+                if leader.check_leads(&broker).is_ok() {
+                    let has_lost_markers = !markers.is_empty();
+                    leader.shared().advance_store_check(CheckEvent::Continued { has_lost_markers });
                 }
                 Ok(markers)
             })

@@ -10,6 +10,7 @@ use super::metadata_cache::metadata_partition;
 use super::{Activity, Context, Failure, Kind, Replica, lock};
 use crate::partition::TopicIdPartition;
 use crate::repair_state::Repair;
+use crate::shard::Closed;
 
 /// The minimum interval between two rounds.
 const PAUSE_MS: i64 = 100;
@@ -34,12 +35,13 @@ pub(super) async fn run(context: Context) {
 
 impl Replica {
     pub(super) fn is_restoring(&self) -> bool {
-        self.shared().reader().tiering().is_some_and(|tiering| tiering.is_restoring)
+        self.shared().write_state().is(Closed::Restoring)
     }
 
     /// Returns whether this is a leader that takes no records before it has compared its log end with the store.
     fn is_closed(&self) -> bool {
-        self.shared().leads() && (self.is_restoring() || self.shared().log_end_check.is_pending())
+        let state = self.shared().write_state();
+        state.awaits_log_end_check() || (state.leads && state.is(Closed::Restoring))
     }
 }
 

@@ -80,7 +80,7 @@ impl Context {
         let (remote, shared) = (self.remote_log(replica.shared())?, replica.handle.shared.clone());
         let is_due =
             shared.reader().is_tiered_retention_due_below(&remote, shared.leads(), confirmed_end, self.now());
-        if shared.log_end_check.is_pending() && shared.leads()
+        if shared.write_state().awaits_log_end_check()
             || !is_due.map_err(|error| replica.local_failure(error))?
         {
             return Ok(());

@@ -21,7 +21,6 @@
 //! The `ottla` tests in `tiering::rollback` check a sole replica that is behind, and one that has diverged.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
 
 use base::ids::{LeaderEpoch, Offset};
 use bytes::Bytes;
@@ -33,39 +32,13 @@ use wire::compress::Compression;
 
 use super::metadata_cache::SegmentState;
 use super::{Context, Failure, Replica};
+use crate::shard::{CheckEvent, Comparison};
 
 /// How long a new leader waits for the store before it takes records.
 const PATIENCE_MS: i64 = 5_000;
 const RETRY_MS: i64 = 200;
 /// Enough to get from an entry of the offset index to the header of any batch that it covers, at the default interval.
 const HEADER_SEARCH_BYTES: u64 = 1 << 20;
-
-const DONE: u8 = 0;
-const DUE: u8 = 1;
-/// The store is known to have more, or other, records.
-const BEHIND: u8 = 2;
-
-/// The state of a replica's comparison with the store.
-#[derive(Default)]
-pub(super) struct Comparison(AtomicU8);
-
-impl Comparison {
-    pub(super) fn set_due(&self) {
-        self.0.fetch_max(DUE, Ordering::AcqRel);
-    }
-
-    pub(super) fn set_done(&self) {
-        self.0.store(DONE, Ordering::Release);
-    }
-
-    fn set_behind(&self) {
-        self.0.store(BEHIND, Ordering::Release);
-    }
-
-    fn is(&self, state: u8) -> bool {
-        self.0.load(Ordering::Acquire) == state
-    }
-}
 
 /// What the store has beyond the log end.
 struct Later {
@@ -79,8 +52,8 @@ impl Context {
     /// On a closed leader: adds the segments after the log end to `__remote_log_metadata`. Returns the end offset in
     /// the backup, or `None` if the store is unavailable and the comparison is postponed.
     pub(super) async fn import_later_segments(&self, replica: &Replica) -> Result<Option<Offset>, Failure> {
-        let comparison = &replica.shared().log_end_check.comparison;
-        let later = if comparison.is(BEHIND) {
+        let is_behind = || replica.shared().store_check().comparison() == Comparison::Behind;
+        let later = if is_behind() {
             // Appends that were admitted before the partition closed come first.
             replica.visit(|_, _| Ok(())).await?;
             self.compare(replica).await?
@@ -94,8 +67,8 @@ impl Context {
                 }
             };
             match self.clock.until(self.now().mono.plus_ms(PATIENCE_MS), retried).await {
-                Some(compared) if comparison.is(BEHIND) || compared.is_ok() => compared?,
-                _ if comparison.is(BEHIND) => return Err(Failure::Obsolete),
+                Some(compared) if is_behind() || compared.is_ok() => compared?,
+                _ if is_behind() => return Err(Failure::Obsolete),
                 _ => return Ok(None),
             }
         };
@@ -108,20 +81,20 @@ impl Context {
 
     /// On an open leader: makes up for a postponed comparison, and closes the partition if it is behind.
     pub(super) async fn compare_before_upload(&self, replica: &Replica) -> Result<(), Failure> {
-        let check = &replica.shared().log_end_check;
-        if check.comparison.is(DONE) {
+        let shared = replica.shared();
+        if shared.store_check().comparison() == Comparison::Done {
             return Ok(());
         }
         replica.check_leads(&self.broker)?;
         let compared = self.compare(replica).await;
-        if check.comparison.is(BEHIND) {
-            check.set_pending(true);
+        if shared.store_check().comparison() == Comparison::Behind {
+            shared.advance_store_check(CheckEvent::Required);
             self.tiers.trigger_round();
             return Err(Failure::Obsolete);
         }
         compared?;
         replica.check_leads(&self.broker)?;
-        check.comparison.set_done();
+        shared.advance_store_check(CheckEvent::Compared);
         Ok(())
     }
 
@@ -129,9 +102,11 @@ impl Context {
     async fn compare(&self, replica: &Replica) -> Result<Later, Failure> {
         let _permit = self.housekeeping_permit().await;
         self.check_owner().await?;
-        let (saved_end, unknown) = (self.saved_end(replica).await?, self.list_unknown(replica).await?.0);
-        let (shared, comparison) = (replica.shared(), &replica.shared().log_end_check.comparison);
-        let (reader, ends) = (shared.reader(), shared.reader().ends());
+        let saved_end = self.saved_end(replica).await?;
+        let unknown = self.list_unknown(replica).await?.0;
+        let shared = replica.shared();
+        let reader = shared.reader();
+        let ends = reader.ends();
         let mut segments: Vec<_> = unknown.into_iter().filter_map(|unknown| unknown.segment).collect();
         // A segment of an earlier epoch than the log's was discarded by an unclean election.
         let last_shared = |segment: &RemoteSegment| segment.end.min(ends.log_end).plus(-1);
@@ -146,7 +121,7 @@ impl Context {
             if segment.last_epoch() > replica.epoch
                 || (is_local && self.differs(replica, segment, offset).await?)
             {
-                comparison.set_behind();
+                shared.advance_store_check(CheckEvent::FoundBehind);
                 return Err(Failure::Diverged {
                     key: segment.key(&self.tiers.settings.key_prefix, ObjectKind::Log),
                 });
@@ -157,7 +132,7 @@ impl Context {
             segments.clear();
         }
         if !segments.is_empty() || saved_end > ends.log_end {
-            comparison.set_behind();
+            shared.advance_store_check(CheckEvent::FoundBehind);
         }
         Ok(Later { segments, saved_end })
     }

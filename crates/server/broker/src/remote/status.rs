@@ -10,6 +10,7 @@ use storage::Ends;
 use super::metadata_cache::SegmentState;
 use super::{Kind, lock};
 use crate::partition::PartitionShared;
+use crate::shard::Closed;
 
 /// The state of a tiered replica.
 #[derive(Clone, Debug)]
@@ -90,6 +91,8 @@ impl PartitionShared {
 
     /// Returns `None` for a replica that is not tiered. This reads file metadata.
     pub fn tier_status(&self, now: Now) -> Option<TierStatus> {
+        // This comes first, so that an open partition is not reported with offsets from before it opened.
+        let state = self.write_state();
         let (reader, tiers) = (self.reader(), self.tiers.get());
         let (tiering, ends) = (reader.tiering()?, reader.ends());
         let remote = tiers.and_then(|tiers| tiers.intact_log(self.replica()));
@@ -122,10 +125,8 @@ impl PartitionShared {
                 .is_ok_and(|all| all.iter().any(|one| !one.is_active && one.end > uploaded_end))
         };
         let reason = match () {
-            () if tiering.is_restoring => "the topic is being restored",
-            () if self.leads() && self.log_end_check.is_pending() => {
-                "the log end is being compared with the store"
-            }
+            () if state.is(Closed::Restoring) => "the topic is being restored",
+            () if state.awaits_log_end_check() => "the log end is being compared with the store",
             () if remote.is_none() => "__remote_log_metadata is not read yet",
             () if uploaded_end >= ends.log_end => "everything is uploaded",
             () if tiering.is_copy_disabled => "remote.log.copy.disable is set",

@@ -15,7 +15,7 @@ use storage::remote::{Tiering, TopicFolder};
 use super::{Hosting, PartitionConfig};
 use crate::dynamic_configs::to_properties;
 use crate::partition::{PartitionShared, Role, Standing, Writer};
-use crate::shard::Op;
+use crate::shard::{CheckEvent, Op};
 use crate::topic_config::log_config;
 
 impl Hosting {
@@ -40,11 +40,11 @@ impl Hosting {
                 match (handle.shared.reader().set_tiering(config.tiering), config.tiering) {
                     (None, Some(_)) => {
                         // The cluster may have been rolled back to a time before the topic was tiered.
-                        handle.shared.log_end_check.require_comparison();
+                        handle.shared.advance_store_check(CheckEvent::TieringEnabled);
                         self.begin_tiering(topic);
                     }
                     (Some(_), None) => {
-                        handle.shared.log_end_check.set_pending(false);
+                        handle.shared.advance_store_check(CheckEvent::Waived);
                         handle
                             .shard
                             .submit_one(Op::Visit(handle.slot, Box::new(|log, _| log.forget_remote())));
@@ -75,21 +75,27 @@ impl Hosting {
         config: &PartitionConfig,
     ) -> Standing {
         let standing = self.leader_state_of(partition, config);
-        let (node, is_elected) = (self.broker.node(), standing.leads() && !shared.leads());
+        let node = self.broker.node();
+        let is_elected = standing.leads() && !shared.leads();
         let tiers = self.broker.tiered_storage().filter(|_| shared.reader().tiering().is_some());
         let is_unclean = is_elected && partition.leader_recovery_state == LeaderRecoveryState::Recovering;
-        if tiers.is_none() || !partition.isr.contains(&node) || is_unclean {
-            shared.log_end_check.set_pending(tiers.is_some());
+        if tiers.is_none() {
+            shared.advance_store_check(CheckEvent::Waived);
+        } else if !partition.isr.contains(&node) || is_unclean {
+            shared.advance_store_check(CheckEvent::Required);
         } else if self.is_registered && ![node, NodeId::NONE].contains(&partition.leader) {
-            shared.log_end_check.set_pending(false);
+            shared.advance_store_check(CheckEvent::Waived);
         }
         shared.set_standing(&standing);
         if is_elected || (standing.leads() && !partition.adding_replicas.is_empty()) {
             self.broker.expedite_follower_fetches();
         }
-        tiers
-            .filter(|_| is_elected && shared.log_end_check.is_pending())
-            .inspect(|tiers| tiers.trigger_round());
+        if let Some(tiers) = tiers
+            && is_elected
+            && shared.write_state().awaits_log_end_check()
+        {
+            tiers.trigger_round();
+        }
         standing
     }
 

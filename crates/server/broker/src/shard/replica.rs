@@ -41,6 +41,7 @@ use storage::error::Error;
 use storage::flush::Synced;
 use storage::log::Log;
 
+use super::write_state::{BatchKind, Closed, WriteState};
 use super::{Adopt, Append, Appender, Effects, OnLogStart, Visit};
 use crate::alter_partition_sender::InSync;
 use crate::broker::Broker;
@@ -85,6 +86,7 @@ pub(super) struct HostedReplica {
     dir: Arc<LogDirState>,
     /// The topic is internal, so its writes may use the disk's reserve.
     is_internal: bool,
+    /// The topic was being restored when the shard last applied its config.
     is_restoring: bool,
     /// At most one for each follower.
     repeated_fetches: Vec<RepeatedFetch>,
@@ -106,7 +108,7 @@ impl HostedReplica {
             recorded: RecordedExtent::unknown(&adopt.shared),
             dir: adopt.shared.log_dir(),
             is_internal: Broker::is_internal(&adopt.shared.topic) || *adopt.shared.topic == *METADATA_TOPIC,
-            is_restoring: is_restoring(&adopt.shared),
+            is_restoring: adopt.shared.write_state().is(Closed::Restoring),
             repeated_fetches: Vec::new(),
             slot: adopt.slot,
             standing: adopt.standing,
@@ -149,31 +151,30 @@ impl HostedReplica {
         self.ends().log_start
     }
 
+    /// Returns what closes the partition at this point in the shard's queue.
+    fn write_state(&self) -> WriteState {
+        WriteState {
+            leads: self.standing.leads(),
+            writer: self.standing.writer,
+            is_restoring: self.is_restoring,
+            store_check: self.shared.store_check(),
+        }
+    }
+
     /// Validates a batch and stages it for the next write. Returns false if it is rejected.
     pub(super) fn stage(&mut self, append: Append, now: Now, effects: &mut Effects) -> bool {
         let Append { batch, acks, appender, .. } = append;
-        if !self.standing.leads()
-            || !self.shared.log_end_check.admits(matches!(appender, Appender::Marker(_)))
-        {
-            appender.reject_not_leader(effects);
-            return false;
-        }
-        if self.standing.writer != Writer::Clients {
-            self.refuse_read_only(appender, effects);
-            return false;
-        }
-        if self.is_restoring && !matches!(appender, Appender::Marker(_)) {
-            appender.refuse(
-                AppendRefusal::new(ErrorCode::KAFKA_STORAGE_ERROR, "the topic is being restored"),
-                effects,
-            );
+        let is_marker = matches!(appender, Appender::Marker(_));
+        let kind = if is_marker { BatchKind::TransactionMarker } else { BatchKind::Records };
+        if let Some(refusal) = self.write_state().refusal(kind) {
+            appender.refuse(refusal, effects);
             return false;
         }
         if acks == Acks::All && !self.meets_min_isr() {
             appender.refuse(AppendRefusal::of(ErrorCode::NOT_ENOUGH_REPLICAS), effects);
             return false;
         }
-        if !self.dir.admits(batch.len(), self.is_internal || matches!(appender, Appender::Marker(_))) {
+        if !self.dir.admits(batch.len(), self.is_internal || is_marker) {
             appender.refuse(
                 AppendRefusal::new(ErrorCode::KAFKA_STORAGE_ERROR, "the log directory is low on disk space"),
                 effects,
@@ -274,7 +275,7 @@ impl HostedReplica {
     pub(super) fn configure(&mut self, config: Arc<LogConfig>) {
         self.durability = durability_of(&config);
         self.shared.set_durability(self.durability);
-        self.is_restoring = is_restoring(&self.shared);
+        self.is_restoring = self.shared.write_state().is(Closed::Restoring);
         self.log.update_config(config);
     }
 
@@ -445,10 +446,6 @@ impl HostedReplica {
             .drain(..)
             .for_each(|(.., callback)| callback(Err(ErrorCode::KAFKA_STORAGE_ERROR)));
     }
-}
-
-fn is_restoring(shared: &PartitionShared) -> bool {
-    shared.reader().tiering().is_some_and(|tiering| tiering.is_restoring)
 }
 
 fn durability_of(config: &LogConfig) -> Durability {

@@ -5,18 +5,16 @@
 
 use std::ops::Range;
 
-use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset, ProducerEpoch};
 use base::time::Now;
 use bytes::Bytes;
-use storage::append::AppendRefusal;
 use storage::producers::ProducerEntry;
 use wire::batch::{BATCH_HEADER_SIZE, Batch};
 use wire::control::{EndTxnMarker, end_txn_batch};
 
 use super::{Followed, HostedReplica};
-use crate::partition::{Role, Writer};
-use crate::shard::{Appender, Effects};
+use crate::partition::Role;
+use crate::shard::Effects;
 
 /// An operation of a mirror on a leader's log. Each can be repeated.
 #[non_exhaustive]
@@ -84,7 +82,7 @@ impl HostedReplica {
         now: Now,
         effects: &mut Effects,
     ) -> Result<Mirrored, MirrorError> {
-        if !self.standing.leads() || self.standing.epoch != epoch || self.standing.writer == Writer::Clients {
+        if !self.write_state().admits_mirror() || self.standing.epoch != epoch {
             return Err(MirrorError::NotLeader);
         }
         let is_cut = match op {
@@ -204,23 +202,6 @@ impl HostedReplica {
         } else {
             self.stage_unchanged(self.standing.epoch, markers.into(), now)
         }
-    }
-
-    pub(super) fn refuse_read_only(&self, appender: Appender, effects: &mut Effects) {
-        let refusal = match (&appender, self.standing.writer) {
-            // The transaction began before a reversal. Its records are quarantined, or the source has ended it. Any
-            // error would make its coordinator retry forever.
-            (Appender::Marker(_), _) => AppendRefusal::of(ErrorCode::NONE),
-            (_, Writer::StoppingMirror) => AppendRefusal::new(
-                ErrorCode::NOT_ENOUGH_REPLICAS,
-                "The mirror topic is about to become writable.",
-            ),
-            _ => AppendRefusal::new(
-                ErrorCode::POLICY_VIOLATION,
-                "The topic is a read-only mirror. Write to its source, or promote it.",
-            ),
-        };
-        appender.refuse(refusal, effects);
     }
 }
 
