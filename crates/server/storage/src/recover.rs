@@ -48,7 +48,7 @@ use crate::flush::Durability;
 use crate::leader_epochs::{self, Epochs};
 use crate::location::LogLocation;
 use crate::log::{ActiveSegment, Log, LogParts, LogSpec, Recovery};
-use crate::log_start_file;
+use crate::log_start_file::OffsetFile;
 use crate::partition_metadata;
 use crate::producers::Producers;
 use crate::quarantine;
@@ -112,10 +112,11 @@ impl Log {
         let has_topic_id = names.iter().any(|name| name == partition_metadata::FILE_NAME);
         spec.topic_id = check_topic_id(&spec, has_topic_id)?;
         let has_epochs = names.iter().any(|name| name == leader_epochs::FILE_NAME);
-        let has_log_start = names.iter().any(|name| name == crate::remote::log_start::FILE_NAME);
-        let deleted_below = match names.iter().any(|name| name == log_start_file::FILE_NAME) {
-            true => log_start_file::read(&*spec.disk, &spec.dir)?,
-            false => Offset::ZERO,
+        let has_log_start = names.iter().any(|name| name == OffsetFile::TIERED.name);
+        let deleted_below = if names.iter().any(|name| name == OffsetFile::DELETED.name) {
+            OffsetFile::DELETED.read(&*spec.disk, &spec.dir)?
+        } else {
+            Offset::ZERO
         };
         // After a clean shutdown the checkpoint is exact, even if a version without that file has run since.
         if !recovery.clean {
@@ -145,7 +146,7 @@ impl Log {
         log.deleted_below = deleted_below;
         log.limit_deletion(log.ends.log_start)?;
         if has_log_start {
-            log.load_log_start()?;
+            log.stored_log_start = OffsetFile::TIERED.read(log.location.disk(), &log.location.dir())?;
         }
         log.save_remote_prefix(recovery.log_start.max(log.stored_log_start));
         Ok(log)

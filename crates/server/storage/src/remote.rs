@@ -20,7 +20,6 @@
 
 mod indexes;
 mod lineage;
-pub(crate) mod log_start;
 mod manifest;
 mod owner;
 mod read;

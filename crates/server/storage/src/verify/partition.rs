@@ -94,8 +94,8 @@ fn files(
         "quorum-state",
         crate::file_names::COMMITTED_OFFSET_FILE,
         crate::file_names::HALTED_FILE,
-        crate::log_start_file::FILE_NAME,
-        crate::remote::log_start::FILE_NAME,
+        crate::log_start_file::OffsetFile::DELETED.name,
+        crate::log_start_file::OffsetFile::TIERED.name,
     ];
     let mut files = PartitionFiles::default();
     for entry in disk.list(dir).context("list", dir)? {
