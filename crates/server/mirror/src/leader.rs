@@ -42,7 +42,7 @@ async fn run_fetchers(mirror: &Rc<Mirror>) {
                 .partitions
                 .all()
                 .iter()
-                .filter(|one| one.route.get().is_some())
+                .filter(|one| one.route().is_some())
                 .for_each(|one| mirror.partitions.restart(one));
         }
         let is_refresh = mirror.local.ms_since(refreshed_at) >= mirror.refresh_interval_ms();
@@ -65,7 +65,7 @@ async fn run_fetchers(mirror: &Rc<Mirror>) {
 async fn route(mirror: &Mirror, is_refresh: bool) -> Vec<Rc<Partition>> {
     let (mut partitions, now) = (mirror.partitions.all(), mirror.local.now());
     partitions
-        .retain(|one| one.needs_source() && one.retry_at <= now && (is_refresh || one.route.get().is_none()));
+        .retain(|one| one.needs_source() && one.retry_at <= now && (is_refresh || one.route().is_none()));
     if partitions.is_empty() {
         return partitions;
     }
@@ -75,8 +75,11 @@ async fn route(mirror: &Mirror, is_refresh: bool) -> Vec<Rc<Partition>> {
             .as_ref()
             .map_err(Clone::clone)
             .and_then(|metadata| metadata.route(&one.key, one.source_id));
-        match (route, one.route.get()) {
-            (Ok(route), None) => return one.route.set(route).is_ok(),
+        match (route, one.route()) {
+            (Ok(route), None) => {
+                one.set_route(route);
+                return true;
+            }
             (Ok(route), Some(known)) if route.leader_epoch > known.leader_epoch => {
                 mirror.partitions.restart(one)
             }
@@ -95,7 +98,7 @@ async fn prepare_stopping(mirror: &Mirror) {
     let mut backoff_ms = 0;
     loop {
         let (view, mut partitions) = (mirror.view(), mirror.partitions.all());
-        partitions.retain(|one| one.topic.state == State::Stopping && !one.is_ready.get());
+        partitions.retain(|one| one.topic.state == State::Stopping && !one.is_ready());
         let results =
             join_all(partitions.iter().map(|one| one.apply(MirrorOp::Begin(Offset(one.stored.begin))))).await;
         partition::checkpoint_cuts(&mirror.local, &results);
@@ -104,7 +107,7 @@ async fn prepare_stopping(mirror: &Mirror) {
         {
             one.progress.error.replace(result.err());
         }
-        let is_done = partitions.iter().all(|one| one.is_ready.get());
+        let is_done = partitions.iter().all(|one| one.is_ready());
         if is_done && !partitions.is_empty() {
             mirror.local.broker.mirrors().notify();
         }
@@ -128,6 +131,6 @@ async fn end_producers(partition: &Partition) -> Result<()> {
             .aborted_from
             .set(aborted.iter().map(|one| one.first_offset.0).filter(|first| *first < own_start.0).min());
     }
-    partition.is_ready.set(is_committed);
+    partition.set_ready(is_committed);
     Ok(())
 }

@@ -205,6 +205,13 @@ impl Coordinator {
         topics: &[&MirrorTopic],
         change: impl Fn(&PartitionKey) -> Option<PartitionChange>,
     ) -> Result<(), Waiting> {
+        for topic in topics {
+            let state = topic.stored.state;
+            assert!(
+                matches!(state, State::Truncating | State::Promoting | State::Stopping),
+                "only a command ends {state:?}"
+            );
+        }
         let topics = topics.iter().map(|one| {
             let mut commands =
                 vec![TopicCommand::ExpectVersion(one.stored.version), TopicCommand::Act(Action::Complete)];

@@ -165,7 +165,7 @@ fn compare(
 async fn act(mirror: &Mirror, partition: &Partition, alignment: Alignment) -> Result<Commands> {
     let (from, last) = match alignment {
         Alignment::Aligned => {
-            partition.aligned_at.set(Some(mirror.local.now()));
+            partition.mark_aligned(mirror.local.now());
             partition.progress.error.borrow_mut().take_if(|error| {
                 !matches!(error, Error::Batch { .. } | Error::Log(_) | Error::Response { .. })
             });

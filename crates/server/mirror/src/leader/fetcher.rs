@@ -39,7 +39,7 @@ pub(super) async fn run(mirror: Rc<Mirror>, address: String, assigned: Rc<Assign
     let mut fetcher = Fetcher { mirror: &mirror, channel, session: FetchSession::default() };
     loop {
         fetcher.throttle().await;
-        assigned.borrow_mut().retain(|one| !one.is_replaced.get());
+        assigned.borrow_mut().retain(|one| !one.is_replaced());
         let partitions = assigned.borrow().clone();
         if partitions.is_empty() {
             return;
@@ -73,24 +73,23 @@ impl Fetcher<'_> {
         let (mirror, now) = (self.mirror, self.mirror.local.now());
         let mut wait_ms = i64::from(mirror.settings.fetch_wait_max_ms);
         if self.session.is_by_name {
-            partitions.iter().for_each(|one| {
-                one.aligned_at.update(|at| at.filter(|at| now < at.plus_ms(wait_ms + BY_NAME_PAUSE_MS_MAX)))
-            });
+            for partition in partitions {
+                partition.expire_alignment(now, wait_ms + BY_NAME_PAUSE_MS_MAX);
+            }
         }
-        let unaligned: Vec<_> =
-            partitions.iter().filter(|one| one.aligned_at.get().is_none()).cloned().collect();
+        let unaligned: Vec<_> = partitions.iter().filter(|one| !one.is_aligned()).cloned().collect();
         if !unaligned.is_empty() {
             self.session.reset();
             align(mirror, &self.channel, &unaligned).await?;
         }
         let mut fetched = Vec::with_capacity(partitions.len());
-        for one in partitions.iter().filter(|one| !one.is_replaced.get() && !one.is_ready.get()) {
-            if one.aligned_at.get().is_none() {
+        for one in partitions.iter().filter(|one| !one.is_replaced() && !one.is_ready()) {
+            if !one.is_aligned() {
                 wait_ms = wait_ms.min(ALIGN_BACKOFF_MS);
             } else if one.topic.state == State::Truncating {
                 let log =
                     one.apply(MirrorOp::Append { batches: Bytes::new(), log_start: Offset::ZERO }).await;
-                one.is_ready.set(log.is_ok_and(|log| log.is_committed && log.is_on_all_replicas));
+                one.set_ready(log.is_ok_and(|log| log.is_committed && log.is_on_all_replicas));
                 wait_ms = wait_ms.min(ALIGN_BACKOFF_MS);
             } else if self.is_ahead_of_followers(one) {
                 wait_ms = wait_ms.min(mirror.local.ms_since(one.progress.appended_at.get()).max(1));
@@ -149,7 +148,7 @@ impl Fetcher<'_> {
                 self.mirror.partitions.retry(local, one, error);
                 continue;
             }
-            one.aligned_at.set(Some(sent));
+            one.mark_aligned(sent);
             match data {
                 Some(data) if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE => outside.push(one),
                 None if log_start(one) <= one.handle.shared.reader().ends().log_start => one.on_fetched(now),

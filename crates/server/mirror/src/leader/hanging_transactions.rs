@@ -18,11 +18,11 @@ pub(super) async fn run(mirror: &Mirror) {
     loop {
         let (view, mut partitions) = (mirror.view(), mirror.partitions.all());
         partitions.retain(|one| {
-            one.stored.stopped_at.is_some() && one.topic.truncation.is_some() && !one.is_ready.get()
+            one.stored.stopped_at.is_some() && one.topic.truncation.is_some() && !one.is_ready()
         });
         for one in &partitions {
             match abort(mirror, one).await {
-                Ok(()) => one.is_ready.set(true),
+                Ok(()) => one.set_ready(true),
                 Err(error) => mirror.partitions.retry(&mirror.local, one, error),
             }
         }

@@ -3,6 +3,14 @@
 //! Invariant: a [`Partition`] is one attempt to copy, with one local leader epoch and one source leader. After any error
 //! or change it is replaced, and the next attempt compares the logs again. A replaced attempt cannot change the log:
 //! [`Partition::apply`] enforces that.
+//!
+//! ```text
+//!  Mirroring, Promoting   new ─► routed ◄─► aligned: appends batches
+//!  Truncating             new ─► routed ◄─► aligned ─all replicas have the log─► ready
+//!  Stopping, Stopped      new ─its transactions have ended─► ready
+//! ```
+//! The topic's state is fixed for an attempt. The assertions check the order of this crate's own steps, which no
+//! response and no stored state can change.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -37,11 +45,11 @@ pub(crate) struct Partition {
     pub(super) stored: PartitionMirror,
     pub(super) progress: Rc<Progress>,
     pub(super) retry_at: MonoTime,
-    pub(super) route: OnceCell<Route>,
+    route: OnceCell<Route>,
     /// When the source's log was last known to continue this one.
-    pub(super) aligned_at: Cell<Option<MonoTime>>,
-    pub(super) is_ready: Cell<bool>,
-    pub(super) is_replaced: Cell<bool>,
+    aligned_at: Cell<Option<MonoTime>>,
+    is_ready: Cell<bool>,
+    is_replaced: Cell<bool>,
 }
 
 /// What the attempts of one leader have learned.
@@ -110,7 +118,9 @@ impl Partitions {
                 self.0.borrow_mut().insert(key, Rc::new(attempt));
             }
         }
-        before.values().for_each(|one| one.is_replaced.set(true));
+        for attempt in before.values() {
+            attempt.mark_replaced();
+        }
     }
 
     pub(super) fn restart(&self, partition: &Partition) {
@@ -119,7 +129,7 @@ impl Partitions {
 
     /// Ends an attempt with an error, and starts the next after a backoff.
     pub(super) fn retry(&self, local: &Local, partition: &Partition, error: Error) {
-        if partition.is_replaced.get() {
+        if partition.is_replaced() {
             return;
         }
         let earlier = partition.progress.error.replace(Some(error.clone()));
@@ -142,7 +152,7 @@ impl Partitions {
         outcomes: impl Iterator<Item = (Rc<Partition>, Result<Commands>)>,
     ) {
         let mut ended = Vec::new();
-        for (partition, outcome) in outcomes.filter(|(partition, _)| !partition.is_replaced.get()) {
+        for (partition, outcome) in outcomes.filter(|(partition, _)| !partition.is_replaced()) {
             match outcome {
                 Err(error) => self.retry(local, &partition, error),
                 Ok(commands) if commands.is_empty() => {}
@@ -179,10 +189,15 @@ impl Partitions {
     }
 
     fn replace(&self, partition: &Partition, retry_at: MonoTime) {
-        if !partition.is_replaced.replace(true) {
+        if !partition.is_replaced() {
+            partition.mark_replaced();
             let (route, aligned_at, is_ready, is_replaced) = Default::default();
             let next = Partition { retry_at, route, aligned_at, is_ready, is_replaced, ..partition.clone() };
-            self.0.borrow_mut().insert(next.key.clone(), Rc::new(next));
+            let current = self.0.borrow_mut().insert(next.key.clone(), Rc::new(next));
+            assert!(
+                current.is_some_and(|current| std::ptr::eq(&*current, partition)),
+                "a partition has one attempt at a time"
+            );
         }
     }
 }
@@ -204,6 +219,52 @@ impl Partition {
             && self.stored.failure.is_none()
     }
 
+    pub(super) fn is_aligned(&self) -> bool {
+        self.aligned_at.get().is_some()
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_ready.get()
+    }
+
+    pub(super) fn is_replaced(&self) -> bool {
+        self.is_replaced.get()
+    }
+
+    pub(super) fn set_route(&self, route: Route) {
+        assert!(self.needs_source(), "a paused, stopped or failed partition does not contact the source");
+        let is_first = self.route.set(route).is_ok();
+        assert!(is_first, "an attempt has one source leader");
+    }
+
+    /// Records that the source's log continued this one at the time `at`.
+    pub(super) fn mark_aligned(&self, at: MonoTime) {
+        assert!(self.route().is_some(), "a log is aligned with a known source leader");
+        self.aligned_at.set(Some(at));
+    }
+
+    /// Requires a new comparison if the last one is at least `age_ms_max` old.
+    pub(super) fn expire_alignment(&self, now: MonoTime, age_ms_max: i64) {
+        self.aligned_at.update(|at| at.filter(|at| now < at.plus_ms(age_ms_max)));
+    }
+
+    /// Records whether the partition has done what its topic's state requires of it.
+    pub(super) fn set_ready(&self, is_ready: bool) {
+        let is_truncated = self.topic.state == State::Truncating && self.is_aligned();
+        let has_stopped = self.topic.state == State::Stopping || self.stored.stopped_at.is_some();
+        assert!(is_truncated || has_stopped, "only a truncation or a stop makes a partition ready");
+        self.is_ready.set(is_ready);
+    }
+
+    fn mark_replaced(&self) {
+        assert!(!self.is_replaced(), "an attempt ends once");
+        self.is_replaced.set(true);
+    }
+
+    pub(super) fn route(&self) -> Option<&Route> {
+        self.route.get()
+    }
+
     pub(super) fn routed(&self) -> &Route {
         self.route.get().expect("a fetcher gets only partitions with a route")
     }
@@ -221,12 +282,15 @@ impl Partition {
     }
 
     pub(super) async fn apply(&self, op: MirrorOp) -> Result<Mirrored> {
+        let state = self.topic.state;
+        assert!(is_allowed(&op, state, self.is_aligned()), "a log operation is out of order in {state:?}");
         let (sender, receiver) = oneshot::channel();
         let op =
             Op::Mirror(self.handle.slot, self.epoch, op, Box::new(move |result| _ = sender.send(result)));
-        match self.is_replaced.get() {
-            true => drop(op),
-            false => self.handle.shard.submit_one(op),
+        if self.is_replaced() {
+            drop(op);
+        } else {
+            self.handle.shard.submit_one(op);
         }
         let log = receiver.await.unwrap_or(Err(MirrorError::NotLeader)).map_err(Arc::new)?;
         self.progress.log.set(log);
@@ -266,9 +330,7 @@ impl Partition {
             _ if self.stored.failure.is_some() || error.is_some_and(|error| !error.is_transient()) => {
                 PartitionState::Failed
             }
-            State::Mirroring | State::Promoting if self.aligned_at.get().is_some() => {
-                PartitionState::Mirroring
-            }
+            State::Mirroring | State::Promoting if self.is_aligned() => PartitionState::Mirroring,
             _ => PartitionState::LogAlignment,
         };
         (report.leader_epoch, report.version) = (self.epoch.0, self.topic.version);
@@ -294,8 +356,48 @@ impl Partition {
         };
         report.last_epoch =
             reader.epoch_of(Offset(end - 1)).filter(|_| ends.log_start.0 < end).map(|epoch| epoch.0);
-        report.is_ready = self.is_ready.get();
+        report.is_ready = self.is_ready();
         report.error = self.stored.failure.clone().or(error.map(Error::to_string));
         report
+    }
+}
+
+/// Returns whether an attempt may apply `op` while its topic is in `state`.
+fn is_allowed(op: &MirrorOp, state: State, is_aligned: bool) -> bool {
+    match (op, state) {
+        (MirrorOp::Begin(_), State::Truncating | State::Mirroring | State::Promoting | State::Stopping) => {
+            true
+        }
+        (MirrorOp::Truncate(_), State::Truncating) => !is_aligned,
+        // An empty append only asks how far the replicas are.
+        (MirrorOp::Append { batches, .. }, State::Truncating) => is_aligned && batches.is_empty(),
+        (MirrorOp::Append { .. }, State::Mirroring | State::Promoting) => is_aligned,
+        (MirrorOp::EndProducers(_), State::Stopping) => true,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mirror_api::State::{Mirroring, Paused, Promoting, Stopped, Stopping, Truncating};
+
+    use super::*;
+
+    #[test]
+    fn each_log_operation_is_allowed_only_in_its_states() {
+        let check = |op: MirrorOp, unaligned: &[State], aligned: &[State]| {
+            for state in [Truncating, Mirroring, Paused, Promoting, Stopping, Stopped] {
+                assert_eq!(is_allowed(&op, state, false), unaligned.contains(&state), "{state:?}");
+                assert_eq!(is_allowed(&op, state, true), aligned.contains(&state), "{state:?}, aligned");
+            }
+        };
+        let append =
+            |batches: &'static str| MirrorOp::Append { batches: batches.into(), log_start: Offset::ZERO };
+        let active = [Truncating, Mirroring, Promoting, Stopping];
+        check(MirrorOp::Begin(Offset::ZERO), &active, &active);
+        check(MirrorOp::Truncate(Offset::ZERO), &[Truncating], &[]);
+        check(append(""), &[], &[Truncating, Mirroring, Promoting]);
+        check(append("batch"), &[], &[Mirroring, Promoting]);
+        check(MirrorOp::EndProducers(0..0), &[Stopping], &[Stopping]);
     }
 }
