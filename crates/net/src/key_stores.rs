@@ -11,10 +11,11 @@ mod client;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use base::config::Properties;
+use base::sync::{Mutex, MutexGuard};
 use base::time::WallTime;
 use security::tls::{Certificate, FILE_SETTINGS};
 use security::{Environment, Error, Result, Settings};
@@ -42,12 +43,12 @@ pub type Published = (Settings, Stores);
 
 /// Replaces the stores of this process's node. Clients prefer the first that matches, and listeners the last.
 pub fn publish(listeners: Vec<Published>) {
-    *lock(&PUBLISHED) = Some(listeners.into());
+    *PUBLISHED.lock() = Some(listeners.into());
 }
 
 /// The argument of the last [`publish`].
 pub fn published() -> Option<Arc<[Published]>> {
-    lock(&PUBLISHED).clone()
+    PUBLISHED.lock().clone()
 }
 
 /// The files that settings of any listener name for a key or its certificate, and not also for trusted certificates.
@@ -193,7 +194,7 @@ impl<T: FromStores> Renewing<T> {
     }
 
     fn refresh(&self) -> MutexGuard<'_, State<T>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.checked.is_none_or(|at| at.elapsed() > CHECK_INTERVAL) {
             state.checked = Some(Instant::now());
             let stores = Stores::current(&self.configured, T::SIDE);
@@ -242,8 +243,4 @@ pub fn check_expiry(current: &Certificate, next: &Certificate, now: WallTime) ->
         return Err(Error::Config(format!("the certificate {} has expired; renew it", next.subject)));
     }
     Ok(())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

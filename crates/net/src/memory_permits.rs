@@ -19,8 +19,10 @@
 //! large one indefinitely.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
+
+use base::sync::{Mutex, MutexGuard};
 
 /// Frames up to this many bytes need no permit, because they fit in the connection's shared read buffer.
 pub const FREE: usize = 16 * 1024;
@@ -94,9 +96,7 @@ impl Shared {
     }
 
     fn state(&self) -> MutexGuard<'_, PoolState> {
-        // No critical section can panic halfway through an update, so a poisoned lock still has consistent
-        // state.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -18,11 +18,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
 use protocol::Message;
 use protocol::api::ApiKey;
@@ -251,7 +252,7 @@ impl Peer {
     }
 
     fn state(&self) -> MutexGuard<'_, PeerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

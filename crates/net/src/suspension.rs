@@ -3,7 +3,9 @@
 //! Work, such as a query or a connector, is named by its service. Without a supervisor nothing is ever suspended.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
+
+use base::sync::Mutex;
 
 static SUPERVISOR: OnceLock<fn(Event<'_>)> = OnceLock::new();
 /// The reasons, by work.
@@ -22,7 +24,7 @@ pub enum Event<'a> {
 /// Connects this process to its supervisor, once. `suspended` has the reason for each work that must not run.
 pub fn supervise(suspended: BTreeMap<String, String>, tell: fn(Event<'_>)) {
     if SUPERVISOR.set(tell).is_ok() {
-        *lock() = suspended;
+        *SUSPENDED.lock() = suspended;
     }
 }
 
@@ -33,17 +35,13 @@ pub fn enter(work: &str) {
 
 /// Returns why this work must not be started.
 pub fn reason(work: &str) -> Option<String> {
-    lock().get(work).cloned()
+    SUSPENDED.lock().get(work).cloned()
 }
 
 /// Ends the suspension of the work that `is_resumed` accepts, such as that which a user has changed or restarted.
 pub fn resume(is_resumed: impl Fn(&str) -> bool) {
-    let resumed: Vec<_> = lock().extract_if(.., |work, _| is_resumed(work)).collect();
+    let resumed: Vec<_> = SUSPENDED.lock().extract_if(.., |work, _| is_resumed(work)).collect();
     for (work, _) in resumed {
         SUPERVISOR.get().iter().for_each(|tell| tell(Event::Resumed(&work)));
     }
-}
-
-fn lock() -> MutexGuard<'static, BTreeMap<String, String>> {
-    SUSPENDED.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::config::{Properties, properties};
+use base::sync::Mutex;
 use connect::rest::Levels;
 use serde_json::{Value as Json, json};
 use service::http::{self, Method};
@@ -197,7 +198,7 @@ impl Default for LogLevels {
 
 impl Levels for LogLevels {
     fn all(&self) -> BTreeMap<String, String> {
-        let levels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let levels = self.0.lock();
         levels.iter().map(|(logger, level)| ((*logger).to_owned(), (*level).to_owned())).collect()
     }
 
@@ -214,7 +215,7 @@ impl Levels for LogLevels {
         let (Some(logger), Some(level)) = (known(&LOGGERS, logger), known(&LEVELS, level)) else {
             return Vec::new();
         };
-        let mut levels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut levels = self.0.lock();
         if levels.insert(logger, level) == Some(level) {
             return Vec::new();
         }

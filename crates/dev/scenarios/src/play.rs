@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write;
-use std::sync::{Mutex, PoisonError};
 use std::thread;
+
+use base::sync::Mutex;
 
 use crate::files::File;
 use crate::player::Player;
@@ -70,18 +71,18 @@ pub fn play<S: Site>(
         for _ in 0..threads {
             scope.spawn(|| {
                 loop {
-                    let next = queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+                    let next = queue.lock().pop_front();
                     let Some((number, place)) = next else { break };
                     // A fixed width, so that no group id is a prefix of another.
                     let group = format!("scenario-{run}-{number:04}");
                     let file = &files[place.file];
                     let played = open(file).and_then(|mut site| play_one(&mut site, &group, file, place));
-                    results.lock().unwrap_or_else(PoisonError::into_inner).push((place, played));
+                    results.lock().push((place, played));
                 }
             });
         }
     });
-    let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut results = results.into_inner();
     results.sort_by_key(|(place, _)| *place);
     results
 }

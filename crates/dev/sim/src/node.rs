@@ -18,10 +18,11 @@ mod stop;
 mod wake;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::config::remote::METADATA_TOPIC;
 use base::ids::{Offset, PartitionIndex, TopicId};
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
@@ -202,7 +203,7 @@ impl Node {
 
     /// Returns the peers that the node has created since the last call. The caller must connect them.
     pub fn take_peers(&self) -> Vec<Arc<Peer>> {
-        std::mem::take(&mut self.peers.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.peers.lock())
     }
 
     /// Returns the node's metadata image.

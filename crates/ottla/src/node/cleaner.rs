@@ -12,12 +12,13 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use base::config::BrokerConfig;
+use base::sync::{Condvar, Mutex, MutexGuard};
 use broker::broker::Broker;
 use broker::cleaning::{Cleaning, memory};
 use broker::log_dirs::LogDirs;
@@ -92,7 +93,7 @@ impl CleanerBell {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Applies a shorter `log.cleaner.backoff.ms` to the wait in progress.
@@ -115,8 +116,7 @@ impl CleanerBell {
             if left.is_zero() {
                 return true;
             }
-            let waited = self.0.changed.wait_timeout(state, left);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state = self.0.changed.wait_timeout(state, left);
         }
         false
     }
@@ -212,7 +212,7 @@ impl Cleaner {
                 self.bell.0.changed.notify_all();
             }
             let Some(at) = state.look_at else {
-                state = self.bell.0.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+                state = self.bell.0.changed.wait(state);
                 continue;
             };
             let left = at.saturating_duration_since(Instant::now());
@@ -220,14 +220,14 @@ impl Cleaner {
                 state.look_at = Some(Instant::now() + backoff);
                 return true;
             }
-            state = self.bell.0.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            state = self.bell.0.changed.wait_timeout(state, left);
         }
     }
 
     /// Selects the dirtiest log and marks it as in progress. Suspends scans if no log is compacted.
     fn choose(&self) -> Option<(PartitionHandle, Cleanable)> {
         // Scans are serialized. The state lock is not held during a scan, so shards do not block on its I/O.
-        let _looking = self.bell.0.looking.lock().unwrap_or_else(PoisonError::into_inner);
+        let _looking = self.bell.0.looking.lock();
         let mut handles = self.broker.partitions();
         handles.retain(|handle| handle.shared.reader().is_compacted());
         let handles = self.free(handles);

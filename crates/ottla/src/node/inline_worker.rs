@@ -12,9 +12,10 @@
 //! drains the queue at most [`TURNS`] times and then hands over to the dedicated thread.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Wake, Waker};
 
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
 use broker::queue::Queue;
 use net::clock::SystemClock;
@@ -110,11 +111,7 @@ impl<W: Worker> Runner<W> {
     fn run_here(&self) {
         for _ in 0..TURNS {
             // Returning on contention is safe: the lock holder checks the queue again after unlocking.
-            let mut running = match self.running.try_lock() {
-                Ok(running) => running,
-                Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => return,
-            };
+            let Some(mut running) = self.running.try_lock() else { return };
             running.turn(&self.entrance, self.clock);
             let next = running.worker.next_timeout();
             let earlier = next.is_some() && running.asleep_until.is_none_or(|until| next < Some(until));
@@ -161,7 +158,7 @@ impl<W: Worker> Runner<W> {
     }
 
     fn running(&self) -> MutexGuard<'_, Running<W>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 }
 

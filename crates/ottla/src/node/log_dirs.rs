@@ -2,8 +2,8 @@
 //! statistics.
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
+use base::sync::Mutex;
 use base::time::Now;
 use broker::broker::LogDirFacts;
 use broker::log_dirs::{DISK_THREADS, Workers};
@@ -19,7 +19,7 @@ impl Workers for Threads {
             return items.into_iter().map(work).collect();
         }
         let items = Mutex::new(items.into_iter());
-        let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let next = || items.lock().next();
         let run = || std::iter::from_fn(next).map(&work).collect::<Vec<R>>();
         std::thread::scope(|scope| {
             let running: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();

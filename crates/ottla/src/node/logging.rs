@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::IsTerminal;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
+use base::sync::Mutex;
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::field::RecordFields;
@@ -102,13 +103,13 @@ pub fn follow(levels: &BTreeMap<&'static str, &'static str>) {
 pub fn set_filter(filter: String) {
     if let Some(reload) = RELOAD.get() {
         reload(EnvFilter::new(&filter));
-        *FILTER.lock().unwrap_or_else(PoisonError::into_inner) = Some(filter);
+        *FILTER.lock() = Some(filter);
     }
 }
 
 /// The argument of the last [`set_filter`].
 pub fn filter() -> Option<String> {
-    FILTER.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    FILTER.lock().clone()
 }
 
 /// Whether this process logs.

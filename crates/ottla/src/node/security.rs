@@ -8,10 +8,11 @@ mod files;
 mod http_users;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::config::{Layers, NodeConfig};
+use base::sync::{Mutex, RwLock};
 use broker::access::SecurityHost;
 use broker::broker::Broker;
 use net::clock::SystemClock;
@@ -76,7 +77,7 @@ impl NodeSecurity {
             audit_log: AuditLog::open(&all)?,
             clock,
         });
-        security.publish_stores(&lock(&security.attempted));
+        security.publish_stores(&security.attempted.lock());
         Ok(security)
     }
 
@@ -93,7 +94,7 @@ impl NodeSecurity {
 
     /// The state for new connections.
     pub fn current(&self) -> Arc<Loaded> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     /// Keeps files, dynamic configs and signing keys up to date.
@@ -131,7 +132,7 @@ impl NodeSecurity {
     }
 
     fn reload_blocking(&self, layers: &Layers) {
-        let (mut attempted, settings) = (lock(&self.attempted), relevant(layers));
+        let (mut attempted, settings) = (self.attempted.lock(), relevant(layers));
         if attempted.0 == settings && !attempted.1.have_changed() {
             return;
         }
@@ -149,14 +150,14 @@ impl NodeSecurity {
     }
 
     fn accept(&self, next: Loaded, inputs: &(Settings, Files)) {
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
-        *lock(&self.accepted) = (inputs.0.clone(), inputs.1.contents());
+        *self.current.write() = Arc::new(next);
+        *self.accepted.lock() = (inputs.0.clone(), inputs.1.contents());
         self.publish_stores(inputs);
     }
 
     /// A refused key store must not keep a new CA out, or a removed one in.
     fn reload_with_previous_keys(&self, layers: &Layers, (settings, attempted): &(Settings, Files)) {
-        let (accepted, paths) = (lock(&self.accepted).clone(), key_stores::key_store_paths(settings));
+        let (accepted, paths) = (self.accepted.lock().clone(), key_stores::key_store_paths(settings));
         let mut keys = accepted.1.clone();
         keys.retain(|path, _| paths.contains(&path.as_str()));
         let files = Files::within(self.allowed_paths.clone()).with(keys);
@@ -198,7 +199,7 @@ impl SecurityHost for NodeSecurity {
     }
 
     fn validate(&self, proposed: &Layers) -> Result<()> {
-        if relevant(proposed) == lock(&self.attempted).0 {
+        if relevant(proposed) == self.attempted.lock().0 {
             return Ok(());
         }
         self.load_successor(proposed, &Files::within(self.allowed_paths.clone())).map(drop)
@@ -212,8 +213,4 @@ fn relevant(layers: &Layers) -> Settings {
         ["ssl.", "sasl.", "reauth", "security.providers"].iter().any(|part| name.contains(part))
     });
     settings
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

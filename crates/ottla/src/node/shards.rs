@@ -7,10 +7,11 @@
 //! ```
 
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use broker::partition::Slot;
 use broker::queue::Queue;
@@ -144,7 +145,7 @@ impl Worker for ShardWorker {
 
 fn run_syncs(requests: &Mutex<Receiver<SyncRequest>>, awaited: &Syncs) {
     loop {
-        let request = requests.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let request = requests.lock().recv();
         let Ok(request) = request else { return };
         request.run(|job| awaited.run(job));
     }

@@ -1,8 +1,9 @@
 //! The state of the services' processes, which their supervisors write and `/metrics` and `/readyz` read.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use base::sync::Mutex;
 
 use super::memory::{self, Allowance};
 
@@ -52,12 +53,8 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    fn lock(&self) -> MutexGuard<'_, Vec<Status>> {
-        self.services.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn services(&self) -> Vec<Status> {
-        self.lock().clone()
+        self.services.lock().clone()
     }
 
     /// The limit of all services together, in bytes.
@@ -76,7 +73,7 @@ impl Monitor {
                 message.replace(char::is_control, " ")
             ))
         };
-        self.lock().iter().filter_map(line).collect()
+        self.services.lock().iter().filter_map(line).collect()
     }
 
     pub(super) fn set_memory_limit(&self, bytes: u64) {
@@ -93,21 +90,21 @@ impl Monitor {
     }
 
     pub(super) fn add(&self, name: &'static str, memory_weight: u64) -> usize {
-        let mut services = self.lock();
+        let mut services = self.services.lock();
         services.push(Status { name, memory_weight, ..Status::default() });
         services.len() - 1
     }
 
     /// Records the memory of a running service.
     pub(super) fn record_memory(&self, index: usize, bytes: u64) -> Allowance {
-        let mut services = self.lock();
+        let mut services = self.services.lock();
         (services[index].is_running, services[index].memory) = (true, bytes);
         let usage: Vec<_> = services.iter().map(|one| (one.memory_weight, one.memory)).collect();
         memory::allowance(self.memory_limit(), &usage, index)
     }
 
     pub(super) fn record_exit(&self, index: usize, failure: Option<&(Reason, String)>) {
-        let service = &mut self.lock()[index];
+        let service = &mut self.services.lock()[index];
         (service.is_running, service.memory) = (false, 0);
         if let Some((reason, message)) = failure {
             service.restarts[*reason as usize] += 1;

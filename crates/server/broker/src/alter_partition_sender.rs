@@ -16,11 +16,12 @@
 //! `only_a_stale_controller_causes_a_retry` covers only partition errors.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
 use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
 use metadata::image::Image;
@@ -150,7 +151,7 @@ impl InSync {
     }
 
     fn state(&self) -> MutexGuard<'_, AlterPartitionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,11 +3,12 @@
 //! At most one CreateTopics request per topic is in flight: `AutoCreation::create` drops the others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use base::config::remote::{METADATA_TOPIC, MetadataTopic};
 use base::config::{BrokerConfig, Layers};
 use base::error_code::ErrorCode;
+use base::sync::{Mutex, MutexGuard};
 use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
 use metadata::image::Image;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -88,7 +89,7 @@ impl AutoCreation {
     /// Registers a response for [`Self::release`].
     pub(crate) fn hold(&self, response: &Arc<dyn Expire>, names: BTreeSet<String>) {
         if let Some(waiting) = self.waiting.get() {
-            waiting.lock().unwrap_or_else(PoisonError::into_inner).push((Arc::downgrade(response), names));
+            waiting.lock().push((Arc::downgrade(response), names));
         }
     }
 
@@ -98,14 +99,13 @@ impl AutoCreation {
         let is_over = |(response, names): &mut Waiting| {
             response.strong_count() == 0 || names.iter().all(|name| image.topic_by_name(name).is_some())
         };
-        let released: Vec<_> =
-            waiting.lock().unwrap_or_else(PoisonError::into_inner).extract_if(.., is_over).collect();
+        let released: Vec<_> = waiting.lock().extract_if(.., is_over).collect();
         released.iter().filter_map(|(response, _)| response.upgrade()).for_each(|response| response.expire());
     }
 
     /// Returns why the last attempt to create a topic failed.
     pub(crate) fn failure(&self, topic: &str) -> Option<String> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
+        self.failures.lock().get(topic).cloned()
     }
 
     /// Describes the internal topics that were needed, and for which there are still too few brokers.
@@ -128,7 +128,7 @@ impl AutoCreation {
     }
 
     fn record_failures(&self, response: &CreateTopicsResponse) {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         if failures.len() > FAILURES_MAX {
             failures.clear();
         }
@@ -146,7 +146,7 @@ impl AutoCreation {
     }
 
     fn in_flight(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_flight.lock()
     }
 }
 

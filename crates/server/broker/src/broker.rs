@@ -16,12 +16,13 @@ mod partitions;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use base::config::remote::METADATA_TOPIC;
 use base::config::{BrokerConfig, Layers};
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, TopicId};
+use base::sync::RwLock;
 use base::uuid::Uuid;
 use groups::request::Surroundings;
 use metadata::controller::ControllerRequest;
@@ -209,7 +210,7 @@ impl Broker {
 
     /// Returns the current metadata image. A request should take it once, to see a consistent snapshot.
     pub fn image(&self) -> Arc<Image> {
-        self.image.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.image.read().clone()
     }
 
     /// Returns the metadata image and configs that group coordinators need.
@@ -338,10 +339,7 @@ impl Broker {
         }
         self.telemetry.on_metadata_update(&image);
         self.health.on_metadata_update(&image, self.node);
-        let before = std::mem::replace(
-            &mut *self.image.write().unwrap_or_else(PoisonError::into_inner),
-            image.clone(),
-        );
+        let before = std::mem::replace(&mut *self.image.write(), image.clone());
         if image.has_other_quotas(&before) {
             self.quotas.on_metadata_update(&image);
         }

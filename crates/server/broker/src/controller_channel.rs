@@ -4,11 +4,11 @@
 //! forwards it to the active one. It calls each submission's callback once, in any order.
 
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId, ProducerId};
+use base::sync::{Mutex, MutexGuard};
 use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
 use metadata::node::OnAnswer;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -64,8 +64,8 @@ impl ControllerHandle {
     }
 
     /// Returns when a controller last accepted a heartbeat from this broker.
-    pub(crate) fn last_heartbeat(&self) -> std::sync::MutexGuard<'_, Option<base::time::MonoTime>> {
-        self.last_heartbeat.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn last_heartbeat(&self) -> base::sync::MutexGuard<'_, Option<base::time::MonoTime>> {
+        self.last_heartbeat.lock()
     }
 
     /// Returns the active controller, or [`NodeId::NONE`] if it is unknown.
@@ -125,7 +125,7 @@ impl ControllerHandle {
     }
 
     fn queue(&self) -> MutexGuard<'_, Vec<Submission>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

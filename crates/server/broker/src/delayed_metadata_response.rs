@@ -10,9 +10,10 @@
 //! `send_offsets_to_transaction`. While the broker is listed, a failed reconnect makes it find the new one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use base::ids::NodeId;
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
 use metadata::delta::Delta;
 use metadata::image::Image;
@@ -106,6 +107,6 @@ impl Failover {
     }
 
     fn state(&self) -> MutexGuard<'_, FailoverState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -9,11 +9,12 @@
 //! unit test covers partitions that complete concurrently.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use base::error_code::ErrorCode;
 use base::ids::{Offset, PartitionIndex, Sequence, TopicId};
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use machine::Producer;
 use net::memory_permits::Permit;
@@ -75,8 +76,8 @@ impl PendingProduce {
         self.context.header.api_version >= TOPIC_IDS_FROM
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, ProduceState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> base::sync::MutexGuard<'_, ProduceState> {
+        self.state.lock()
     }
 
     fn complete_partition(

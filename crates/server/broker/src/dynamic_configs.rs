@@ -3,10 +3,11 @@
 //!
 //! The values and the layers that they come from are replaced together, under one lock.
 
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use base::config::{BROKER, BrokerConfig, Layers, Properties};
 use base::ids::NodeId;
+use base::sync::{Mutex, RwLock};
 use metadata::delta::Delta;
 use metadata::image::{ConfigOverrides, Image, Resource};
 
@@ -25,19 +26,19 @@ impl Configs {
     }
 
     pub(crate) fn values(&self) -> Arc<BrokerConfig> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).0.clone()
+        self.current.read().0.clone()
     }
 
     pub(crate) fn layers(&self) -> Arc<Layers> {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).1.clone()
+        self.current.read().1.clone()
     }
 
     pub(crate) fn both(&self) -> (Arc<BrokerConfig>, Arc<Layers>) {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.read().clone()
     }
 
     pub(crate) fn on_change(&self, listener: ConfigListener) {
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).push(listener);
+        self.listeners.lock().push(listener);
     }
 
     /// Applies the dynamic configs of this node and of the cluster default. Returns whether `delta` changed
@@ -62,8 +63,8 @@ impl Configs {
             }
         };
         warn_of_ineffective_configs(node, &self.layers(), &layers);
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = (config.clone(), layers.clone());
-        for listener in self.listeners.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        *self.current.write() = (config.clone(), layers.clone());
+        for listener in self.listeners.lock().iter() {
             listener(&config, &layers);
         }
         true

@@ -5,7 +5,9 @@
 //! to `gather`. `gather` has no timeout; any deadline is up to the holder of a part. Checked by the test
 //! `last_part_runs_the_completion_and_a_dropped_part_uses_its_fallback`.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use base::sync::Mutex;
 
 /// The completion, which receives the results in the order of the parts.
 type Finish<T> = Box<dyn FnOnce(Vec<T>) + Send>;
@@ -63,7 +65,7 @@ impl<T> Drop for Part<T> {
 
 impl<T> Gather<T> {
     fn complete(&self, index: usize, result: T) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.results[index] = Some(result);
         state.remaining -= 1;
         if state.remaining > 0 {
@@ -85,19 +87,19 @@ mod tests {
     fn last_part_runs_the_completion_and_a_dropped_part_uses_its_fallback() {
         let finished = Arc::new(Mutex::new(None));
         let slot = finished.clone();
-        let mut parts = gather(vec![-1, -2, -3], move |all| *slot.lock().unwrap() = Some(all));
+        let mut parts = gather(vec![-1, -2, -3], move |all| *slot.lock() = Some(all));
         parts.remove(1).complete(20);
         parts.remove(0).complete(10);
-        assert_eq!(*finished.lock().unwrap(), None);
+        assert_eq!(*finished.lock(), None);
         drop(parts);
-        assert_eq!(*finished.lock().unwrap(), Some(vec![10, 20, -3]));
+        assert_eq!(*finished.lock(), Some(vec![10, 20, -3]));
     }
 
     #[test]
     fn no_parts_complete_immediately() {
         let finished = Arc::new(Mutex::new(false));
         let slot = finished.clone();
-        assert!(gather(Vec::<i32>::new(), move |_| *slot.lock().unwrap() = true).is_empty());
-        assert!(*finished.lock().unwrap());
+        assert!(gather(Vec::<i32>::new(), move |_| *slot.lock() = true).is_empty());
+        assert!(*finished.lock());
     }
 }

@@ -15,10 +15,10 @@ mod moves;
 mod rejoin;
 
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use base::ids::NodeId;
+use base::sync::Mutex;
 use base::time::{Now, WallTime};
 use metadata::image::{Image, Partition};
 use storage::file_names::TopicPartition;
@@ -120,33 +120,33 @@ pub struct HealthState {
 impl HealthState {
     /// Records the time of the newest backup in the store, or that there is none.
     pub fn set_backup_time(&self, saved_at: Option<WallTime>) {
-        lock(&self.backup).saved_at = saved_at;
+        self.backup.lock().saved_at = saved_at;
     }
 
     pub(crate) fn backup_time(&self) -> Option<WallTime> {
-        lock(&self.backup).saved_at
+        self.backup.lock().saved_at
     }
 
     /// Returns the age of the backup, or `None` if none is expected.
     pub fn backup_age_ms(&self, now: Now) -> Option<i64> {
-        lock(&self.backup).age_ms(now)
+        self.backup.lock().age_ms(now)
     }
 
     /// Records what the balancer could not do in its last round, one sentence each.
     pub fn set_balancer_problems(&self, problems: Vec<String>) {
-        *lock(&self.balancer_problems) = problems;
+        *self.balancer_problems.lock() = problems;
     }
 
     pub(crate) fn on_metadata_update(&self, image: &Image, node: NodeId) {
-        lock(&self.rejoin).on_metadata_update(image, node);
+        self.rejoin.lock().on_metadata_update(image, node);
     }
 }
 
 /// Measures what can only be judged over time. The node calls this every few seconds.
 pub fn sample(broker: &Broker, now: Now) {
     let state = broker.health();
-    lock(&state.moves).sample(broker, now.mono);
-    lock(&state.backup).sample(broker, now);
+    state.moves.lock().sample(broker, now.mono);
+    state.backup.lock().sample(broker, now);
     state.dead_letters.sample(broker, now.mono);
 }
 
@@ -158,10 +158,10 @@ pub fn findings(broker: &Broker, now: Now) -> Vec<Finding> {
     let mut add = |check, scope, texts: Vec<String>| all.extend(label(check, scope, texts));
     add(Check::InternalTopics, Scope::Cluster, cluster_problems(&image));
     add(Check::InternalTopics, Scope::Cluster, broker.auto_creation().problems(broker));
-    add(Check::Backup, Scope::Cluster, Vec::from_iter(lock(&state.backup).problem(broker, now)));
+    add(Check::Backup, Scope::Cluster, Vec::from_iter(state.backup.lock().problem(broker, now)));
     add(Check::Moves, Scope::Cluster, moves::blocked(&image).collect());
     add(Check::Moves, Scope::Cluster, Vec::from_iter(moves::unfinished_repairs(&image)));
-    add(Check::Moves, Scope::Cluster, lock(&state.balancer_problems).clone());
+    add(Check::Moves, Scope::Cluster, state.balancer_problems.lock().clone());
     add(Check::Mirrors, Scope::Cluster, broker.mirrors().problems());
     add(Check::DeadLetters, Scope::Cluster, state.dead_letters.problems(broker));
     add(Check::Integrity, Scope::Cluster, state.lost_share_state.problems(now.mono));
@@ -188,7 +188,7 @@ pub fn replica_problems(broker: &Broker) -> Vec<String> {
 
 /// Returns the reassignments to this broker that are stuck, one sentence for each cause.
 pub(crate) fn stuck_moves(broker: &Broker) -> Vec<String> {
-    lock(&broker.health().moves).problems(broker)
+    broker.health().moves.lock().problems(broker)
 }
 
 /// Returns the sentences of the findings with these scopes.
@@ -222,7 +222,7 @@ fn node_findings(broker: &Broker, now: Now) -> Vec<Finding> {
         let full = || format!("log directory {path} is low on disk space and refuses writes");
         add(Check::Disks, Scope::Node, failure.or_else(|| dir.is_full().then(full)));
     }
-    let waiting = lock(&broker.health().rejoin).waiting(&image);
+    let waiting = broker.health().rejoin.lock().waiting(&image);
     add(Check::Replication, Scope::Node, name_examples(waiting, "the broker has not rejoined the ISR yet"));
     let is_stalled = |shared: &PartitionShared| {
         shared.waiting_since().is_some_and(|since| now.mono.since(since) >= STALLED_AFTER)
@@ -372,10 +372,6 @@ fn label(
     texts: impl IntoIterator<Item = String>,
 ) -> impl Iterator<Item = Finding> {
     texts.into_iter().map(move |text| Finding { check, scope, text })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns a sentence that names a few of these partitions, or `None` if there are none.

@@ -23,11 +23,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
 use base::error_code::ErrorCode;
 use base::ids::DirectoryId;
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
 use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
@@ -115,7 +116,7 @@ pub enum Turn {
 impl Moves {
     /// Registers a waker that is woken when a move may be able to make progress.
     pub fn add_waker(&self, waker: Waker) {
-        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).push(waker);
+        self.wakers.lock().push(waker);
     }
 
     /// An earlier name of [`Moves::add_waker`].
@@ -143,19 +144,19 @@ impl Moves {
 
     /// Enqueues a request for [`crate::replica_manager::Hosting`].
     pub(crate) fn submit(&self, request: MoveRequest) {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner).push(request);
+        self.requests.lock().push(request);
     }
 
     pub(crate) fn take_requests(&self) -> Vec<MoveRequest> {
-        std::mem::take(&mut *self.requests.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.requests.lock())
     }
 
     fn wake_movers(&self) {
-        self.wakers.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Waker::wake_by_ref);
+        self.wakers.lock().iter().for_each(Waker::wake_by_ref);
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<TopicIdPartition, Arc<ReplicaMove>>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 }
 
@@ -329,11 +330,11 @@ impl ReplicaMove {
     }
 
     fn copying(&self) -> MutexGuard<'_, CopyState> {
-        self.copying.lock().unwrap_or_else(PoisonError::into_inner)
+        self.copying.lock()
     }
 
     fn outcome_slot(&self) -> MutexGuard<'_, Option<Outcome>> {
-        self.outcome.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outcome.lock()
     }
 }
 

@@ -7,11 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
 use base::config::NodeConfig;
 use base::ids::{BrokerEpoch, DirectoryId};
+use base::sync::Mutex;
 use base::time::Now;
 use storage::config::LogConfig;
 use storage::disk::Disk;
@@ -218,7 +219,7 @@ impl LogDirs {
     /// Writes the checkpoint files, including recovery points and high watermarks, so that recovery after a
     /// crash has little to scan.
     pub fn write_checkpoints(&self, broker: &Broker) {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let mut by_dir = broker.checkpoints();
         for (dir, state) in self.locked.iter().filter(|(_, state)| state.is_online()) {
             let checkpoints = by_dir.remove(dir.path()).unwrap_or_default();
@@ -233,7 +234,7 @@ impl LogDirs {
     /// # Errors
     /// The disk failed.
     pub fn write_first_dirty(&self, broker: &Broker, path: &Path) -> Result<(), storage::Error> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let checkpoints = broker.checkpoints().remove(path).unwrap_or_default();
         match self.locked.iter().find(|(dir, state)| dir.path() == path && state.is_online()) {
             Some((dir, _)) => dir.write_first_dirty(&checkpoints),

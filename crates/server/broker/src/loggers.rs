@@ -5,7 +5,9 @@
 //! and that from `root`. This module only stores the levels; the runtime applies them.
 
 use std::collections::BTreeMap;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
+
+use base::sync::{Mutex, MutexGuard};
 
 /// The BROKER_LOGGER resource type, which is never stored in the metadata.
 pub(crate) const BROKER_LOGGER: i8 = 8;
@@ -194,7 +196,7 @@ impl Loggers {
     }
 
     fn state(&self) -> MutexGuard<'_, LoggerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -241,14 +243,14 @@ mod tests {
         loggers.on_change(Box::new(move |levels| {
             let levels: Vec<_> =
                 levels.iter().map(|(component, level)| format!("{component}={level}")).collect();
-            *slot.lock().unwrap() = levels.join(" ");
+            *slot.lock() = levels.join(" ");
         }));
         for (name, level) in changes {
             assert!(loggers.has(name), "{name}");
             let change = level.map_or(Some(LevelChange::unset(name)), |level| LevelChange::set(name, level));
             loggers.apply(change);
         }
-        let notified = notified.lock().unwrap().clone();
+        let notified = notified.lock().clone();
         (notified, loggers.levels().into_iter().collect())
     }
 

@@ -1,12 +1,13 @@
 //! The counters of a broker: plain atomics, updated once per request or batch and read by the metrics page.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::error_code::ErrorCode;
 use base::ids::TopicId;
+use base::sync::Mutex;
 use metadata::image::Image;
 use protocol::api::ApiKey;
 
@@ -98,17 +99,18 @@ impl Metrics {
 
     #[cold]
     pub(crate) fn count_error(&self, key: ApiKey, code: i16) {
-        *lock(&self.errors).entry((key, code)).or_default() += 1;
+        *self.errors.lock().entry((key, code)).or_default() += 1;
     }
 
     /// Returns the counters of a partition's topic.
     pub(crate) fn traffic_of<'a>(&self, partition: &'a PartitionShared) -> &'a Arc<Traffic> {
-        partition.traffic.get_or_init(|| lock(&self.topics).entry(partition.topic_id).or_default().clone())
+        partition.traffic.get_or_init(|| self.topics.lock().entry(partition.topic_id).or_default().clone())
     }
 
     /// Drops the counters of deleted topics.
     pub(crate) fn retain_topics(&self, image: &Image) {
-        lock(&self.topics)
+        self.topics
+            .lock()
             .retain(|id, traffic| Arc::strong_count(traffic) > 1 || image.topic_by_id(*id).is_some());
     }
 
@@ -158,17 +160,13 @@ impl Metrics {
 
     /// Returns the number of responses by API and first error code.
     pub fn errors(&self) -> Vec<(ApiKey, ErrorCode, u64)> {
-        lock(&self.errors).iter().map(|(&(key, code), count)| (key, ErrorCode(code), *count)).collect()
+        self.errors.lock().iter().map(|(&(key, code), count)| (key, ErrorCode(code), *count)).collect()
     }
 
     /// Returns the counters of each topic that has had traffic.
     pub fn traffic(&self) -> Vec<(TopicId, Arc<Traffic>)> {
-        lock(&self.topics).iter().map(|(id, traffic)| (*id, traffic.clone())).collect()
+        self.topics.lock().iter().map(|(id, traffic)| (*id, traffic.clone())).collect()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

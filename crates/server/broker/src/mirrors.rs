@@ -1,10 +1,11 @@
 //! What a broker shares with the task that runs its cluster mirrors: a wake-up, and that task's latest reports.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 
+use base::sync::Mutex;
 use futures_util::task::AtomicWaker;
 use mirror_api::{PartitionState, Report};
 
@@ -39,12 +40,12 @@ impl Mirrors {
 
     /// Replaces the reports.
     pub fn publish(&self, reports: Vec<Report>) {
-        *self.reports.lock().unwrap_or_else(PoisonError::into_inner) = reports.into();
+        *self.reports.lock() = reports.into();
     }
 
     /// Returns a report for each mirror.
     pub fn reports(&self) -> Arc<[Report]> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.reports.lock().clone()
     }
 
     /// Returns the values of the config [`mirror_api::STATUS`].

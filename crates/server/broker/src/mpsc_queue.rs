@@ -3,8 +3,9 @@
 //! Items are drained in submission order. The waker is called only if the queue was empty, so a busy worker
 //! is not woken again. It may run the worker inline, so callers must not hold a lock while they submit.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
+
+use base::sync::{Mutex, MutexGuard};
 
 /// An unbounded FIFO queue that one worker drains in batches.
 pub struct Queue<T> {
@@ -71,6 +72,6 @@ impl<T> Queue<T> {
     }
 
     fn state(&self) -> MutexGuard<'_, QueueState<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

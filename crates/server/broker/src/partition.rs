@@ -5,11 +5,12 @@
 //! that no fetch waits forever.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Waker;
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use base::sync::Mutex;
 use base::time::MonoTime;
 use metadata::image::Partition;
 use replication::acks::Durability;
@@ -264,28 +265,28 @@ impl PartitionShared {
     pub(crate) fn write_state(&self) -> WriteState {
         // The role is read first, because an election requires its check before it publishes the role.
         let leads = self.leads();
-        let writer = *self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let writer = *self.writer.lock();
         let is_restoring = self.reader.tiering().is_some_and(|tiering| tiering.is_restoring);
         WriteState { leads, writer, is_restoring, store_check: self.store_check() }
     }
 
     pub(crate) fn store_check(&self) -> StoreCheck {
-        *self.store_check.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.store_check.lock()
     }
 
     /// Applies `event` at once. It also affects the appends that are already in the shard's queue.
     pub(crate) fn advance_store_check(&self, event: CheckEvent) {
-        let mut check = self.store_check.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut check = self.store_check.lock();
         *check = check.after(event);
     }
 
     pub(crate) fn repair(&self) -> Repair {
-        *self.repair.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.repair.lock()
     }
 
     /// Changes the repair state if it is still `from`. Returns whether it did.
     pub(crate) fn advance_repair(&self, from: Repair, to: Repair) -> bool {
-        let mut repair = self.repair.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut repair = self.repair.lock();
         if *repair != from {
             return false;
         }
@@ -335,12 +336,12 @@ impl PartitionShared {
 
     /// Returns the log directory that holds the log.
     pub fn log_dir(&self) -> Arc<LogDirState> {
-        self.log_dir.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.log_dir.lock().clone()
     }
 
     /// Records that the log was moved to another directory.
     pub(crate) fn set_log_dir(&self, dir: Arc<LogDirState>) {
-        *self.log_dir.lock().unwrap_or_else(PoisonError::into_inner) = dir;
+        *self.log_dir.lock() = dir;
     }
 
     /// Reports a failed read and returns the error for the client. Corruption leaves the replica online; an
@@ -424,7 +425,7 @@ impl PartitionShared {
     /// Publishes a new role, leader epoch and ISR state.
     pub fn set_standing(&self, standing: &Standing) {
         self.health.store(Health::of(standing) as u8, Ordering::Relaxed);
-        *self.writer.lock().unwrap_or_else(PoisonError::into_inner) = standing.writer;
+        *self.writer.lock() = standing.writer;
         self.leads.store(standing.leads(), Ordering::Release);
         self.set_leader_epoch(standing.epoch);
     }
@@ -494,14 +495,14 @@ impl PartitionShared {
     /// Subscribes a follower's fetch session to this partition's changes. The caller must read the offsets
     /// again afterwards.
     pub fn watch(&self, changes: &Arc<News>) {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.lock();
         if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(changes)) {
             sessions.push(Arc::downgrade(changes));
         }
     }
 
     fn notify_sessions(&self, is_urgent: bool) {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.lock();
         sessions.retain(|session| {
             session.upgrade().map(|changes| changes.add(self.topic_id, self.index, is_urgent)).is_some()
         });
@@ -550,8 +551,8 @@ impl Waiters {
         reentrant.iter().for_each(|waiter| _ = waiter.add_bytes(WAKE_BYTES));
     }
 
-    fn list(&self) -> std::sync::MutexGuard<'_, Vec<Arc<FetchWaiter>>> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+    fn list(&self) -> base::sync::MutexGuard<'_, Vec<Arc<FetchWaiter>>> {
+        self.waiters.lock()
     }
 }
 

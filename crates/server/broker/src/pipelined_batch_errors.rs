@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use base::error_code::ErrorCode;
 use base::ids::{ProducerEpoch, ProducerId, Sequence};
+use base::sync::{Mutex, MutexGuard};
 use base::time::MonoTime;
 use base::uuid::Uuid;
 
@@ -84,6 +84,6 @@ impl RefusedBatches {
     }
 
     fn state(&self) -> MutexGuard<'_, RefusalState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

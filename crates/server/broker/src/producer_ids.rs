@@ -10,10 +10,11 @@
 //! get its error.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId, ProducerId};
+use base::sync::Mutex;
 
 use crate::controller_channel::{ControllerHandle, ProducerIdBlock};
 
@@ -44,23 +45,23 @@ impl ProducerIds {
 
     /// Sets the broker epoch after registration.
     pub fn set_epoch(&self, epoch: BrokerEpoch) {
-        lock(&self.allocator).epoch = epoch;
+        self.allocator.lock().epoch = epoch;
     }
 
     /// Returns the broker epoch, or the default value before registration.
     pub fn epoch(&self) -> BrokerEpoch {
-        lock(&self.allocator).epoch
+        self.allocator.lock().epoch
     }
 
     /// Discards a block with ids below `least`, which a restore has reserved.
     pub(crate) fn discard_below(&self, least: ProducerId) {
-        lock(&self.allocator).block.take_if(|block| block.first < least);
+        self.allocator.lock().block.take_if(|block| block.first < least);
     }
 
     /// Calls `callback` with a new id, immediately or once AllocateProducerIds has returned a block.
     pub fn take(&self, callback: IdCallback) {
         let must_serve = {
-            let mut allocator = lock(&self.allocator);
+            let mut allocator = self.allocator.lock();
             allocator.waiting.push_back(callback);
             !std::mem::replace(&mut allocator.is_serving, true)
         };
@@ -73,7 +74,7 @@ impl ProducerIds {
     fn serve(&self) {
         loop {
             let (callback, id) = {
-                let mut allocator = lock(&self.allocator);
+                let mut allocator = self.allocator.lock();
                 if allocator.waiting.is_empty() {
                     allocator.is_serving = false;
                     return;
@@ -84,7 +85,7 @@ impl ProducerIds {
             callback(Ok(id));
         }
         let this = self.clone();
-        let epoch = lock(&self.allocator).epoch;
+        let epoch = self.allocator.lock().epoch;
         self.controller.allocate_producer_ids(
             self.node,
             epoch,
@@ -95,12 +96,12 @@ impl ProducerIds {
     fn on_block(&self, result: Result<ProducerIdBlock, ErrorCode>) {
         match result {
             Ok(block) => {
-                lock(&self.allocator).block = Some(block);
+                self.allocator.lock().block = Some(block);
                 self.serve();
             }
             Err(code) => {
                 let waiting = {
-                    let mut allocator = lock(&self.allocator);
+                    let mut allocator = self.allocator.lock();
                     allocator.is_serving = false;
                     std::mem::take(&mut allocator.waiting)
                 };
@@ -123,8 +124,4 @@ impl Allocator {
         block.length -= 1;
         Some(id)
     }
-}
-
-fn lock(allocator: &Mutex<Allocator>) -> MutexGuard<'_, Allocator> {
-    allocator.lock().unwrap_or_else(PoisonError::into_inner)
 }

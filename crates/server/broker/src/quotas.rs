@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use base::config::BrokerConfig;
+use base::sync::Mutex;
 use base::time::MonoTime;
 use metadata::image::{Image, QuotaEntity};
 use protocol::api::ApiKey;
@@ -62,7 +63,7 @@ impl Quotas {
             }
             _ => None,
         });
-        lock(&self.state).connection_rates = rates.collect();
+        self.state.lock().connection_rates = rates.collect();
         self.generation.store(
             image.client_quotas().next().map_or(0, |_| image.offset().0.unsigned_abs() + 1),
             Ordering::Release,
@@ -74,7 +75,7 @@ impl Quotas {
         let address = address.to_canonical();
         let rate = [Some(address), None]
             .iter()
-            .find_map(|key| lock(&self.state).connection_rates.get(key).copied())?;
+            .find_map(|key| self.state.lock().connection_rates.get(key).copied())?;
         Some(self.connection_meter((IP, &address.to_string()), rate, config, now))
     }
 
@@ -105,10 +106,10 @@ impl Quotas {
             ),
             _ => Quota::new(limit, config.quota_window_num, config.quota_window_size_seconds),
         };
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.next_sweep <= now {
             state.next_sweep = now.plus_ms(SWEEP_INTERVAL_MS);
-            state.usage.retain(|_, usage| Arc::strong_count(usage) > 1 || !lock(usage).is_expired(now));
+            state.usage.retain(|_, usage| Arc::strong_count(usage) > 1 || !usage.lock().is_expired(now));
         }
         Meter { quota, usage: state.usage.entry((kind, entity)).or_default().clone() }
     }
@@ -150,7 +151,7 @@ impl Meter {
 
     /// Records usage and returns the throttle time in ms.
     pub(crate) fn record(&self, amount: f64, now: MonoTime) -> i32 {
-        clamp(lock(&self.usage).record(amount, &self.quota, now))
+        clamp(self.usage.lock().record(amount, &self.quota, now))
     }
 
     /// Like [`Meter::record`], but the throttle time is at most one sample.
@@ -160,7 +161,7 @@ impl Meter {
 
     /// Records the bytes of a fetch response, or returns the throttle time if they must be held back.
     pub(crate) fn admit_fetch(&self, bytes: usize, now: MonoTime) -> Result<(), i32> {
-        let (mut usage, bytes) = (lock(&self.usage), bytes as f64);
+        let (mut usage, bytes) = (self.usage.lock(), bytes as f64);
         let delay_ms = usage.record(bytes, &self.quota, now);
         // A batch that is larger than the whole window must not block its consumer forever.
         if delay_ms == 0 || usage.total() <= bytes {
@@ -175,7 +176,7 @@ impl Meter {
     }
 
     pub(crate) fn take_tokens(&self, count: usize, now: MonoTime) -> i32 {
-        clamp(lock(&self.usage).take_tokens(count as f64, &self.quota, now))
+        clamp(self.usage.lock().take_tokens(count as f64, &self.quota, now))
     }
 }
 
@@ -257,8 +258,4 @@ impl Throttle {
 
 fn clamp(ms: i64) -> i32 {
     i32::try_from(ms).unwrap_or(i32::MAX)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -27,12 +27,13 @@ mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use base::config::remote::RemoteSettings;
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset, PartitionIndex};
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use replication::throttle::Throttle;
 use storage::log::Log;
@@ -184,10 +185,6 @@ struct Replica {
     epoch: LeaderEpoch,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl From<ErrorCode> for Failure {
     fn from(code: ErrorCode) -> Self {
         Self::Metadata(code.to_string())
@@ -225,22 +222,22 @@ impl TieredStorage {
 
     /// Returns the size of the cache in bytes.
     pub fn cached_bytes(&self) -> u64 {
-        lock(&self.cache).size()
+        self.cache.lock().size()
     }
 
     /// Returns a partition's uploaded segments, or `None` until the metadata topic has been read once.
     pub fn remote_log(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
-        lock(&self.catalog).uploaded(partition)
+        self.catalog.lock().uploaded(partition)
     }
 
     /// Returns the end of the last recorded deletion of segments that starts below `limit`.
     fn deleted_end(&self, partition: TopicIdPartition, limit: Offset) -> Offset {
-        lock(&self.catalog).deleted_end(partition, limit)
+        self.catalog.lock().deleted_end(partition, limit)
     }
 
     /// Stores the problems of the last backup for `ottla status`, and logs the new ones.
     pub fn set_backup_problems(&self, problems: Vec<String>) {
-        let mut known = lock(&self.backup_problems);
+        let mut known = self.backup_problems.lock();
         problems
             .iter()
             .filter(|problem| !known.contains(problem))
@@ -249,7 +246,7 @@ impl TieredStorage {
     }
 
     pub(crate) fn backup_problems(&self) -> Vec<String> {
-        lock(&self.backup_problems).clone()
+        self.backup_problems.lock().clone()
     }
 
     pub(crate) fn settings(&self) -> &RemoteSettings {
@@ -274,11 +271,11 @@ impl TieredStorage {
         activity: Activity,
         task: impl FnOnce(Context) -> F + Send + 'static,
     ) {
-        if lock(&self.running).insert(activity) {
+        if self.running.lock().insert(activity) {
             self.spawn(move |context| async move {
                 let tiers = context.tiers.clone();
                 task(context).await;
-                lock(&tiers.running).remove(&activity);
+                tiers.running.lock().remove(&activity);
             });
         }
     }
@@ -287,14 +284,14 @@ impl TieredStorage {
     fn record_outcome<T>(&self, shared: &PartitionShared, kind: Kind, outcome: &Result<T, Failure>) {
         let (key, partition) = ((shared.replica(), kind), shared.name());
         match outcome {
-            Ok(_) if lock(&self.failures).remove(&key).is_some() => {
+            Ok(_) if self.failures.lock().remove(&key).is_some() => {
                 tracing::info!(%partition, "tiered storage can {} again", kind.verb())
             }
             Ok(_) | Err(Failure::Obsolete | Failure::NotOwner(NotOwner::Unclaimed)) => {}
             // It is reported once, and not for each task.
             Err(Failure::NotOwner(_)) if !matches!(kind, Kind::CheckOwner | Kind::CheckLogEnd) => {}
             Err(failure) => {
-                if lock(&self.failures).insert(key, failure.to_string()).is_none() {
+                if self.failures.lock().insert(key, failure.to_string()).is_none() {
                     tracing::warn!(%partition, "tiered storage cannot {}; retrying: {failure}", kind.verb());
                 }
             }
@@ -350,11 +347,11 @@ impl Context {
     async fn throttle(&self, throttle: &Mutex<Throttle>, bytes: usize, rate: impl Fn(&Broker) -> i64) {
         loop {
             let rate = Some(rate(&self.broker)).filter(|rate| *rate < i64::MAX);
-            let next_check = lock(throttle).next_check(rate, self.now());
+            let next_check = throttle.lock().next_check(rate, self.now());
             match next_check {
                 Some(at) => self.clock.sleep_until(at).await,
                 None => {
-                    return rate.into_iter().for_each(|rate| lock(throttle).take(bytes, rate, self.now()));
+                    return rate.into_iter().for_each(|rate| throttle.lock().take(bytes, rate, self.now()));
                 }
             }
         }

@@ -8,9 +8,8 @@
 //! The `ottla` test `an_in_sync_follower_is_not_throttled` checks the follower side; no test checks the
 //! leader side.
 
-use std::sync::{Mutex, PoisonError};
-
 use base::ids::NodeId;
+use base::sync::Mutex;
 use base::time::Now;
 use metadata::image::Image;
 use replication::throttle::Throttle;
@@ -38,12 +37,12 @@ impl LeaderThrottle {
 
     /// Returns whether the quota is currently exceeded.
     pub(crate) fn is_exceeded(&self, rate: i64, now: Now) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).next_check(Some(rate), now).is_some()
+        self.0.lock().next_check(Some(rate), now).is_some()
     }
 
     /// Records `bytes` sent against a limit of `rate` bytes per second.
     pub(crate) fn record(&self, bytes: usize, rate: i64, now: Now) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take(bytes, rate, now);
+        self.0.lock().take(bytes, rate, now);
     }
 }
 

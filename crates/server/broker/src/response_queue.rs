@@ -13,9 +13,10 @@
 //! Checked by the tests `second_reply_is_dropped` and `replies_are_released_in_request_order`.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
+use base::sync::{Mutex, MutexGuard};
 use base::time::MonoTime;
 use wire::output::Output;
 
@@ -161,8 +162,7 @@ impl Replies {
     }
 
     fn ring(&self) -> MutexGuard<'_, Ring> {
-        // No update under the lock can panic halfway, so the ring is consistent even if the lock is poisoned.
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ring.lock()
     }
 }
 

@@ -6,9 +6,10 @@
 //! past the limit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
+use base::sync::{Mutex, MutexGuard};
 use base::time::MonoTime;
 use base::uuid::Uuid;
 use bytes::Bytes;
@@ -153,7 +154,7 @@ impl Telemetry {
     }
 
     fn state(&self) -> MutexGuard<'_, TelemetryState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

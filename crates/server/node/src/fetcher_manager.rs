@@ -12,11 +12,12 @@
 //! has dropped its own, and the shards have finished its appends and truncations. Each fetcher asserts that
 //! for itself on a new assignment. A Fetch in flight is not awaited: the data in its response is ignored.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
 use base::ids::NodeId;
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;

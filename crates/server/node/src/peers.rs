@@ -4,9 +4,10 @@
 //! Connections are therefore keyed by address and [`Purpose`].
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::ids::NodeId;
+use base::sync::Mutex;
 use net::peer::{Call, Peer, Route};
 
 /// A callback that starts driving the connection to a peer.
@@ -90,7 +91,7 @@ impl Peers {
             if matches!(purpose, Purpose::LivenessProbe(_)) {
                 peer.silence();
             }
-            dial.lock().unwrap_or_else(PoisonError::into_inner)(&peer);
+            dial.lock()(&peer);
             peer
         });
         peer.expect_node(node);

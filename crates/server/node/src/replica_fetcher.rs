@@ -22,11 +22,12 @@
 mod fetch_session;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base::config::BrokerConfig;
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::partition::{PartitionHandle, TopicIdPartition};
@@ -316,7 +317,7 @@ impl ReplicaFetcher {
             };
             leader.end_delays(now);
             let rate = self.broker.config().follower_replication_throttled_rate;
-            let throttled_until = lock(&self.throttle).next_check(rate, now);
+            let throttled_until = self.throttle.lock().next_check(rate, now);
             if let Some(until) = throttled_until {
                 leader.hold_throttled(until);
             }
@@ -435,7 +436,7 @@ impl ReplicaFetcher {
                     let own = partition.handle.shared.reader().ends().log_end;
                     partition.handle.shared.set_lag(high_watermark.0 - own.0);
                     if let Some(rate) = rate.filter(|_| partition.is_throttled) {
-                        lock(&self.throttle).take(batches.len(), rate, now);
+                        self.throttle.lock().take(batches.len(), rate, now);
                     }
                     if partition.is_moving && !batches.is_empty() {
                         let bytes = leader.moving_bytes + batches.len() as u64;
@@ -660,10 +661,6 @@ fn idle_wait_ms(config: &BrokerConfig, leaders: usize) -> i32 {
 
 fn submit(events: &FetcherQueue, leader: NodeId, completion: Completion) {
     events.submit_one(FetcherEvent(Event::Completed(leader, Box::new(completion))));
-}
-
-fn lock(throttle: &Mutex<Throttle>) -> MutexGuard<'_, Throttle> {
-    throttle.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn forgotten(replicas: &[TopicIdPartition]) -> Vec<ForgottenTopic> {

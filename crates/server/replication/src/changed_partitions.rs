@@ -12,10 +12,10 @@
 //! by `changes_are_returned_once_and_urgent_ones_wake`.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use base::ids::{PartitionIndex, TopicId};
+use base::sync::{Mutex, MutexGuard};
 
 /// The changed partitions of one fetch session.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl News {
     }
 
     fn state(&self) -> MutexGuard<'_, ChangedPartitions> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -13,9 +13,10 @@
 //! checks it for the files only.
 
 use std::io::{self, IoSlice};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base::ids::Offset;
+use base::sync::{Mutex, MutexGuard};
 
 use crate::disk::{File, OpenMode, read_full, replace_file};
 use crate::file_names::FileKind;
@@ -124,14 +125,14 @@ impl<E: Entry> Index<E> {
 
     /// Returns whether the next append writes the tail to the file.
     pub(crate) fn next_append_writes(&self) -> bool {
-        self.lock().tail.len() + 1 >= TAIL_ENTRIES_MAX
+        self.state.lock().tail.len() + 1 >= TAIL_ENTRIES_MAX
     }
 
     /// Writes the tail, and creates the file even for an empty index. Returns whether the file was created
     /// since the last call, so that the directory needs an fsync.
     pub(crate) fn flush(&self, location: &LogLocation, base: Offset) -> io::Result<bool> {
         self.write(location, base)?;
-        Ok(std::mem::take(&mut self.lock().is_new))
+        Ok(std::mem::take(&mut self.state.lock().is_new))
     }
 
     /// Writes the tail to the file.
@@ -196,7 +197,7 @@ impl<E: Entry> Index<E> {
     pub(crate) fn replace(&self, location: &LogLocation, base: Offset, entries: &[E]) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(entries.len() * E::SIZE);
         entries.iter().for_each(|entry| entry.encode(base, &mut bytes));
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         replace_file(location.disk(), &location.path(E::KIND, base), &bytes)?;
         self.file.release();
         let last = entries.last().copied();
@@ -255,7 +256,7 @@ impl<E: Entry> Index<E> {
 
     /// Removes all entries without reading the file. An empty file is not opened.
     pub(crate) fn reset(&self, location: &LogLocation, base: Offset) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !location.disk().metadata(&location.path(E::KIND, base)).is_ok_and(|found| found.length == 0) {
             self.open(location, base, OpenMode::Create)?.set_len(0)?;
         }
@@ -266,7 +267,7 @@ impl<E: Entry> Index<E> {
     /// Truncates the unread file of an empty segment. Kafka preallocates it, and does not trim it when
     /// killed.
     pub(crate) fn truncate_unread(&self, location: &LogLocation, base: Offset) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.is_unread && location.disk().metadata(&location.path(E::KIND, base))?.length > 0 {
             self.open(location, base, OpenMode::Create)?.set_len(0)?;
         }
@@ -288,7 +289,7 @@ impl<E: Entry> Index<E> {
             Ok(found) => found.length,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if may_be_missing {
-                    *self.lock() = IndexState::new(Some(0));
+                    *self.state.lock() = IndexState::new(Some(0));
                 }
                 return Ok(may_be_missing);
             }
@@ -299,14 +300,14 @@ impl<E: Entry> Index<E> {
         }
         if length == 0 {
             // Most partitions of a large broker are idle, so avoid opening their indexes.
-            *self.lock() = IndexState { exists: true, ..IndexState::new(Some(0)) };
+            *self.state.lock() = IndexState { exists: true, ..IndexState::new(Some(0)) };
             return Ok(true);
         }
         if length == E::SIZE as u64 {
             // A single entry cannot be out of order.
             return Ok(true);
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.count(&mut state, location, base, Some(length))?;
         let (Some(last), Some(count)) = (state.last, state.in_file) else { return Ok(true) };
         if count == 1 {
@@ -329,13 +330,9 @@ impl<E: Entry> Index<E> {
         self.file.release();
     }
 
-    fn lock(&self) -> MutexGuard<'_, IndexState<E>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Locks the state, loading the entry count and the last entry if necessary.
     fn lock_loaded(&self, location: &LogLocation, base: Offset) -> io::Result<MutexGuard<'_, IndexState<E>>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         self.count(&mut state, location, base, None)?;
         Ok(state)
     }

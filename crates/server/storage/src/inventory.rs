@@ -13,9 +13,10 @@
 use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base::ids::{BrokerEpoch, Offset};
+use base::sync::Mutex;
 
 use crate::disk::{Disk, File, OpenMode, read_file};
 use crate::error::{Error, IoContext};
@@ -159,12 +160,12 @@ impl Inventory {
     /// # Errors
     /// An I/O operation failed.
     pub fn entry(&self, name: &TopicPartition) -> Result<Arc<Entry>, Error> {
-        let mut entries = locked(&self.entries);
+        let mut entries = self.entries.lock();
         if let Some(entry) = entries.get(name) {
             return Ok(entry.clone());
         }
         let index = {
-            let mut slots = locked(&self.writer.slots);
+            let mut slots = self.writer.slots.lock();
             let index = slots.free.pop().unwrap_or(slots.count);
             slots.count = slots.count.max(index + 1);
             index
@@ -180,7 +181,8 @@ impl Inventory {
     /// # Errors
     /// An I/O operation failed.
     pub fn remove(&self, name: &TopicPartition) -> Result<(), Error> {
-        locked(&self.entries)
+        self.entries
+            .lock()
             .remove(name)
             .map_or(Ok(()), |entry| self.writer.write(entry.index, &[0; ENTRY_BYTES]))
     }
@@ -206,7 +208,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        locked(&self.writer.slots).free.push(self.index);
+        self.writer.slots.lock().free.push(self.index);
     }
 }
 
@@ -234,8 +236,4 @@ fn padded(mut bytes: Vec<u8>) -> Vec<u8> {
 
 fn text(padded: &[u8]) -> Option<&str> {
     std::str::from_utf8(padded.split(|byte| *byte == 0).next()?).ok()
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,10 +2,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use base::ids::Offset;
+use base::sync::{Mutex, MutexGuard};
 
 use crate::disk::file_cache::Slot;
 use crate::disk::{Disk, File, FileCache, OpenMode, sync_parent};
@@ -32,10 +33,9 @@ impl LogLocation {
     pub(crate) fn written_epochs(&self) -> MutexGuard<'_, u64> {
         loop {
             match self.written_epochs.try_lock() {
-                Ok(written) => return written,
-                Err(TryLockError::Poisoned(poisoned)) => return poisoned.into_inner(),
+                Some(written) => return written,
                 // The holder is waiting for fsyncs, and a network thread must first hand over its connections.
-                Err(TryLockError::WouldBlock) => self.disk.back_off(),
+                None => self.disk.back_off(),
             }
         }
     }
@@ -45,14 +45,14 @@ impl LogLocation {
     }
 
     pub(crate) fn dir(&self) -> Arc<Path> {
-        self.dir.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.dir.lock().clone()
     }
 
     /// Renames the directory durably. Concurrent path lookups block until the rename is complete.
     pub(crate) fn rename(&self, to: &Path) -> Result<(), Error> {
         // A write that has looked up the old path would go to the next directory of that name.
         let _epochs = self.written_epochs();
-        let mut dir = self.dir.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut dir = self.dir.lock();
         self.disk.rename(&dir, to).context("rename", &dir)?;
         *dir = to.into();
         sync_parent(&*self.disk, to)
@@ -80,7 +80,7 @@ impl LazyFile {
 
     /// Protects the file from eviction once it is open.
     pub(crate) fn pin(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_pinned = true;
+        self.0.lock().is_pinned = true;
     }
 
     /// Returns the file, opening it if necessary. Readers and the writer share the handle, so `mode` must
@@ -92,7 +92,7 @@ impl LazyFile {
         base: Offset,
         mode: OpenMode,
     ) -> io::Result<Arc<dyn File>> {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.0.lock();
         slot.used = true;
         if let Some(file) = &slot.file {
             return Ok(file.clone());
@@ -109,12 +109,12 @@ impl LazyFile {
 
     /// Drops the cached handle. The file closes when its last user drops it.
     pub(crate) fn release(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).file = None;
+        self.0.lock().file = None;
     }
 
     /// Drops the cached handle if it was not used since the last call.
     pub(crate) fn release_idle(&self) {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.0.lock();
         if !std::mem::take(&mut slot.used) {
             slot.file = None;
         }

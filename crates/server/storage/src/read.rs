@@ -6,10 +6,11 @@
 //! corruption itself.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::ids::{LeaderEpoch, Offset};
+use base::sync::{Mutex, MutexGuard};
 use wire::piece::Piece;
 
 use crate::error::Error;
@@ -190,19 +191,19 @@ impl LogReader {
 
     /// Points the reader at another directory, after a move between log directories.
     pub(crate) fn set_location(&self, location: Arc<LogLocation>) {
-        *self.location.lock().unwrap_or_else(PoisonError::into_inner) = location;
+        *self.location.lock() = location;
     }
 
     pub(crate) fn location(&self) -> Arc<LogLocation> {
-        self.location.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.location.lock().clone()
     }
 
     pub(crate) fn view(&self) -> MutexGuard<'_, View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+        self.view.lock()
     }
 
     pub(crate) fn epochs(&self) -> MutexGuard<'_, Epochs> {
-        self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.epochs.lock()
     }
 
     fn start(&self, from: Offset, up_to: Offset) -> Result<ReadPlan, ReadError> {

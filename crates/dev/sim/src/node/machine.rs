@@ -1,10 +1,11 @@
 //! The [`Host`] on which a simulated node starts. It spawns nothing: the scheduler runs every component.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
 use base::config::BrokerConfig;
 use base::config::remote::RemoteSettings;
+use base::sync::Mutex;
 use base::time::Now;
 use broker::broker::CoordinatorQueues;
 use broker::coordinator::CoordinatorSettings;
@@ -56,7 +57,7 @@ pub(super) struct Machine {
 impl Machine {
     pub(super) fn new(disk: Arc<dyn Disk>, now: Now, random: Random, shards_per_dir: usize) -> Self {
         let random = Mutex::new(random);
-        let random = Arc::new(move || random.lock().unwrap_or_else(PoisonError::into_inner).bits());
+        let random = Arc::new(move || random.lock().bits());
         let (woken, shards, peers) = Default::default();
         Self {
             disk,
@@ -132,6 +133,6 @@ impl Host for Machine {
 
     fn dial(&self) -> Dial {
         let peers = self.peers.clone();
-        Box::new(move |peer| peers.lock().unwrap_or_else(PoisonError::into_inner).push(peer.clone()))
+        Box::new(move |peer| peers.lock().push(peer.clone()))
     }
 }

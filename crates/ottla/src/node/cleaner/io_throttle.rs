@@ -1,6 +1,5 @@
 //! `log.cleaner.io.max.bytes.per.second`, for all threads together. A new rate applies to the compaction in progress.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use storage::clean::Pace;
@@ -19,7 +18,7 @@ impl Pace for Throttled<'_> {
         loop {
             let rate = broker.config().log_cleaner_io_max_bytes_per_second.ceil() as i64;
             let (rate, now) = (Some(rate).filter(|rate| (1..i64::MAX).contains(rate)), clock.now());
-            let mut throttle = throttle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut throttle = throttle.lock();
             if let Some(rate) = rate {
                 throttle.take(std::mem::take(&mut bytes), rate, now);
             }

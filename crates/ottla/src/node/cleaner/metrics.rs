@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
 use storage::clean::{CleanStats, Cleanable};
 
@@ -104,6 +104,6 @@ impl CleanerMetrics {
     }
 
     fn told(&self) -> MutexGuard<'_, Told> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

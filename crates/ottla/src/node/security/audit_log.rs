@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use security::{Error, Result, Settings};
 use serde_json::Value;
-
-use super::lock;
 
 const FILE: &str = "ottla.audit.log.file";
 /// Clients retry many times a second, so the node's log has each line once per period, and no more than `LINES_MAX`.
@@ -77,7 +75,7 @@ impl AuditLog {
     }
 
     fn warn(&self, line: String) {
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         if recent.0.elapsed() > PERIOD {
             *recent = (Instant::now(), BTreeSet::new());
         }

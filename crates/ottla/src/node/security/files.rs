@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::sync::Mutex;
 
+use base::sync::Mutex;
 use net::system::SYSTEM;
 use security::Environment;
-
-use super::lock;
 
 /// More directories in which a dynamic config may name files.
 pub(super) const ALLOWED_PATHS: &str = "ottla.security.allowed.paths";
@@ -31,7 +29,7 @@ impl Files {
 
     /// The contents of all files that have been read.
     pub(super) fn contents(&self) -> Contents {
-        lock(&self.seen).clone()
+        self.seen.lock().clone()
     }
 
     /// Reads these contents in place of their files.
@@ -42,17 +40,17 @@ impl Files {
     /// Also notices changes of the files that `other` has read.
     pub(super) fn watch_also(&self, other: &Self) {
         let mut contents = other.contents();
-        let mut seen = lock(&self.seen);
+        let mut seen = self.seen.lock();
         contents.append(&mut seen);
         *seen = contents;
     }
 
     pub(super) fn directories(&self) -> Vec<PathBuf> {
-        lock(&self.seen).keys().filter_map(|path| directory_of(path)).collect()
+        self.seen.lock().keys().filter_map(|path| directory_of(path)).collect()
     }
 
     pub(super) fn have_changed(&self) -> bool {
-        lock(&self.seen).iter().any(|(path, contents)| SYSTEM.read(path).ok() != *contents)
+        self.seen.lock().iter().any(|(path, contents)| SYSTEM.read(path).ok() != *contents)
     }
 }
 
@@ -68,11 +66,11 @@ impl Environment for Files {
             )));
         }
         // All listeners get the same contents, even if the file is replaced meanwhile.
-        if let Some(Some(contents)) = lock(&self.seen).get(path) {
+        if let Some(Some(contents)) = self.seen.lock().get(path) {
             return Ok(contents.clone());
         }
         let contents = SYSTEM.read(path);
-        lock(&self.seen).insert(path.to_owned(), contents.as_ref().ok().cloned());
+        self.seen.lock().insert(path.to_owned(), contents.as_ref().ok().cloned());
         contents
     }
 

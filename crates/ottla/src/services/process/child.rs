@@ -4,8 +4,9 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use base::sync::Mutex;
 use service::supervisor::{self, STACK_BYTES, Service};
 use service::suspension;
 use tokio::runtime::Handle;
@@ -31,8 +32,7 @@ impl Parent {
     /// Returns whether the report was sent.
     pub fn send(&self, report: &Report) -> bool {
         let line = encode(report);
-        line.len() <= REPORT_MAX
-            && self.socket.lock().unwrap_or_else(PoisonError::into_inner).write_all(&line).is_ok()
+        line.len() <= REPORT_MAX && self.socket.lock().write_all(&line).is_ok()
     }
 
     fn exit(&self, outcome: Result<(), String>) -> ! {

@@ -7,10 +7,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use base::sync::{Mutex, RwLock};
 use base::time::WallTime;
 use security::acl::{Acl, AclIndex, Operation, Policy, ResourceType, Subject};
 use security::sasl::Login;
@@ -254,19 +255,19 @@ impl ParentUsers {
             Answer::Acls(codes) => {
                 let acls =
                     codes.into_iter().map(|(resource, entry)| Acl::from_codes(resource, entry)).collect();
-                *self.shared.acls.write().unwrap_or_else(PoisonError::into_inner) = acls;
+                *self.shared.acls.write() = acls;
             }
             Answer::Done(id, outcome) => {
-                drop(lock(&self.waiting).remove(&id).map(|waiting| waiting.send(outcome)))
+                drop(self.waiting.lock().remove(&id).map(|waiting| waiting.send(outcome)))
             }
         }
     }
 
     async fn ask(&self, request: impl FnOnce(u64) -> Request) -> Result<Outcome> {
         let (id, (sender, receiver)) = (self.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        lock(&self.waiting).insert(id, sender);
+        self.waiting.lock().insert(id, sender);
         if !self.shared.parent.send(&Report::Users(request(id))) {
-            lock(&self.waiting).remove(&id);
+            self.waiting.lock().remove(&id);
         }
         receiver.await.map_err(|_| Error::Unavailable("the request cannot be sent to the node".to_owned()))
     }
@@ -306,10 +307,10 @@ impl Users for ParentUsers {
                 .policy
                 .as_ref()
                 .is_some_and(|policy| !policy.super_users.contains(&subject.principal));
-            if is_restricted && lock(&self.updated).is_none_or(|at| at.elapsed() > ACL_AGE_MAX) {
+            if is_restricted && self.updated.lock().is_none_or(|at| at.elapsed() > ACL_AGE_MAX) {
                 let requested = Instant::now();
                 self.ask(|id| Request::UpdateAcls { id }).await?;
-                *lock(&self.updated) = Some(requested);
+                *self.updated.lock() = Some(requested);
             }
             Ok(Caller::new(UserPermissions {
                 shared: self.shared.clone(),
@@ -339,7 +340,7 @@ struct UserPermissions {
 impl Permissions for UserPermissions {
     fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         self.restricted.as_ref().zip(self.shared.policy.as_ref()).is_none_or(|(subject, policy)| {
-            let acls = self.shared.acls.read().unwrap_or_else(PoisonError::into_inner);
+            let acls = self.shared.acls.read();
             policy.allows(acls.decide(subject, operation, kind, name))
         })
     }
@@ -367,8 +368,4 @@ impl Permissions for UserPermissions {
 /// An event is recorded even if a user has made its text longer than a message may be.
 fn shortened(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_MAX)].to_owned()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

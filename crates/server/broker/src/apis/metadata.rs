@@ -1,10 +1,11 @@
 //! Metadata: brokers, topics and partition leaders. May auto-create missing topics.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, TopicId};
+use base::sync::Mutex;
 use base::time::Now;
 use metadata::image::{Image, Partition, Topic};
 use net::session::Close;
@@ -87,7 +88,7 @@ struct DelayedResponse<F>(Mutex<Option<F>>);
 
 impl<F: FnOnce(()) + Send> Expire for DelayedResponse<F> {
     fn expire(&self) {
-        let respond = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let respond = self.0.lock().take();
         respond.into_iter().for_each(|respond| respond(()));
     }
 }

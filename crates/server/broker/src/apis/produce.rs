@@ -1,10 +1,11 @@
 //! Produce: validates each partition's batch and submits it to the partition's shard.
 //! `crate::delayed_produce` collects the results into the response.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::{PartitionIndex, Sequence, TopicId};
+use base::sync::Mutex;
 use machine::Producer;
 use net::session::Close;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest};

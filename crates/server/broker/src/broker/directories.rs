@@ -1,8 +1,9 @@
 //! The log directories as request handlers see them: their states, free space and replica moves.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
+use base::sync::RwLock;
 use metadata::image::METADATA_VERSION;
 use metadata::record_versions::level;
 
@@ -35,7 +36,7 @@ type FindLogDirFacts = Box<dyn Fn(&Path) -> LogDirFacts + Send + Sync>;
 impl Broker {
     /// Sets the broker's log directories.
     pub fn set_log_dirs(&self, dirs: Vec<Arc<LogDirState>>) {
-        *self.directories.states.write().unwrap_or_else(PoisonError::into_inner) = dirs;
+        *self.directories.states.write() = dirs;
     }
 
     /// Sets the function that queries disk space. Without one, sizes are reported as unknown.
@@ -46,7 +47,7 @@ impl Broker {
 
     /// Returns all log directories, in `log.dirs` order.
     pub fn log_dirs(&self) -> Vec<Arc<LogDirState>> {
-        self.directories.states.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.directories.states.read().clone()
     }
 
     /// Returns the number of failed log directories (`OfflineLogDirectoryCount`).

@@ -4,9 +4,9 @@
 //! lock is never held while a log is read: its guard does not leave this module.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use base::error_code::ErrorCode;
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
 use replication::fetch_session::{FetchSessions, OpenFetch, Outcome, SessionRequest};
 
@@ -35,7 +35,7 @@ impl SessionCache {
     }
 
     fn shard(&self, id: i32) -> MutexGuard<'_, FetchSessions> {
-        self.0[(id & self.mask()) as usize].lock().unwrap_or_else(PoisonError::into_inner)
+        self.0[(id & self.mask()) as usize].lock()
     }
 
     fn shards(&self) -> impl Iterator<Item = MutexGuard<'_, FetchSessions>> {

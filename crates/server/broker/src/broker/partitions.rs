@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, PartitionIndex, TopicId};
+use base::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use storage::log::Checkpoint;
 
 use super::Broker;
@@ -40,11 +40,11 @@ impl Partitions {
 
 impl Stripe {
     fn read(&self) -> RwLockReadGuard<'_, HashMap<TopicIdPartition, PartitionHandle>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, HashMap<TopicIdPartition, PartitionHandle>> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.0.write()
     }
 }
 

@@ -2,10 +2,11 @@
 //! leader epochs that they were elected for.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, PartitionIndex, TopicId};
+use base::sync::Mutex;
 use machine::Shard;
 use metadata::image::Image;
 
@@ -52,7 +53,7 @@ impl<M: Logged> Leading<M> {
 
     /// Returns the partitions that this broker coordinates.
     pub(crate) fn partitions(&self) -> Vec<PartitionIndex> {
-        self.led.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
+        self.led.lock().keys().copied().collect()
     }
 
     /// Returns the election and resignation events that bring the coordinators in line with `image`. `make`
@@ -69,7 +70,7 @@ impl<M: Logged> Leading<M> {
             let own = topic.partitions.iter().filter(|(_, partition)| partition.leader == broker.node());
             leads.extend(own.map(|(index, partition)| (*index, (topic.id, partition.leader_epoch))));
         }
-        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut led = self.led.lock();
         let resigned = led.keys().filter(|index| !leads.contains_key(index));
         let mut events: Vec<_> = resigned.map(|index| Event::Resign(*index)).collect();
         led.retain(|index, _| leads.contains_key(index));

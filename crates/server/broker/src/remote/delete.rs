@@ -28,7 +28,7 @@ use metadata::image::{Image, Topic};
 use storage::remote::{ObjectKind, RemoteSegment, StoreError, TopicFolder};
 
 use super::metadata_cache::SegmentState;
-use super::{Context, Failure, Replica, lock};
+use super::{Context, Failure, Replica};
 use crate::controller_channel::describe_high_watermark;
 use crate::dynamic_configs::to_properties;
 use crate::partition::TopicIdPartition;
@@ -61,7 +61,7 @@ impl Context {
         }
         let is_abandoned =
             |image: &Image, id| image.topic_by_id(id).is_none_or(|topic| self.is_disabled(image, topic));
-        let mut abandoned = lock(&self.tiers.catalog).partitions(index);
+        let mut abandoned = self.tiers.catalog.lock().partitions(index);
         abandoned.retain(|(id, _)| is_abandoned(&image, *id));
         if abandoned.is_empty() {
             return Ok(());
@@ -123,7 +123,7 @@ impl Context {
         partition: TopicIdPartition,
         is_chosen: impl Fn(&RemoteSegment, SegmentState) -> bool,
     ) -> Vec<(Arc<RemoteSegment>, SegmentState)> {
-        let all: Vec<_> = lock(&self.tiers.catalog).segments(partition).cloned().collect();
+        let all: Vec<_> = self.tiers.catalog.lock().segments(partition).cloned().collect();
         let mut chosen: Vec<_> =
             all.into_iter().filter(|(segment, state)| is_chosen(segment, *state)).collect();
         chosen.sort_by_key(|(segment, _)| segment.end);
@@ -139,7 +139,7 @@ impl Context {
         self.record(&new, &[SegmentState::DeleteStarted]).await?;
         let (now, grace_ms) = (self.now().mono, GRACE_MS.min(self.tiers.settings.orphan_grace_ms));
         let is_due = |segment: &Arc<RemoteSegment>| {
-            lock(&self.tiers.catalog).deleting_since(segment, now).plus_ms(grace_ms) <= now
+            self.tiers.catalog.lock().deleting_since(segment, now).plus_ms(grace_ms) <= now
         };
         let segments: Vec<_> = segments.into_iter().map(|(segment, _)| segment).filter(is_due).collect();
         for batch in segments.chunks(BATCH) {

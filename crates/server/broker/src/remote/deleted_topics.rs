@@ -16,12 +16,12 @@ use storage::remote::{ObjectKind, ObjectName, Owner, TopicFolder};
 
 use super::delete::BATCH;
 use super::ownership::{backup_folder, identity};
-use super::{Context, Failure, TieredStorage, lock};
+use super::{Context, Failure, TieredStorage};
 
 impl TieredStorage {
     /// Notes a topic whose deletion this broker has replayed.
     pub(crate) fn on_topic_deleted(&self, topic: TopicFolder) {
-        lock(&self.deleted_topics).insert(topic);
+        self.deleted_topics.lock().insert(topic);
         self.trigger_round();
     }
 
@@ -35,7 +35,7 @@ impl TieredStorage {
                 topic.path(&self.settings.key_prefix)
             )
         };
-        lock(&self.unknown_topics).iter().map(describe).collect()
+        self.unknown_topics.lock().iter().map(describe).collect()
     }
 }
 
@@ -44,12 +44,12 @@ impl Context {
     pub(super) async fn record_deletions(&self) -> Result<(), Failure> {
         let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
         loop {
-            let Some(topic) = lock(&self.tiers.deleted_topics).first().cloned() else { return Ok(()) };
+            let Some(topic) = self.tiers.deleted_topics.lock().first().cloned() else { return Ok(()) };
             self.check_owner().await?;
             if self.broker.image().topic_by_id(topic.id).is_none() {
                 topic.record_deletion(store, prefix, self.now().wall).await?;
             }
-            lock(&self.tiers.deleted_topics).remove(&topic);
+            self.tiers.deleted_topics.lock().remove(&topic);
         }
     }
 
@@ -59,7 +59,7 @@ impl Context {
         let own = identity(&self.broker.image());
         let owner = Owner::current(store, prefix).await?;
         if !owner.is_some_and(|(_, owner)| own.shares_topic(&owner) || own.shares_directory(&owner)) {
-            lock(&self.tiers.unknown_topics).clear();
+            self.tiers.unknown_topics.lock().clear();
             return Ok(());
         }
         let deleted = TopicFolder::list_deleted(store, prefix).await?;
@@ -87,7 +87,7 @@ impl Context {
         let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
         let is_unknown = |topic: &TopicFolder| {
             self.broker.image().topic_by_id(topic.id).is_none()
-                && !lock(&self.tiers.deleted_topics).contains(topic)
+                && !self.tiers.deleted_topics.lock().contains(topic)
         };
         let mut unknown = BTreeSet::new();
         for topic in TopicFolder::list(store, prefix).await?.difference(deleted) {
@@ -102,7 +102,7 @@ impl Context {
                 unknown.retain(|topic| !topic.path(prefix).starts_with(longer));
             }
         }
-        if !unknown.is_subset(&lock(&self.tiers.unknown_topics)) {
+        if !unknown.is_subset(&self.tiers.unknown_topics.lock()) {
             // The topic may be newer than this broker's metadata, or its deletion may be recorded by now.
             if !self.has_current_metadata().await {
                 return Ok(());
@@ -110,7 +110,7 @@ impl Context {
             let deleted = TopicFolder::list_deleted(store, prefix).await?;
             unknown.retain(|topic| is_unknown(topic) && !deleted.contains(topic));
         }
-        let before = std::mem::replace(&mut *lock(&self.tiers.unknown_topics), unknown.clone());
+        let before = std::mem::replace(&mut *self.tiers.unknown_topics.lock(), unknown.clone());
         for topic in unknown.difference(&before) {
             tracing::error!(topic = %topic.name, id = %topic.id, "the store has segments of a topic that this cluster neither has nor has deleted; they are kept");
         }

@@ -3,15 +3,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use super::{Context, lock, manager, ownership};
+use super::{Context, manager, ownership};
 use crate::broker::Broker;
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -47,7 +48,7 @@ impl TieringWorker {
 
     /// Returns when [`TieringWorker::run`] must be called next, even without a wake-up.
     pub fn next_timeout(&self) -> Option<MonoTime> {
-        lock(&self.context.clock.0).timers.first_key_value().map(|((at, _), _)| *at)
+        self.context.clock.0.lock().timers.first_key_value().map(|((at, _), _)| *at)
     }
 }
 
@@ -74,20 +75,20 @@ struct Timer<'a>(&'a Clock, (MonoTime, u64));
 
 impl Drop for Timer<'_> {
     fn drop(&mut self) {
-        lock(&self.0.0).timers.remove(&self.1);
+        self.0.0.lock().timers.remove(&self.1);
     }
 }
 
 impl Clock {
     pub(super) fn now(&self) -> Now {
-        lock(&self.0).now
+        self.0.lock().now
     }
 
     /// Always completes in a later run, so that a task can yield to others.
     pub(super) async fn sleep_until(&self, at: MonoTime) {
         let (sender, receiver) = oneshot::channel();
         let _timer = {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             state.next_id += 1;
             let key = (at, state.next_id);
             state.timers.insert(key, sender);
@@ -109,7 +110,7 @@ impl Clock {
     }
 
     fn advance(&self, now: Now) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.now = now;
         let later = state.timers.split_off(&(now.mono, u64::MAX));
         let due = std::mem::replace(&mut state.timers, later);
@@ -125,14 +126,14 @@ pub(super) struct Signal(Mutex<Vec<oneshot::Sender<()>>>);
 impl Signal {
     pub(super) fn listen(&self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        let mut listeners = lock(&self.0);
+        let mut listeners = self.0.lock();
         listeners.retain(|listener| !listener.is_canceled());
         listeners.push(sender);
         receiver
     }
 
     pub(super) fn notify(&self) {
-        let listeners = std::mem::take(&mut *lock(&self.0));
+        let listeners = std::mem::take(&mut *self.0.lock());
         listeners.into_iter().for_each(|listener| _ = listener.send(()));
     }
 }
@@ -155,7 +156,7 @@ impl Permits {
     pub(super) async fn acquire(&self, limit: i32) -> Option<Permit> {
         let (sender, receiver) = oneshot::channel();
         {
-            let mut holders = lock(&self.0);
+            let mut holders = self.0.lock();
             holders.limit = usize::try_from(limit).unwrap_or(1);
             holders.waiting.push_back(sender);
         }
@@ -165,7 +166,7 @@ impl Permits {
 
     fn grant(&self) {
         loop {
-            let mut holders = lock(&self.0);
+            let mut holders = self.0.lock();
             let is_free = holders.count < holders.limit;
             let Some(sender) = holders.waiting.pop_front_if(|sender| is_free || sender.is_canceled()) else {
                 return;
@@ -181,7 +182,7 @@ impl Permits {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        lock(&self.0.0).count -= 1;
+        self.0.0.lock().count -= 1;
         self.0.grant();
     }
 }

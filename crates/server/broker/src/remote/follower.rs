@@ -12,7 +12,7 @@ use protocol::request::{Request, Response};
 use storage::remote::{RemoteSegment, RemoteStart};
 
 use super::metadata_topic::{PartitionLeader, check};
-use super::{Activity, Context, Failure, Kind, TieredStorage, lock};
+use super::{Activity, Context, Failure, Kind, TieredStorage};
 use crate::offset_lookup::{EARLIEST, EARLIEST_LOCAL};
 use crate::partition::PartitionShared;
 
@@ -25,7 +25,7 @@ impl TieredStorage {
         leader: NodeId,
         epoch: LeaderEpoch,
     ) -> Option<RemoteStart> {
-        let ready = lock(&self.starts).remove(&shared.replica());
+        let ready = self.starts.lock().remove(&shared.replica());
         if let Some((_, start)) =
             ready.filter(|(of, start)| *of == epoch && start.offset > shared.reader().ends().log_end)
         {
@@ -40,7 +40,7 @@ impl TieredStorage {
                 )
                 .await;
             context.tiers.record_outcome(&shared, Kind::StartFollower, &start);
-            lock(&context.tiers.starts).extend(start.map(|start| (shared.replica(), (epoch, start))));
+            context.tiers.starts.lock().extend(start.map(|start| (shared.replica(), (epoch, start))));
         });
         None
     }

@@ -7,7 +7,7 @@ use base::config::remote::METADATA_TOPIC;
 use base::ids::PartitionIndex;
 
 use super::metadata_cache::metadata_partition;
-use super::{Activity, Context, Failure, Kind, Replica, lock};
+use super::{Activity, Context, Failure, Kind, Replica};
 use crate::partition::TopicIdPartition;
 use crate::repair_state::Repair;
 use crate::shard::Closed;
@@ -50,9 +50,9 @@ impl Context {
     fn begin_round(&self) -> bool {
         let (tiers, config) = (&self.tiers, self.broker.config());
         let count = |count: i32| usize::try_from(count).unwrap_or(1);
-        *lock(&tiers.downloads_max) =
+        *tiers.downloads_max.lock() =
             (count(config.remote_log_reader_threads), count(config.remote_log_reader_max_pending_tasks));
-        lock(&tiers.cache).expire(tiers.settings.cache_retention_ms, self.now().mono);
+        tiers.cache.lock().expire(tiers.settings.cache_retention_ms, self.now().mono);
         let (mut tiered, mut rounds) = (BTreeMap::new(), BTreeMap::<PartitionIndex, Vec<Replica>>::new());
         for handle in self.broker.partitions().into_iter().filter(|handle| !handle.shared.is_offline()) {
             if handle.shared.reader().tiering().is_some() {
@@ -64,11 +64,11 @@ impl Context {
         let leads = |partition: &TopicIdPartition| {
             tiered.get(partition).is_some_and(|replica| replica.shared().leads())
         };
-        lock(&self.limits.reconcile_at).retain(|partition, _| leads(partition));
-        lock(&self.limits.scrub_at).retain(|partition, _| leads(partition));
-        lock(&tiers.suspects).retain(|partition, _| tiered.contains_key(partition));
-        lock(&tiers.starts).retain(|partition, _| tiered.contains_key(partition) && !leads(partition));
-        lock(&tiers.failures).retain(|(partition, kind), _| match kind {
+        self.limits.reconcile_at.lock().retain(|partition, _| leads(partition));
+        self.limits.scrub_at.lock().retain(|partition, _| leads(partition));
+        tiers.suspects.lock().retain(|partition, _| tiered.contains_key(partition));
+        tiers.starts.lock().retain(|partition, _| tiered.contains_key(partition) && !leads(partition));
+        tiers.failures.lock().retain(|(partition, kind), _| match kind {
             Kind::ReadMetadata
             | Kind::CheckOwner
             | Kind::Download
@@ -166,7 +166,7 @@ impl Context {
     }
 
     fn start_repairs(&self, replica: &Replica) {
-        let has_failed = lock(&self.tiers.failures).contains_key(&(replica.shared().replica(), Kind::Scrub));
+        let has_failed = self.tiers.failures.lock().contains_key(&(replica.shared().replica(), Kind::Scrub));
         if self.take_scrub_turn(replica) || self.has_suspects(replica) || has_failed {
             self.start(replica, Kind::Scrub, |context, replica| async move { context.scrub(&replica).await });
         }
@@ -207,7 +207,7 @@ impl Context {
             let review = |context: Context| async move { report(context.review_topic_folders().await) };
             self.tiers.spawn_once(Activity::ReviewTopicFolders, review);
         } else {
-            lock(&self.tiers.unknown_topics).clear();
+            self.tiers.unknown_topics.lock().clear();
         }
     }
 }

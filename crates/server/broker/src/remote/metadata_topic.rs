@@ -23,7 +23,7 @@ use wire::output::Output;
 use wire::record::Records;
 
 use super::metadata_cache::{self, SegmentState, metadata_partition};
-use super::{Context, Failure, lock};
+use super::{Context, Failure};
 use crate::inter_broker_requests::{self, Question};
 use crate::offset_lookup::{self, EARLIEST, LATEST};
 use crate::partition::TopicIdPartition;
@@ -55,7 +55,7 @@ impl Context {
                 .failure(METADATA_TOPIC)
                 .map_or(Failure::Obsolete, Failure::Metadata));
         };
-        lock(&self.tiers.catalog).set_shape(shape);
+        self.tiers.catalog.lock().set_shape(shape);
         Ok(shape)
     }
 
@@ -66,15 +66,15 @@ impl Context {
 
     /// Reads a partition of the metadata topic to its end.
     pub(super) async fn catch_up(&self, index: PartitionIndex) -> Result<(), Failure> {
-        let readers = lock(&self.limits.metadata_reads).entry(index).or_default().clone();
+        let readers = self.limits.metadata_reads.lock().entry(index).or_default().clone();
         let _permit = readers.acquire(1).await;
         let shape = self.metadata_shape()?;
         let source = self.metadata_leader(shape.0, index)?;
         let end = self.list_offset(source, LATEST).await?;
-        let mut next = lock(&self.tiers.catalog).next_offset(index);
+        let mut next = self.tiers.catalog.lock().next_offset(index);
         if next > end {
             tracing::warn!(partition = %index, "{METADATA_TOPIC} was truncated; reading it again");
-            lock(&self.tiers.catalog).reset(index);
+            self.tiers.catalog.lock().reset(index);
             next = Offset::ZERO;
         }
         if next == Offset::ZERO && next < end {
@@ -82,7 +82,7 @@ impl Context {
         }
         while next < end {
             let fetched = self.fetch(source, shape.0, next).await;
-            let mut catalog = lock(&self.tiers.catalog);
+            let mut catalog = self.tiers.catalog.lock();
             if matches!(&fetched, Err(code) if *code == ErrorCode::OFFSET_OUT_OF_RANGE) {
                 catalog.reset(index);
             }
@@ -93,7 +93,7 @@ impl Context {
             records.iter().for_each(|record| catalog.apply(record));
             catalog.set_next_offset(index, next);
         }
-        let mut catalog = lock(&self.tiers.catalog);
+        let mut catalog = self.tiers.catalog.lock();
         catalog.has_shape(shape).then(|| catalog.set_loaded(index)).ok_or(Failure::Obsolete)
     }
 

@@ -26,7 +26,7 @@ use metadata::image::Image;
 use storage::remote::{BACKUP_FOLDER, Heartbeat, Owner, RemotePartition, RemoteSegment, TopicFolder};
 
 use super::metadata_cache::{SegmentState, metadata_partition};
-use super::{Context, Failure, lock};
+use super::{Context, Failure};
 
 /// How long a check of the marker holds.
 const LEASE_MS: i64 = 1_000;
@@ -116,7 +116,7 @@ impl Context {
         let _permit = self.limits.owner_checks.acquire(1).await;
         let topics = identity(&self.broker.image()).topics;
         let is_valid = |lease: &Lease| asked < lease.began.plus_ms(LEASE_MS) && lease.topics == topics;
-        if let Some(lease) = lock(&self.limits.lease).clone().filter(is_valid) {
+        if let Some(lease) = self.limits.lease.lock().clone().filter(is_valid) {
             return Ok(lease.verdict?);
         }
         let began = self.now().mono;
@@ -127,13 +127,13 @@ impl Context {
             Err(Failure::NotOwner(reason)) => Err(reason),
             Err(failure) => return Err(failure),
         };
-        *lock(&self.limits.lease) = Some(Lease { began, topics, verdict: verdict.clone() });
+        *self.limits.lease.lock() = Some(Lease { began, topics, verdict: verdict.clone() });
         Ok(verdict?)
     }
 
     /// Makes the next check read the marker, if the last one has failed.
     pub(super) fn forget_failed_owner_check(&self) {
-        lock(&self.limits.lease).take_if(|lease| lease.verdict.is_err());
+        self.limits.lease.lock().take_if(|lease| lease.verdict.is_err());
     }
 
     async fn establish_ownership(&self) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ use storage::remote::{
 };
 
 use super::chunk_cache::{Key, Part};
-use super::{Activity, Context, Failure, Kind, TieredStorage, lock};
+use super::{Activity, Context, Failure, Kind, TieredStorage};
 use crate::partition::{PartitionShared, TopicIdPartition};
 
 /// The backoff after a failed download, or after a read of the metadata topic that left a hole.
@@ -79,7 +79,7 @@ impl Download {
 
 impl Lookup<'_> {
     fn get(&mut self, download: Download) -> Option<Part> {
-        let part = lock(&self.tiers.cache).get(download.key(), self.now);
+        let part = self.tiers.cache.lock().get(download.key(), self.now);
         match part {
             Some(_) => self.used.push(download.key()),
             None => self.missing.push(download),
@@ -111,7 +111,7 @@ impl Source for Lookup<'_> {
     }
 
     fn advance(&mut self) {
-        lock(&self.tiers.cache).set_pinned(&std::mem::take(&mut self.used), false, self.now);
+        self.tiers.cache.lock().set_pinned(&std::mem::take(&mut self.used), false, self.now);
     }
 }
 
@@ -172,7 +172,7 @@ impl PartitionShared {
         let mut lookup = Lookup { tiers, used: Vec::new(), missing: Vec::new(), now };
         let result = read(&mut RemoteReader::new(self.reader(), &remote, &mut lookup));
         let Lookup { used, missing, .. } = lookup;
-        lock(&tiers.cache).set_pinned(&used, matches!(result, Err(Miss::NotCached)), now);
+        tiers.cache.lock().set_pinned(&used, matches!(result, Err(Miss::NotCached)), now);
         match result {
             Ok(found) => Ok((found, remote)),
             Err(Miss::Hole(offset)) => Err(tiers.refresh(self.replica(), offset)),
@@ -185,7 +185,7 @@ impl PartitionShared {
                 Err(Delay::Failing)
             }
             Err(_) => {
-                let is_failing = missing.iter().any(|download| lock(&tiers.cache).has_failed(download.key()));
+                let is_failing = missing.iter().any(|download| tiers.cache.lock().has_failed(download.key()));
                 missing.into_iter().for_each(|download| _ = tiers.download(download, true));
                 Err(if is_failing { Delay::Failing } else { Delay::Loading })
             }
@@ -237,7 +237,7 @@ impl TieredStorage {
             // restart it.
             tiers.spawn(move |context| async move { context.wake_readers(replica) });
         });
-        if lock(&self.failures).contains_key(&(replica, Kind::Download)) {
+        if self.failures.lock().contains_key(&(replica, Kind::Download)) {
             Delay::Failing
         } else {
             Delay::Loading
@@ -252,7 +252,7 @@ impl TieredStorage {
             Kind::Download,
             &Err::<(), _>(Failure::Other(format!("segment {id} is corrupt: {reason}"))),
         );
-        let (key, replica, mut cache) = ((id, None), shared.replica(), lock(&self.cache));
+        let (key, replica, mut cache) = ((id, None), shared.replica(), self.cache.lock());
         cache.remove_segment(id);
         cache.set_failed(key);
         if cache.begin_load(key, 0, usize::MAX) {
@@ -263,8 +263,8 @@ impl TieredStorage {
 
     /// Returns whether the download was started.
     fn download(&self, download: Download, is_awaited: bool) -> bool {
-        let (running, queued) = *lock(&self.downloads_max);
-        let is_new = lock(&self.cache).begin_load(
+        let (running, queued) = *self.downloads_max.lock();
+        let is_new = self.cache.lock().begin_load(
             download.key(),
             download.size(),
             if is_awaited { running + queued } else { running },
@@ -289,7 +289,7 @@ impl TieredStorage {
         let mut left = self.settings.prefetch_size;
         for Span { segment, .. } in std::iter::once(span).chain(later).take(PREFETCH_SEGMENTS_MAX) {
             let end = (position + left).min(segment.size);
-            let indexes = lock(&self.cache).peek((segment.id, None)).cloned();
+            let indexes = self.cache.lock().peek((segment.id, None)).cloned();
             let wanted: Vec<_> = match indexes {
                 _ if position >= end => Vec::new(),
                 Some(Part::Indexes(indexes)) => (indexes.chunk_of(position)..=indexes.chunk_of(end - 1))
@@ -298,7 +298,7 @@ impl TieredStorage {
                 _ => vec![None],
             };
             for download in wanted.into_iter().map(|chunk| Download { segment: segment.clone(), chunk }) {
-                let cache = lock(&self.cache);
+                let cache = self.cache.lock();
                 if cache.is_absent(download.key()) {
                     let may_prefetch =
                         cache.may_prefetch(download.size(), now) && !cache.has_failed(download.key());
@@ -340,10 +340,10 @@ impl Context {
         let Ok(part) = loaded else {
             self.tiers.suspect(&download.segment, download.key().1);
             self.tiers.counters.download_errors.fetch_add(1, Relaxed);
-            lock(&self.tiers.cache).set_failed(download.key());
+            self.tiers.cache.lock().set_failed(download.key());
             return self.retry_later(download.key(), (topic_id, index)).await;
         };
-        lock(&self.tiers.cache).insert(download.key(), part, is_awaited, self.now().mono);
+        self.tiers.cache.lock().insert(download.key(), part, is_awaited, self.now().mono);
         self.wake_readers((topic_id, index));
     }
 
@@ -365,7 +365,7 @@ impl Context {
 
     async fn retry_later(&self, key: Key, replica: TopicIdPartition) {
         self.clock.sleep_ms(RETRY_MS).await;
-        lock(&self.tiers.cache).end_backoff(key);
+        self.tiers.cache.lock().end_backoff(key);
         self.wake_readers(replica);
     }
 

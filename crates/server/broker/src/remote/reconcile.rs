@@ -28,7 +28,7 @@ use storage::remote::{
 
 use super::metadata_cache::SegmentState;
 use super::scrub::repeat_if_damaged;
-use super::{Context, Failure, Kind, Replica, lock};
+use super::{Context, Failure, Kind, Replica};
 
 /// The number of manifests that are downloaded concurrently.
 const BATCH: usize = 32;
@@ -50,9 +50,9 @@ impl Context {
     pub(super) fn is_reconciliation_due(&self, replica: &Replica) -> bool {
         let (now, grace_ms) = (self.now().mono, self.tiers.settings.orphan_grace_ms);
         let has_failed =
-            lock(&self.tiers.failures).contains_key(&(replica.shared().replica(), Kind::Reconcile));
+            self.tiers.failures.lock().contains_key(&(replica.shared().replica(), Kind::Reconcile));
         let must_retry = has_failed || !replica.shared().lost_offsets().is_empty();
-        let mut schedule = lock(&self.limits.reconcile_at);
+        let mut schedule = self.limits.reconcile_at.lock();
         // Leaders change often, and a listing costs money: the first sweep is at a random time within the
         // grace period.
         let (sweep_at, retry_at) = *schedule
@@ -105,7 +105,9 @@ impl Context {
         drop(permit);
         self.sweep(replica, &unknown, log_start).await?;
         let (now, grace_ms) = (self.now().mono, self.tiers.settings.orphan_grace_ms);
-        lock(&self.limits.reconcile_at)
+        self.limits
+            .reconcile_at
+            .lock()
             .insert(shared.replica(), (now.plus_ms(grace_ms), now.plus_ms(HOLE_RETRY_MS.min(grace_ms))));
         Ok(())
     }
@@ -155,7 +157,7 @@ impl Context {
         // after it.
         let mut known = BTreeSet::new();
         let mut add_known = || {
-            let catalog = lock(&self.tiers.catalog);
+            let catalog = self.tiers.catalog.lock();
             // An upload may have stored all its objects, and lost its last record.
             let settled =
                 catalog.segments(partition).filter(|(_, state)| *state != SegmentState::CopyStarted);
@@ -235,7 +237,7 @@ impl Context {
         let (partition, prefix) = (replica.shared().replica(), &self.tiers.settings.key_prefix);
         self.catch_up_on(partition).await?;
         let known: BTreeSet<_> =
-            lock(&self.tiers.catalog).segments(partition).map(|(segment, _)| segment.id).collect();
+            self.tiers.catalog.lock().segments(partition).map(|(segment, _)| segment.id).collect();
         for object in orphans.into_iter().flat_map(|orphan| orphan.objects.values().rev()) {
             if ObjectName::parse(prefix, &object.key).is_some_and(|name| !known.contains(&name.id)) {
                 self.check_owner().await?;

@@ -16,7 +16,7 @@ use base::uuid::Uuid;
 use storage::remote::{ObjectKind, Rebuilt, RemoteLog, RemoteSegment, Span, StoreError};
 use storage::scrub::Patched;
 
-use super::{Context, Failure, Replica, TieredStorage, lock};
+use super::{Context, Failure, Replica, TieredStorage};
 use crate::partition::TopicIdPartition;
 use crate::repair_state::Repair;
 
@@ -42,7 +42,7 @@ pub(super) type Suspects = BTreeMap<Uuid, Suspect>;
 impl TieredStorage {
     /// Asks the next round to examine a segment.
     pub(super) fn suspect(&self, segment: &RemoteSegment, chunk: Option<u32>) {
-        let mut all = lock(&self.suspects);
+        let mut all = self.suspects.lock();
         let suspect = all
             .entry((segment.partition.topic_id, segment.partition.index))
             .or_default()
@@ -53,7 +53,8 @@ impl TieredStorage {
 
     /// Returns what is wrong with a segment.
     pub(super) fn damage_of(&self, segment: &RemoteSegment) -> Option<String> {
-        lock(&self.suspects)
+        self.suspects
+            .lock()
             .get(&(segment.partition.topic_id, segment.partition.index))?
             .get(&segment.id)?
             .damage
@@ -63,7 +64,7 @@ impl TieredStorage {
     /// Like [`TieredStorage::remote_log`], without the damaged segments.
     pub(super) fn intact_log(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
         let listed = self.remote_log(partition)?;
-        if lock(&self.suspects).get(&partition).is_none_or(Suspects::is_empty) {
+        if self.suspects.lock().get(&partition).is_none_or(Suspects::is_empty) {
             return Some(listed);
         }
         let mut intact = RemoteLog::clone(&listed);
@@ -83,7 +84,7 @@ impl Context {
             return false;
         }
         let interval_ms = config.ottla_scrub_interval_ms.saturating_mul(INTERVAL_FACTOR);
-        let mut schedule = lock(&self.limits.scrub_at);
+        let mut schedule = self.limits.scrub_at.lock();
         let at = schedule
             .entry(replica.shared().replica())
             .or_insert_with(|| now.plus_ms(self.random_below(interval_ms as u64) as i64));
@@ -93,7 +94,9 @@ impl Context {
     }
 
     pub(super) fn has_suspects(&self, replica: &Replica) -> bool {
-        lock(&self.tiers.suspects)
+        self.tiers
+            .suspects
+            .lock()
             .get(&replica.shared().replica())
             .is_some_and(|suspects| !suspects.is_empty())
     }
@@ -110,7 +113,7 @@ impl Context {
         let segments: Vec<_> = listed.after(log_start).filter(is_needed).cloned().collect();
         let objects = self.tiers.store.list(&replica.partition().folder(prefix)).await?;
         let sizes: BTreeMap<_, _> = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
-        let suspects = lock(&self.tiers.suspects).get(&shared.replica()).cloned().unwrap_or_default();
+        let suspects = self.tiers.suspects.lock().get(&shared.replica()).cloned().unwrap_or_default();
         let (sample, mut found) = (self.random_below(segments.len() as u64) as usize, Suspects::new());
         for (place, segment) in segments.iter().enumerate() {
             let [log, indexes, manifest] = ObjectKind::ALL.map(|kind| segment.key(prefix, kind));
@@ -137,7 +140,7 @@ impl Context {
         let damaged = current
             .after(shared.reader().ends().log_start)
             .filter_map(|segment| Some((segment, found.remove(&segment.id)?)));
-        let mut all = lock(&self.tiers.suspects);
+        let mut all = self.tiers.suspects.lock();
         let known = all.entry(shared.replica()).or_default();
         known.retain(|id, _| !suspects.contains_key(id));
         for (segment, suspect) in damaged {
@@ -195,7 +198,7 @@ impl Context {
         };
         self.check_owner().await?;
         rebuilt.store(store, settings).await?;
-        lock(&self.tiers.cache).remove_segment(segment.id);
+        self.tiers.cache.lock().remove_segment(segment.id);
         tracing::warn!(partition = %shared.name(), start = %segment.start, "rebuilt the indexes and the manifest of a segment, because {damage}");
         Ok(Ok(()))
     }

@@ -7,8 +7,8 @@ use base::time::Now;
 use serde_json::json;
 use storage::Ends;
 
+use super::Kind;
 use super::metadata_cache::SegmentState;
-use super::{Kind, lock};
 use crate::partition::PartitionShared;
 use crate::shard::Closed;
 
@@ -69,7 +69,7 @@ impl PartitionShared {
         };
         // A follower's list of segments may be older than its log start offset.
         let lost: Vec<_> = self.lost_offsets().into_iter().filter(|_| self.leads()).map(describe).collect();
-        let failures = lock(&tiers.failures);
+        let failures = tiers.failures.lock();
         let own = failures
             .range((self.replica(), Kind::ReadMetadata)..)
             .take_while(|((replica, _), _)| *replica == self.replica());
@@ -109,7 +109,7 @@ impl PartitionShared {
             .map(|(segment, _)| segment)
             .collect();
         let sizes: Vec<(u64, bool)> = tiers.map_or_else(Vec::new, |tiers| {
-            let catalog = lock(&tiers.catalog);
+            let catalog = tiers.catalog.lock();
             let stored =
                 catalog.segments(self.replica()).filter(|(_, state)| *state != SegmentState::CopyStarted);
             stored

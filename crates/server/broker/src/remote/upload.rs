@@ -11,7 +11,7 @@ use bytes::Bytes;
 use storage::remote::{LocalSegment, ObjectKind, RemoteSegment, SegmentUpload};
 
 use super::metadata_cache::SegmentState;
-use super::{Context, Failure, Kind, Replica, lock};
+use super::{Context, Failure, Kind, Replica};
 
 /// An upload that is retried under one segment id.
 struct Attempt {
@@ -106,7 +106,7 @@ impl Context {
     }
 
     fn state_of(&self, segment: &RemoteSegment) -> Option<SegmentState> {
-        lock(&self.tiers.catalog).state_of(segment)
+        self.tiers.catalog.lock().state_of(segment)
     }
 
     async fn store_objects(&self, replica: &Replica, attempt: &mut Attempt) -> Result<(), Failure> {

@@ -8,10 +8,11 @@
 //! top-level error; a newer assignment of the same replica replaces the retried one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, DirectoryId, TopicId};
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
 use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
 use protocol::messages::assign_replicas_to_dirs_request::{
@@ -86,7 +87,7 @@ impl Assignments {
         };
         let state = self.state.clone();
         let on_reply = Box::new(move |result: Answer| {
-            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = state.lock();
             let in_flight = std::mem::take(&mut state.in_flight);
             match result {
                 Ok(ControllerReply::AssignReplicasToDirs(response))
@@ -105,7 +106,7 @@ impl Assignments {
     }
 
     fn state(&self) -> MutexGuard<'_, AssignmentState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,8 +1,10 @@
 //! A shard's operation queue and its slot allocator.
 
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
+
+use base::sync::{Mutex, MutexGuard};
 
 use super::Op;
 use crate::mpsc_queue::Queue;
@@ -54,7 +56,7 @@ impl ShardQueue {
     }
 
     fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 }
 

@@ -4,11 +4,12 @@
 //! group has workers.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use ::share::Key;
 use ::share::state::{State, delivery};
 use base::ids::PartitionIndex;
+use base::sync::Mutex;
 use base::time::MonoTime;
 
 use super::dead_letters::destination;
@@ -40,12 +41,12 @@ impl DeadLetterHealth {
     pub(crate) fn sample(&self, broker: &Broker, now: MonoTime) {
         let Some(shares) = broker.shares() else { return };
         let partitions = shares.coordinators.partitions();
-        lock(&self.waiting).retain(|partition, _| partitions.contains(partition));
+        self.waiting.lock().retain(|partition, _| partitions.contains(partition));
         for partition in partitions {
             let waiting = self.waiting.clone();
             shares.coordinators.read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };
-                let mut waiting = lock(&waiting);
+                let mut waiting = waiting.lock();
                 let before = waiting.remove(&partition).unwrap_or_default();
                 let states = shard.committed().states();
                 let found = states
@@ -56,13 +57,13 @@ impl DeadLetterHealth {
     }
 
     pub(super) fn add_lost(&self, group: &Arc<str>, count: i64) {
-        *lock(&self.lost).entry(group.clone()).or_default() += count;
+        *self.lost.lock().entry(group.clone()).or_default() += count;
     }
 
     /// Returns a sentence for each group that has overdue dead letters, or has lost some and still cannot write any.
     pub(crate) fn problems(&self, broker: &Broker) -> Vec<String> {
         let (image, mut overdue) = (broker.image(), BTreeMap::<Arc<str>, i64>::new());
-        for (key, waiting) in lock(&self.waiting).values().flatten() {
+        for (key, waiting) in self.waiting.lock().values().flatten() {
             if waiting.is_overdue && image.topic_by_id(key.topic).is_some() {
                 *overdue.entry(key.group.clone()).or_default() += waiting.count;
             }
@@ -87,7 +88,7 @@ impl DeadLetterHealth {
             let what = "records were deleted from the log while they waited for their dead letters";
             (group.clone(), format!("share group {group}: {count} {what}"))
         };
-        lock(&self.lost).iter().map(sentence).collect()
+        self.lost.lock().iter().map(sentence).collect()
     }
 }
 
@@ -102,8 +103,4 @@ fn waiting_in(state: &State, before: Option<&Waiting>, now: MonoTime) -> Option<
 
 fn dead_letter_topic(broker: &Broker, group: &str) -> Option<String> {
     super::worker::settings(broker, group).dead_letter_topic.as_deref().map(str::to_owned)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ::share::Key;
+use base::sync::{Mutex, MutexGuard};
 use base::time::MonoTime;
 
 /// Loads must keep failing for this long, because a fetch can race with the deletion of its group.
@@ -43,7 +43,7 @@ impl LostState {
     }
 
     fn current(&self, now: MonoTime) -> MutexGuard<'_, BTreeMap<Key, RangeInclusive<MonoTime>>> {
-        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.0.lock();
         failures.retain(|_, times| now < times.end().plus_ms(QUIET_MS));
         failures
     }

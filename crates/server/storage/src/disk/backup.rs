@@ -19,8 +19,9 @@ use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use base::time::WallTime;
 use wire::piece::RangeFile;
 
@@ -57,7 +58,7 @@ impl KeepingDisk {
 
     /// Returns the paths of the backups so far, in the order of the changes.
     pub fn copies(&self) -> Vec<PathBuf> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).copies.clone()
+        self.state.lock().copies.clone()
     }
 
     /// Recursively moves a directory to the backup directory. A symbolic link is moved, not followed.
@@ -85,7 +86,7 @@ impl KeepingDisk {
 
     /// Backs up a file from position `from` on, unless it needs no further backup.
     fn back_up(&self, path: &Path, from: u64) -> io::Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.exempt.contains(path) {
             return Ok(());
         }

@@ -7,8 +7,9 @@ use std::collections::HashSet;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use base::time::WallTime;
 use wire::piece::RangeFile;
 
@@ -100,7 +101,7 @@ impl RecorderDisk {
 impl Recording {
     /// Returns the changes so far.
     pub fn changes(&self) -> Vec<Change> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// Records a marker after the changes so far.
@@ -151,13 +152,13 @@ impl Recording {
     }
 
     fn push(&self, change: Change) -> usize {
-        let mut changes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.0.lock();
         changes.push(change);
         changes.len()
     }
 
     fn opened(&self, path: &Path, mode: OpenMode) -> usize {
-        let mut changes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.0.lock();
         let handle = changes.iter().filter(|change| matches!(change, Change::Open { .. })).count();
         changes.push(Change::Open { handle, path: path.to_owned(), mode });
         handle

@@ -5,7 +5,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use base::sync::{Mutex, MutexGuard};
 
 use super::File;
 
@@ -58,7 +60,7 @@ impl FileCache {
     }
 
     fn cached(&self) -> MutexGuard<'_, VecDeque<Weak<Mutex<Slot>>>> {
-        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cached.lock()
     }
 }
 
@@ -69,7 +71,7 @@ fn evict(cached: &mut VecDeque<Weak<Mutex<Slot>>>, keep: usize) {
         }
         let Some(entry) = cached.pop_front().and_then(|entry| entry.upgrade()) else { continue };
         // The calling thread may hold this lock itself.
-        if let Ok(mut slot) = entry.try_lock()
+        if let Some(mut slot) = entry.try_lock()
             && !std::mem::take(&mut slot.used)
         {
             slot.is_cached = false;

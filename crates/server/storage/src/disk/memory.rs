@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use base::sync::{Mutex, MutexGuard};
 use base::time::WallTime;
 use wire::piece::RangeFile;
 
@@ -156,7 +157,7 @@ impl MemoryDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, DiskState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn begin(&self, operation: Operation, path: &Path) -> io::Result<MutexGuard<'_, DiskState>> {

@@ -15,9 +15,10 @@ use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use base::sync::Mutex;
 use base::time::WallTime;
 use rustix::fs::{FileType, FlockOperation, Mode, OFlags};
 use wire::piece::RangeFile;
@@ -237,7 +238,7 @@ impl Disk for OsDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
-        let mut held = LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = LOCKED_FILES.lock();
         // POSIX record locks are per process: a second lock would be granted, and closing its descriptor
         // would release the first. So check before opening the file.
         if fs::metadata(path).is_ok_and(|found| held.contains(&(found.dev(), found.ino()))) {
@@ -305,7 +306,7 @@ impl Lock for OsLock {}
 
 impl Drop for OsLock {
     fn drop(&mut self) {
-        LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.identity);
+        LOCKED_FILES.lock().remove(&self.identity);
     }
 }
 

@@ -11,9 +11,10 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
+use base::sync::Mutex;
 use base::time::WallTime;
 use wire::piece::RangeFile;
 
@@ -73,7 +74,7 @@ impl BudgetedDisk {
                     attempts += 1;
                 }
                 (Err(error), Some(dir)) if is_out_of_space(&error) => {
-                    let _releasing = releasing.lock().unwrap_or_else(PoisonError::into_inner);
+                    let _releasing = releasing.lock();
                     if !self.release_ballast(&log_dirs[dir]) {
                         return Err(error);
                     }

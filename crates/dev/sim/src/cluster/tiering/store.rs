@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now, WallTime};
 use bytes::Bytes;
 use futures_channel::oneshot;
@@ -48,10 +48,6 @@ enum Request {
 type Response = (Bytes, Vec<StoredObject>, bool);
 type Responder = oneshot::Sender<Result<Response, StoreError>>;
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl MemoryStore {
     pub(crate) fn new(mut random: Random) -> Self {
         let (fault_every, latency_ms) = (Some(*random.pick(&[6, 30, 300])), *random.pick(&[1, 20, 200]));
@@ -67,20 +63,20 @@ impl MemoryStore {
     }
 
     pub(crate) fn objects(&self) -> MutexGuard<'_, Objects> {
-        lock(&self.objects)
+        self.objects.lock()
     }
 
     pub(crate) fn heal(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         (state.fault_every, state.down_until, state.latency_ms) = (None, MonoTime(0), 1);
     }
 
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
-        lock(&self.state).requests.iter().map(|(due, ..)| due.unwrap_or_default()).min()
+        self.state.lock().requests.iter().map(|(due, ..)| due.unwrap_or_default()).min()
     }
 
     pub(crate) fn step(&self, transcript: &mut Transcript, now: Now) {
-        let State { random, fault_every, latency_ms, down_until, requests } = &mut *lock(&self.state);
+        let State { random, fault_every, latency_ms, down_until, requests } = &mut *self.state.lock();
         for (due, ..) in requests.iter_mut().filter(|(due, ..)| due.is_none()) {
             let max_ms = if fault_every.is_some_and(|every| random.chance(1, 4 * every)) {
                 5_000
@@ -157,7 +153,7 @@ impl MemoryStore {
 
     fn call<T: 'static>(&self, request: Request, result: fn(Response) -> T) -> Call<T> {
         let (responder, response) = oneshot::channel();
-        lock(&self.state).requests.push((None, request, Some(responder)));
+        self.state.lock().requests.push((None, request, Some(responder)));
         Box::pin(async move { response.await.expect("the store outlives the machines").map(result) })
     }
 }

@@ -10,8 +10,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Condvar, LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::{LazyLock, OnceLock};
 
+use base::sync::{Condvar, Mutex};
 use rustix::fs::{Mode, OFlags};
 
 /// How many removed files may wait to be closed. Each holds a descriptor.
@@ -42,7 +43,7 @@ pub fn read_aside(aside: Aside) {
 
 /// Limits how many reads that miss the page cache run at once. It must be called before any of them.
 pub fn limit_cold_reads(most: usize) {
-    *COLD_READS.0.lock().unwrap_or_else(PoisonError::into_inner) = most.max(1);
+    *COLD_READS.0.lock() = most.max(1);
 }
 
 /// Runs a read that misses the page cache. It waits for its turn only after the handover.
@@ -51,10 +52,14 @@ pub(super) fn cold_read<T>(read: impl FnOnce() -> T) -> T {
 }
 
 fn with_permit<T>((permits, released): &(Mutex<usize>, Condvar), call: impl FnOnce() -> T) -> T {
-    let lock = || permits.lock().unwrap_or_else(PoisonError::into_inner);
-    *released.wait_while(lock(), |free| *free == 0).unwrap_or_else(PoisonError::into_inner) -= 1;
+    let mut free = permits.lock();
+    while *free == 0 {
+        free = released.wait(free);
+    }
+    *free -= 1;
+    drop(free);
     let result = call();
-    *lock() += 1;
+    *permits.lock() += 1;
     released.notify_one();
     result
 }
@@ -135,7 +140,7 @@ mod tests {
             running.fetch_sub(1, Ordering::SeqCst);
         };
         std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(|| with_permit(&permits, call)))));
-        assert_eq!(*permits.0.lock().unwrap(), 2);
+        assert_eq!(*permits.0.lock(), 2);
     }
 
     #[test]
