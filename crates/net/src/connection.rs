@@ -24,9 +24,9 @@ use tokio::time::Sleep;
 
 use crate::clock::SystemClock;
 use crate::framing::{FrameError, Framing, Next};
-use crate::listener::{Activity, Counted};
+use crate::listener::{Activity, ConnectionSlot};
 use crate::memory_permits::{FREE, Permit, Permits};
-use crate::send_queue::{Sending, Sent};
+use crate::send_queue::{SendQueue, Sent};
 use crate::session::{Close, Frame, Session};
 use crate::transport::Transport;
 
@@ -89,14 +89,14 @@ pub async fn serve<S: Session>(
 }
 
 /// Like [`serve`], for an accepted connection that may be evicted when file descriptors run short.
-pub async fn serve_counted<S: Session>(
+pub async fn serve_in_slot<S: Session>(
     stream: impl Into<Transport>,
     limits: Limits,
     clock: SystemClock,
-    counted: Counted,
+    slot: ConnectionSlot,
     session: impl FnOnce(Waker) -> S,
 ) -> Closed {
-    drive(stream.into(), limits, clock, counted.activity.clone(), session).await
+    drive(stream.into(), limits, clock, slot.activity.clone(), session).await
 }
 
 async fn drive<S: Session>(
@@ -116,7 +116,7 @@ async fn drive<S: Session>(
         framing: Framing::new(limits.request_max_bytes),
         permit: None,
         permit_deadline: clock.now().mono,
-        sending: Sending::default(),
+        send_queue: SendQueue::default(),
         timer: None,
         is_logging_in: true,
         last_activity: clock.now().mono,
@@ -135,7 +135,7 @@ struct Connection<S> {
     permit: Option<Permit>,
     /// When that frame is too slow, unless more of it arrives.
     permit_deadline: MonoTime,
-    sending: Sending,
+    send_queue: SendQueue,
     is_logging_in: bool,
     timer: Option<(MonoTime, Pin<Box<Sleep>>)>,
     last_activity: MonoTime,
@@ -207,7 +207,7 @@ impl<S: Session> Connection<S> {
         self.session.end_of_input(now);
         while let Some(output) = self.session.next_output() {
             match output {
-                Ok(output) => self.sending.push(output)?,
+                Ok(output) => self.send_queue.push(output)?,
                 // Earlier responses, such as the reason for a failed authentication, get one attempt to be
                 // sent.
                 Err(close) => return self.write(cx, now).and(Err(close.into())),
@@ -231,7 +231,7 @@ impl<S: Session> Connection<S> {
     }
 
     fn ready_for_input(&self) -> bool {
-        self.session.accepts() && self.sending.len() < SEND_QUEUE_LIMIT
+        self.session.accepts() && self.send_queue.len() < SEND_QUEUE_LIMIT
     }
 
     fn dispatch_frames(&mut self, now: Now) -> Result<(), Closed> {
@@ -246,14 +246,14 @@ impl<S: Session> Connection<S> {
     }
 
     fn write(&mut self, cx: &mut Context<'_>, now: Now) -> Result<Remaining, Closed> {
-        if self.sending.is_empty() {
+        if self.send_queue.is_empty() {
             return Ok(Remaining::Nothing);
         }
-        let was_backpressured = self.sending.len() >= SEND_QUEUE_LIMIT;
+        let was_backpressured = self.send_queue.len() >= SEND_QUEUE_LIMIT;
         self.last_activity = now.mono;
         let sent = match self.stream.plain() {
-            Some(socket) => self.sending.send(socket, cx.waker())?,
-            None => match self.sending.poll_encrypt(Pin::new(&mut self.stream), cx)? {
+            Some(socket) => self.send_queue.send(socket, cx.waker())?,
+            None => match self.send_queue.poll_encrypt(Pin::new(&mut self.stream), cx)? {
                 Poll::Ready(sent) => sent,
                 Poll::Pending => return Ok(Remaining::Nothing),
             },
@@ -262,7 +262,7 @@ impl<S: Session> Connection<S> {
             // The send queue has drained, so the session can take requests again.
             Sent::All if was_backpressured => Ok(Remaining::More),
             Sent::All | Sent::Loading => Ok(Remaining::Nothing),
-            Sent::Some if self.sending.is_behind() => Ok(Remaining::Yield),
+            Sent::Some if self.send_queue.is_behind() => Ok(Remaining::Yield),
             Sent::Some => Ok(Remaining::More),
             // Registers the waker for the socket. Ready only if the socket drained in the meantime.
             Sent::Blocked => match self.stream.plain().map(|socket| socket.poll_write_ready(cx)) {

@@ -81,8 +81,7 @@ pub(crate) struct Activity {
 
 /// A connection's slot in the counts. Dropping it releases the slot.
 #[derive(Debug)]
-#[doc(alias = "ConnectionSlot")]
-pub struct Counted {
+pub struct ConnectionSlot {
     connections: Connections,
     listener: String,
     ip: IpAddr,
@@ -125,13 +124,13 @@ impl Connections {
     }
 
     /// Sets the number of connections beyond which a new one evicts the longest idle one. See
-    /// [`crate::connection::serve_counted`].
+    /// [`crate::connection::serve_in_slot`].
     pub fn set_descriptor_budget(&self, connections: usize) {
         self.open().descriptor_budget = connections.max(1);
     }
 
     /// Counts a connection from `ip` without waiting; `None` if a limit is reached.
-    pub fn count(&self, ip: IpAddr) -> Option<Counted> {
+    pub fn count(&self, ip: IpAddr) -> Option<ConnectionSlot> {
         self.try_admit("", ip).ok()
     }
 
@@ -146,13 +145,13 @@ impl Connections {
 
     /// Counts a connection from `ip` on `listener`, waiting while the node or listener is full. Returns
     /// `None` if the address is at its per-IP limit.
-    pub async fn admit(&self, listener: &str, ip: IpAddr) -> Option<Counted> {
+    pub async fn admit(&self, listener: &str, ip: IpAddr) -> Option<ConnectionSlot> {
         let mut has_warned = false;
         loop {
             // Created before the check, so that a slot freed in between is not missed.
             let freed = self.freed.notified();
             match self.try_admit(listener, ip) {
-                Ok(counted) => return Some(counted),
+                Ok(slot) => return Some(slot),
                 Err(LimitReached::PerIp) => return None,
                 Err(LimitReached::MaxConnections) if !has_warned => {
                     has_warned = true;
@@ -167,7 +166,7 @@ impl Connections {
         }
     }
 
-    fn try_admit(&self, listener: &str, ip: IpAddr) -> Result<Counted, LimitReached> {
+    fn try_admit(&self, listener: &str, ip: IpAddr) -> Result<ConnectionSlot, LimitReached> {
         let mut open = self.open();
         if !open.has_room(listener) {
             return Err(LimitReached::MaxConnections);
@@ -189,7 +188,7 @@ impl Connections {
         open.total += 1;
         open.by_ip.insert(ip, from_ip + 1);
         *open.by_listener.entry(listener.to_owned()).or_default() += 1;
-        Ok(Counted { connections: self.clone(), listener: listener.to_owned(), ip, id, activity })
+        Ok(ConnectionSlot { connections: self.clone(), listener: listener.to_owned(), ip, id, activity })
     }
 }
 
@@ -224,7 +223,7 @@ impl ConnectionCounts {
     }
 }
 
-impl Counted {
+impl ConnectionSlot {
     /// Completes when the connection is evicted. Must be polled by the task that will serve the connection.
     pub async fn evicted(&self) {
         std::future::poll_fn(|cx| {
@@ -235,7 +234,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut open = self.connections.open();
         open.total -= 1;
@@ -290,7 +289,7 @@ pub async fn accept(
     listener: TcpListener,
     name: &str,
     connections: Connections,
-    serve: impl Fn(TcpStream, SocketAddr, Counted),
+    serve: impl Fn(TcpStream, SocketAddr, ConnectionSlot),
 ) {
     accept_paced(listener, name, connections, || Duration::ZERO, serve).await;
 }
@@ -301,19 +300,19 @@ pub async fn accept_paced(
     name: &str,
     connections: Connections,
     pause: impl Fn() -> Duration,
-    serve: impl Fn(TcpStream, SocketAddr, Counted),
+    serve: impl Fn(TcpStream, SocketAddr, ConnectionSlot),
 ) {
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => match connections.admit(name, peer.ip()).await {
-                Some(counted) => {
+                Some(slot) => {
                     // Responses are written whole, so Nagle's algorithm would only delay them.
                     let _ = stream.set_nodelay(true);
                     let pause = pause();
                     if !pause.is_zero() {
                         tokio::time::sleep(pause).await;
                     }
-                    serve(stream, peer, counted);
+                    serve(stream, peer, slot);
                 }
                 None => tracing::info!(%peer, "connection rejected: max.connections.per.ip is reached"),
             },

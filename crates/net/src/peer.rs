@@ -48,8 +48,7 @@ const HANDSHAKE_TIMEOUT_MS: i64 = 5_000;
 const LOG_INTERVAL_MS: i64 = 30_000;
 
 /// The callback that receives a call's response or error.
-#[doc(alias = "ResponseCallback")]
-pub type OnAnswer = Box<dyn FnOnce(Result<Response, PeerError>) + Send>;
+pub type ResponseCallback = Box<dyn FnOnce(Result<Response, PeerError>) + Send>;
 
 /// A request to another node, with its deadline and callback.
 pub struct Call {
@@ -59,7 +58,7 @@ pub struct Call {
     /// because all later responses would wait behind the late one.
     pub deadline: MonoTime,
     /// Called once with the result. The caller must hold none of its own locks when it submits the call.
-    pub on_answer: OnAnswer,
+    pub on_response: ResponseCallback,
 }
 
 /// Why a call got no response.
@@ -138,7 +137,7 @@ struct InFlightRequest {
     version: i16,
     correlation_id: i32,
     /// The call's deadline and callback; `None` for the ApiVersions handshake.
-    call: Option<(MonoTime, OnAnswer)>,
+    call: Option<(MonoTime, ResponseCallback)>,
 }
 
 impl Peer {
@@ -224,7 +223,7 @@ impl Peer {
         let reason = format!("{} cannot be reached: {reason}", self.address);
         self.warn(&reason, now.mono);
         let error = if is_certain { PeerError::Refused(reason) } else { PeerError::Unreachable(reason) };
-        failed.into_iter().for_each(|call| (call.on_answer)(Err(error.clone())));
+        failed.into_iter().for_each(|call| (call.on_response)(Err(error.clone())));
     }
 
     /// Reports a successful connection, and returns its session with an ApiVersions request queued. `waker`
@@ -281,7 +280,13 @@ impl PeerSession {
     }
 
     /// Queues the output of the last `frame` call, and marks its request as in flight.
-    fn send(&mut self, output: Output, key: ApiKey, version: i16, call: Option<(MonoTime, OnAnswer)>) {
+    fn send(
+        &mut self,
+        output: Output,
+        key: ApiKey,
+        version: i16,
+        call: Option<(MonoTime, ResponseCallback)>,
+    ) {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = (correlation_id + 1) & i32::MAX;
         self.outputs.push_back(output);
@@ -315,19 +320,19 @@ impl PeerSession {
     /// Sends queued calls up to the in-flight limit, once versions are negotiated.
     fn send_queued(&mut self) {
         while self.versions.is_some() && self.pending.len() < MAX_IN_FLIGHT {
-            let Some(Call { request, deadline, on_answer }) = self.peer.state().queued.pop_front() else {
+            let Some(Call { request, deadline, on_response }) = self.peer.state().queued.pop_front() else {
                 return;
             };
             let key = request.api_key();
             let Some(version) = self.version_of(key) else {
-                on_answer(Err(PeerError::Unsupported(key)));
+                on_response(Err(PeerError::Unsupported(key)));
                 continue;
             };
             match self.frame(&request, version) {
-                Ok(output) => self.send(output, key, version, Some((deadline, on_answer))),
+                Ok(output) => self.send(output, key, version, Some((deadline, on_response))),
                 Err(reason) => {
                     tracing::debug!(%key, reason, "cannot encode the request in the peer's version");
-                    on_answer(Err(PeerError::Unsupported(key)));
+                    on_response(Err(PeerError::Unsupported(key)));
                 }
             }
         }
@@ -373,7 +378,7 @@ impl PeerSession {
             true => Ok(()),
             false => Err(format!("correlation id mismatch: expected {correlation_id}, received {id}")),
         });
-        let Some((_, on_answer)) = call else {
+        let Some((_, on_response)) = call else {
             return checked.and_then(|()| self.on_api_versions(version, body));
         };
         let response = checked.and_then(|()| {
@@ -381,11 +386,11 @@ impl PeerSession {
         });
         match response {
             Ok(response) => {
-                on_answer(Ok(response));
+                on_response(Ok(response));
                 self.check_node()
             }
             Err(reason) => {
-                on_answer(Err(PeerError::Lost(format!("{}: {reason}", self.peer.address))));
+                on_response(Err(PeerError::Lost(format!("{}: {reason}", self.peer.address))));
                 Err(reason)
             }
         }
@@ -480,10 +485,10 @@ impl Drop for PeerSession {
         };
         let reason = self.close_reason.take();
         let reason = reason.unwrap_or_else(|| format!("{} closed the connection", self.peer.address));
-        for (_, on_answer) in self.pending.drain(..).filter_map(|pending| pending.call) {
-            on_answer(Err(PeerError::Lost(reason.clone())));
+        for (_, on_response) in self.pending.drain(..).filter_map(|pending| pending.call) {
+            on_response(Err(PeerError::Lost(reason.clone())));
         }
-        unsent.into_iter().for_each(|call| (call.on_answer)(Err(PeerError::Unreachable(reason.clone()))));
+        unsent.into_iter().for_each(|call| (call.on_response)(Err(PeerError::Unreachable(reason.clone()))));
     }
 }
 

@@ -17,7 +17,7 @@
 //! This makes disk waits on the network thread rare, not impossible. A write is not cut off at the end of its
 //! chunk, so after a partial write the next can extend into an unchecked chunk. A write also waits if a page
 //! that was not sampled is cold, a page is evicted after the check, or the file system cannot tell what is
-//! cached. `Sending::push` bypasses `is_ready`: it copies small cached ranges, and any range of a file
+//! cached. `SendQueue::push` bypasses `is_ready`: it copies small cached ranges, and any range of a file
 //! without a descriptor, into memory on the network thread.
 
 use std::sync::Arc;

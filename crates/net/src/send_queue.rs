@@ -36,8 +36,7 @@ thread_local! {
 
 /// The send queue of one connection.
 #[derive(Default)]
-#[doc(alias = "SendQueue")]
-pub struct Sending {
+pub struct SendQueue {
     pieces: VecDeque<Piece>,
     length: usize,
     read_ahead: ReadAhead,
@@ -58,7 +57,7 @@ pub enum Sent {
     Some,
 }
 
-impl Sending {
+impl SendQueue {
     /// Returns the number of bytes queued.
     pub fn len(&self) -> usize {
         self.length
@@ -116,7 +115,7 @@ impl Sending {
         Ok(Sent::All)
     }
 
-    /// Like [`Sending::send`], through TLS. At most one chunk per connection is held as ciphertext.
+    /// Like [`SendQueue::send`], through TLS. At most one chunk per connection is held as ciphertext.
     pub(crate) fn poll_encrypt(
         &mut self,
         mut tls: Pin<&mut impl AsyncWrite>,

@@ -19,8 +19,8 @@ fn at(ms: i64) -> Now {
 fn send_heartbeat(peer: &Peer, broker_id: i32, deadline_ms: i64) -> Responses {
     let (sender, responses) = channel();
     let request = Request::BrokerHeartbeat(BrokerHeartbeatRequest { broker_id, ..Default::default() });
-    let on_answer = Box::new(move |respond| sender.send(respond).expect("the test waits"));
-    peer.call(Call { request, deadline: at(deadline_ms).mono, on_answer });
+    let on_response = Box::new(move |respond| sender.send(respond).expect("the test waits"));
+    peer.call(Call { request, deadline: at(deadline_ms).mono, on_response });
     responses
 }
 

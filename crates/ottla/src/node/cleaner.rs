@@ -25,7 +25,7 @@ use broker::log_dirs::LogDirs;
 use broker::partition::{PartitionHandle, TopicIdPartition};
 use net::clock::SystemClock;
 use replication::throttle::Throttle;
-use storage::clean::{CleanError, CleanRound, CleanStats, Cleanable, Pace, dirtiest};
+use storage::clean::{CleanError, CleanRound, CleanStats, Cleanable, Throttler, dirtiest};
 
 use self::metrics::Round;
 
@@ -272,9 +272,10 @@ impl Cleaner {
     fn clean(&self, handle: &PartitionHandle, plan: &Cleanable) -> Result<(), CleanError> {
         let began = Instant::now();
         let mut cleaning = Cleaning { broker: &self.broker, dirs: &self.dirs, handle, run_shard: || {} };
-        let mut pace = Throttled(self);
-        let mut round = cleaning.begin(*plan)?.map(memory(&self.broker.config(), self.count), &mut pace)?;
-        self.make_segments(cleaning, &mut round, &mut pace)?;
+        let mut throttler = Throttled(self);
+        let mut round =
+            cleaning.begin(*plan)?.map(memory(&self.broker.config(), self.count), &mut throttler)?;
+        self.make_segments(cleaning, &mut round, &mut throttler)?;
         let stats = round.stats();
         cleaning.finish(round)?;
         self.note(handle, plan, stats, began.elapsed());
@@ -286,7 +287,7 @@ impl Cleaner {
         &self,
         mut cleaning: Cleaning<'_, impl FnMut() + Send>,
         round: &mut CleanRound,
-        pace: &mut impl Pace,
+        throttler: &mut impl Throttler,
     ) -> Result<(), CleanError> {
         thread::scope(|scope| {
             let (give, take) = sync_channel(0);
@@ -294,7 +295,7 @@ impl Cleaner {
             let swap_all = move || take.into_iter().try_for_each(|segment| cleaning.swap(segment));
             let swapping = swapping.spawn_scoped(scope, swap_all).map_err(no_thread)?;
             let made = loop {
-                match round.next_segment(pace) {
+                match round.next_segment(throttler) {
                     Ok(Some(segment)) => {
                         // The swap thread has failed; joining it returns the error.
                         if give.send(segment).is_err() {

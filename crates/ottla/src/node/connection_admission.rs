@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use broker::context::{ConnectionContext, ListenerContext};
 use broker::session::BrokerSession;
-use net::connection::{Closed, serve_counted};
+use net::connection::{Closed, serve_in_slot};
 use net::connector::is_tls_record;
 use net::framing::FrameError;
-use net::listener::Counted;
+use net::listener::ConnectionSlot;
 use net::transport::{LOGIN_TIMEOUT_MS, LoginBudget, Transport, tls_failure};
 use security::Principal;
 use tokio::net::TcpStream;
@@ -60,7 +60,7 @@ impl Admission {
     }
 
     /// Serves a connection until it closes.
-    pub async fn serve(&self, stream: TcpStream, peer: IpAddr, counted: Counted) -> Closed {
+    pub async fn serve(&self, stream: TcpStream, peer: IpAddr, slot: ConnectionSlot) -> Closed {
         let Service { broker, limits, clock, security, .. } = &self.service;
         let context = match stream.local_addr() {
             Ok(dialled) => ConnectionContext::new(self.listener.clone(), dialled, peer),
@@ -68,13 +68,13 @@ impl Admission {
         };
         let admitted = tokio::select! {
             admitted = Box::pin(self.admit(stream, peer)) => admitted,
-            () = counted.evicted() => Err(Closed::Idle),
+            () = slot.evicted() => Err(Closed::Idle),
         };
         let (transport, principal) = match admitted {
             Ok(admitted) => admitted,
             Err(closed) => return closed,
         };
-        let closed = serve_counted(transport, limits.clone(), *clock, counted, |waker| {
+        let closed = serve_in_slot(transport, limits.clone(), *clock, slot, |waker| {
             let mut session = BrokerSession::new(broker.clone(), context, waker);
             if security.current().sasl.contains_key(&self.listener.name) {
                 let (security, listener) = (security.clone(), self.listener.clone());

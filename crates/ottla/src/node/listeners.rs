@@ -107,10 +107,10 @@ pub async fn serve_all(bound: Bound, connections: Connections, service: Service)
         &bound.context.name,
         connections,
         || admission.pause(),
-        |stream, peer, counted| {
+        |stream, peer, slot| {
             let admission = admission.clone();
             tokio::spawn(async move {
-                let closed = admission.serve(stream, peer.ip(), counted).await;
+                let closed = admission.serve(stream, peer.ip(), slot).await;
                 tracing::debug!(%peer, reason = %closed, "connection closed");
             });
         },

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use broker::broker::Broker;
-use broker::moves::Turn;
+use broker::moves::MoveStep;
 use net::clock::SystemClock;
 use replication::throttle::Throttle;
 
@@ -90,8 +90,8 @@ impl Mover {
             let turn_bytes = self.turn_bytes();
             for moved in &moves {
                 match moved.turn(&self.broker, turn_bytes, self.clock.now()) {
-                    Turn::Copied(bytes) => copied += bytes,
-                    Turn::Waits(until) => next = next.into_iter().chain(until).min(),
+                    MoveStep::Copied(bytes) => copied += bytes,
+                    MoveStep::Waits(until) => next = next.into_iter().chain(until).min(),
                 }
             }
             if copied == 0 {

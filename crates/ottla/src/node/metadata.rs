@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use base::ids::BrokerEpoch;
-use broker::hosting::Hosting;
+use broker::replica_manager::ReplicaManager;
 use net::clock::SystemClock;
 use node::Metadata;
 use tokio::sync::oneshot;
@@ -28,7 +28,7 @@ pub struct MetadataThread {
 /// The state that the thread returns when it stops.
 pub struct Stopped {
     /// The broker's logs, still to be closed; `None` on a controller-only node.
-    pub hosting: Option<Hosting>,
+    pub replica_manager: Option<ReplicaManager>,
     /// The last broker epoch.
     pub epoch: BrokerEpoch,
 }
@@ -120,9 +120,9 @@ fn run(
         }
     }
     let epoch = metadata.broker_epoch();
-    let (hosting, closed) = metadata.close(clock.now());
+    let (replica_manager, closed) = metadata.close(clock.now());
     exit_on_error(closed);
-    Stopped { hosting, epoch }
+    Stopped { replica_manager, epoch }
 }
 
 /// Logs a fatal error and exits with status 1.

@@ -140,8 +140,8 @@ impl mirror::Connection for PeerConnection {
     ) -> LocalBoxFuture<'static, Result<Response, PeerError>> {
         let (sender, receiver) = oneshot::channel();
         self.peer.limit_version(request.api_key(), version_max);
-        let on_answer = Box::new(move |response| _ = sender.send(response));
-        self.peer.call(Call { request, deadline: self.clock.mono().plus_ms(timeout_ms), on_answer });
+        let on_response = Box::new(move |response| _ = sender.send(response));
+        self.peer.call(Call { request, deadline: self.clock.mono().plus_ms(timeout_ms), on_response });
         async {
             receiver.await.unwrap_or_else(|_| Err(PeerError::Lost("the connection was closed".to_owned())))
         }

@@ -273,7 +273,7 @@ impl Node {
         self.shares.into_iter().for_each(ShareThreads::stop);
         self.transactions.into_iter().for_each(CoordinatorThread::stop);
         self.groups.into_iter().for_each(CoordinatorThread::stop);
-        let logs = stopped.hosting.map(broker::hosting::Hosting::release_all);
+        let logs = stopped.replica_manager.map(broker::replica_manager::ReplicaManager::release_all);
         for shards in self.shards {
             shards.stop();
         }

@@ -23,7 +23,7 @@ use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
-use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
 use metadata::image::Image;
 use protocol::messages::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
@@ -31,7 +31,7 @@ use protocol::messages::alter_partition_request::{
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 
 use crate::broker::Broker;
-use crate::controller_channel::Answer;
+use crate::controller_channel::ControllerResponse;
 use crate::partition::TopicIdPartition;
 use crate::shard::Op;
 
@@ -52,8 +52,7 @@ pub struct InSyncChange {
 }
 
 /// The pending and in-flight ISR changes of all leaders on this node.
-#[doc(alias = "AlterPartitionManager")]
-pub struct InSync {
+pub struct AlterPartitionManager {
     waker: Waker,
     state: Mutex<AlterPartitionState>,
 }
@@ -68,9 +67,9 @@ struct AlterPartitionState {
     image: Option<Arc<Image>>,
 }
 
-impl InSync {
+impl AlterPartitionManager {
     /// Creates an instance without changes. `waker` wakes the thread that runs
-    /// [`crate::replica_manager::Hosting::run`].
+    /// [`crate::replica_manager::ReplicaManager::run`].
     pub fn new(waker: Waker) -> Arc<Self> {
         Arc::new(Self { waker, state: Mutex::default() })
     }
@@ -118,11 +117,11 @@ impl InSync {
         };
         let (manager, owner) = (self.clone(), broker.clone());
         let on_reply = Box::new(move |response| manager.on_response(&owner, response));
-        let verb = ControllerVerb::AlterPartition(request);
-        broker.controller().submit(ControllerRequest::internal(verb), on_reply);
+        let body = ControllerRequestBody::AlterPartition(request);
+        broker.controller().submit(ControllerRequest::internal(body), on_reply);
     }
 
-    fn on_response(&self, broker: &Broker, reply: Answer) {
+    fn on_response(&self, broker: &Broker, reply: ControllerResponse) {
         let mut in_flight = std::mem::take(&mut self.state().in_flight);
         match reply {
             Ok(ControllerReply::AlterPartition(response)) if response.error_code == ErrorCode::NONE => {
@@ -228,7 +227,7 @@ mod tests {
     #[test]
     fn only_a_stale_controller_causes_a_retry() {
         let check = |error_code: ErrorCode, expect: bool| {
-            let (broker, manager) = (broker(&[]), InSync::new(Waker::noop().clone()));
+            let (broker, manager) = (broker(&[]), AlterPartitionManager::new(Waker::noop().clone()));
             let now = Now { mono: MonoTime(0), wall: WallTime(0) };
             let topic_id = Uuid::from_u128(1);
             manager.ask(InSyncChange {

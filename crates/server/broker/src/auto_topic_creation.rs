@@ -9,7 +9,7 @@ use base::config::remote::{METADATA_TOPIC, MetadataTopic};
 use base::config::{BrokerConfig, Layers};
 use base::error_code::ErrorCode;
 use base::sync::{Mutex, MutexGuard};
-use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
 use metadata::image::Image;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreateTopicsResponse;
@@ -54,7 +54,7 @@ impl AutoCreation {
         &self,
         broker: &Broker,
         mut topics: Vec<CreatableTopic>,
-        request: impl FnOnce(ControllerVerb) -> ControllerRequest,
+        request: impl FnOnce(ControllerRequestBody) -> ControllerRequest,
     ) {
         topics.retain(|topic| self.in_flight().insert(topic.name.clone()));
         if topics.is_empty() {
@@ -72,7 +72,7 @@ impl AutoCreation {
             timeout_ms: broker.config().request_timeout_ms,
             validate_only: false,
         };
-        broker.controller().submit(request(ControllerVerb::CreateTopics(topics)), on_reply);
+        broker.controller().submit(request(ControllerRequestBody::CreateTopics(topics)), on_reply);
     }
 
     pub(crate) fn enable_waiting(&self) {

@@ -1,7 +1,7 @@
 //! The state that all connections of a node share: the metadata image, the hosted partitions, the fetch
 //! sessions, and the handles to the controller and the coordinators.
 //!
-//! Invariant: on a node with the broker role, only [`crate::replica_manager::Hosting::publish`] replaces the
+//! Invariant: on a node with the broker role, only [`crate::replica_manager::ReplicaManager::publish`] replaces the
 //! metadata image or adds and removes hosted partitions. The image and the partition table have separate
 //! locks, so a request can find a partition in one and not in the other. [`crate::replica_manager`] describes
 //! the order of the changes. No assertion or test checks that there is only one writer.
@@ -24,7 +24,7 @@ use base::error_code::ErrorCode;
 use base::ids::{NodeId, TopicId};
 use base::sync::RwLock;
 use base::uuid::Uuid;
-use groups::request::Surroundings;
+use groups::request::CoordinatorContext;
 use metadata::controller::ControllerRequest;
 use metadata::delta::Delta;
 use metadata::image::Image;
@@ -38,7 +38,7 @@ use crate::delayed_metadata_response::Failover;
 use crate::dynamic_configs::{ConfigListener, Configs};
 use crate::groups::{GroupCoordinators, GroupQueue};
 use crate::health::HealthState;
-use crate::inter_broker_requests::Others;
+use crate::inter_broker_requests::InterBrokerRequestQueue;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
 use crate::mirrors::Mirrors;
@@ -90,7 +90,7 @@ pub struct Broker {
     transactions: TransactionCoordinators,
     shares: Option<Shares>,
     tiers: Option<Arc<TieredStorage>>,
-    others: Others,
+    inter_broker_requests: InterBrokerRequestQueue,
     random: Random,
     failover: Failover,
     health: HealthState,
@@ -128,7 +128,7 @@ impl Broker {
             expedited_at: AtomicU64::new(fetch_sessions::NEVER),
             throttled: LeaderThrottle::default(),
             producer_ids: ProducerIds::new(node, controller.clone()),
-            others: Others::new(controller.waker()),
+            inter_broker_requests: InterBrokerRequestQueue::new(controller.waker()),
             controller,
             auto_creation: AutoCreation::default(),
             groups: GroupCoordinators::new(coordinators.groups),
@@ -214,9 +214,9 @@ impl Broker {
     }
 
     /// Returns the metadata image and configs that group coordinators need.
-    pub fn surroundings(&self) -> Surroundings {
+    pub fn coordinator_context(&self) -> CoordinatorContext {
         let (config, layers) = self.configs.both();
-        Surroundings { image: self.image(), config, layers }
+        CoordinatorContext { image: self.image(), config, layers }
     }
 
     /// Returns the authorizer's settings and the audit log.
@@ -270,8 +270,8 @@ impl Broker {
     }
 
     /// Returns the queue of requests to other brokers.
-    pub fn others(&self) -> &Others {
-        &self.others
+    pub fn inter_broker_requests(&self) -> &InterBrokerRequestQueue {
+        &self.inter_broker_requests
     }
 
     /// Returns a new random UUID.

@@ -54,7 +54,7 @@ impl<F: FnMut()> Cleaning<'_, F> {
     /// # Errors
     /// The log has changed since it was planned, or the disk failed.
     pub fn begin(&mut self, plan: Cleanable) -> Result<CleanJob, CleanError> {
-        let (job, now) = self.visit(move |log, now| Ok((log.clean_job(&plan, now), now)))?;
+        let (job, now) = self.with_log(move |log, now| Ok((log.clean_job(&plan, now), now)))?;
         let mut job = job.ok_or(CleanError::Aborted)?;
         let (image, (topic, index)) = (self.broker.image(), self.handle.shared.replica());
         if image
@@ -67,7 +67,7 @@ impl<F: FnMut()> Cleaning<'_, F> {
         let (reader, mut offset) = (self.handle.shared.reader(), plan.first_dirty);
         while offset < plan.first_uncleanable {
             if reader.check_transaction_index(offset, now).is_err() {
-                self.visit(move |log, now| rebuild_indexes(log, offset, now))?;
+                self.with_log(move |log, now| rebuild_indexes(log, offset, now))?;
             }
             offset = reader.segment_range(offset).end.max(offset.next());
         }
@@ -83,7 +83,7 @@ impl<F: FnMut()> Cleaning<'_, F> {
     /// The log has changed, or the disk failed.
     pub fn swap(&mut self, segment: UnsyncedSegment) -> Result<(), CleanError> {
         let cleaned = segment.sync()?;
-        self.visit(move |log, now| log.swap(cleaned, now))?.then_some(()).ok_or(CleanError::Aborted)
+        self.with_log(move |log, now| log.swap(cleaned, now))?.then_some(()).ok_or(CleanError::Aborted)
     }
 
     /// Advances the first dirty offset and persists the cleaner checkpoint.
@@ -92,7 +92,7 @@ impl<F: FnMut()> Cleaning<'_, F> {
     /// The log is gone, or the disk failed.
     pub fn finish(&mut self, round: CleanRound) -> Result<(), CleanError> {
         let done = round.finish()?;
-        self.visit(move |log, _| Ok(log.cleaned(done)))?;
+        self.with_log(move |log, _| Ok(log.cleaned(done)))?;
         self.write_first_dirty()
     }
 
@@ -102,13 +102,13 @@ impl<F: FnMut()> Cleaning<'_, F> {
     }
 
     /// Runs `run` on the log's shard and waits for its result.
-    fn visit<T: Send + 'static>(
+    fn with_log<T: Send + 'static>(
         &mut self,
         run: impl FnOnce(&mut Log, Now) -> Result<T, storage::Error> + Send + 'static,
     ) -> Result<T, CleanError> {
         let (sender, receiver) = channel();
-        let visit = move |log: &mut Log, now: Now| run(log, now).map(|result| _ = sender.send(result));
-        self.handle.shard.submit_one(Op::Visit(self.handle.slot, Box::new(visit)));
+        let operation = move |log: &mut Log, now: Now| run(log, now).map(|result| _ = sender.send(result));
+        self.handle.shard.submit_one(Op::WithLog(self.handle.slot, Box::new(operation)));
         (self.run_shard)();
         // No result means that the log is gone, or that its disk failed, which the shard has reported.
         receiver.recv().map_err(|_| CleanError::Aborted)

@@ -9,17 +9,16 @@ use std::task::Waker;
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId, ProducerId};
 use base::sync::{Mutex, MutexGuard};
-use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
-use metadata::node::OnAnswer;
+use metadata::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
+use metadata::node::ResponseCallback;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
-use quorum::Asked;
+use quorum::InboundRequest;
 
 /// The controller's reply, or an error for the whole request, such as NOT_CONTROLLER.
-#[doc(alias = "ControllerResponse")]
-pub type Answer = Result<ControllerReply, ErrorCode>;
+pub type ControllerResponse = Result<ControllerReply, ErrorCode>;
 
-/// The callback for an [`Answer`].
-pub type OnReply = Box<dyn FnOnce(Answer) + Send>;
+/// The callback for a [`ControllerResponse`].
+pub type OnReply = Box<dyn FnOnce(ControllerResponse) + Send>;
 
 /// An event for the controller, with its callback. Callbacks run on the controller's thread.
 pub enum Submission {
@@ -31,7 +30,7 @@ pub enum Submission {
     Silent(NodeId, BrokerEpoch),
     /// A KRaft request from another replica of the metadata log: Fetch, FetchSnapshot, Vote, BeginQuorumEpoch
     /// or EndQuorumEpoch.
-    Replica(Asked, OnAnswer),
+    Replica(InboundRequest, ResponseCallback),
 }
 
 /// A range of producer ids that the controller allocated.
@@ -106,7 +105,7 @@ impl ControllerHandle {
         epoch: BrokerEpoch,
         on_block: Box<dyn FnOnce(Result<ProducerIdBlock, ErrorCode>) + Send>,
     ) {
-        let on_reply = Box::new(move |result: Answer| {
+        let on_reply = Box::new(move |result: ControllerResponse| {
             on_block(match result {
                 Ok(ControllerReply::AllocateProducerIds(response))
                     if response.error_code == ErrorCode::NONE =>
@@ -121,7 +120,10 @@ impl ControllerHandle {
             });
         });
         let request = AllocateProducerIdsRequest { broker_id: node.0, broker_epoch: epoch.0 };
-        self.submit(ControllerRequest::internal(ControllerVerb::AllocateProducerIds(request)), on_reply);
+        self.submit(
+            ControllerRequest::internal(ControllerRequestBody::AllocateProducerIds(request)),
+            on_reply,
+        );
     }
 
     fn queue(&self) -> MutexGuard<'_, Vec<Submission>> {
@@ -136,7 +138,7 @@ pub fn describe_high_watermark(then: impl FnOnce(Option<base::ids::Offset>) + Se
         topic_name: quorum::fetch_messages::TOPIC.to_owned(),
         partitions: vec![PartitionData { partition_index: 0 }],
     }];
-    let on_reply = move |result: Answer| {
+    let on_reply = move |result: ControllerResponse| {
         let Ok(ControllerReply::DescribeQuorum(described)) = result else { return then(None) };
         then(
             described
@@ -148,7 +150,7 @@ pub fn describe_high_watermark(then: impl FnOnce(Option<base::ids::Offset>) + Se
         );
     };
     Submission::Active(
-        ControllerRequest::internal(ControllerVerb::DescribeQuorum(DescribeQuorumRequest { topics })),
+        ControllerRequest::internal(ControllerRequestBody::DescribeQuorum(DescribeQuorumRequest { topics })),
         Box::new(on_reply),
     )
 }

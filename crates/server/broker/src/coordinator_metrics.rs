@@ -74,7 +74,7 @@ impl Broker {
         for (partition, part) in partitions.into_iter().zip(parts) {
             self.groups().read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };
-                let (coordinator, groups) = (shard.soft(), shard.committed());
+                let (coordinator, groups) = (shard.leader_state(), shard.committed());
                 let listed =
                     list(coordinator, groups, &ListGroupsRequest::default()).into_iter().map(|group| {
                         let offsets = groups.offsets().of_group(&group.group_id);

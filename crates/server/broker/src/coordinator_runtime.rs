@@ -22,14 +22,14 @@ use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, PartitionIndex};
 use base::time::{MonoTime, Now};
 use bytes::Bytes;
-use machine::{Hard, Shard, Soft};
+use machine::{LeaderState, ReplicatedState, Shard};
 use protocol::{DecodeError, EncodeError};
 use wire::compress::{Compression, CompressionType};
 use wire::output::Output;
 
 use crate::mpsc_queue::Queue;
 use crate::partition::PartitionHandle;
-use crate::shard::{Outcome, Told};
+use crate::shard::{AppendListener, Outcome};
 
 pub(crate) use batches::marker_batch;
 pub use leadership::Leading;
@@ -37,12 +37,17 @@ pub use load::{LoadJob, Loaded};
 use partition::CoordinatorPartition;
 
 /// The record type of a state machine.
-pub type RecordOf<M> = <<M as Soft>::Hard as Hard>::Record;
+pub type RecordOf<M> = <<M as LeaderState>::Replicated as ReplicatedState>::Record;
 
 /// A coordinator state machine whose records are stored as keys and values in an internal topic.
 pub trait Logged:
-    Soft<Verb: Send, Reply: Send, Effect: Send, Timer: Send, Hard: Hard<Record: Send> + Default + Send>
-    + Send
+    LeaderState<
+        Request: Send,
+        Reply: Send,
+        Effect: Send,
+        Timer: Send,
+        Replicated: ReplicatedState<Record: Send> + Default + Send,
+    > + Send
     + 'static
 {
     /// The internal topic that stores the records.
@@ -64,37 +69,33 @@ pub trait Logged:
 /// The callback for a coordinator's reply.
 pub type OnReply<R> = Box<dyn FnOnce(Result<R, ErrorCode>) + Send>;
 /// A read operation on a coordinator's committed state. It gets an error if the coordinator is not available.
-#[doc(alias = "ReadOperation")]
-pub type Look<M> = Box<dyn FnOnce(Result<&Shard<M>, ErrorCode>) + Send>;
+pub type ReadOperation<M> = Box<dyn FnOnce(Result<&Shard<M>, ErrorCode>) + Send>;
 /// Executes a side effect of a partition's state machine, such as writing transaction markers.
-pub type OnEffect<M> = Arc<dyn Fn(PartitionIndex, <M as Soft>::Effect, Now) + Send + Sync>;
+pub type OnEffect<M> = Arc<dyn Fn(PartitionIndex, <M as LeaderState>::Effect, Now) + Send + Sync>;
 /// Builds the operation that is broadcast to each partition.
-#[doc(alias = "RequestFactory")]
-pub type MakeVerb<M> = Arc<dyn Fn() -> <M as Soft>::Verb + Send + Sync>;
+pub type RequestFactory<M> = Arc<dyn Fn() -> <M as LeaderState>::Request + Send + Sync>;
 
 /// An event for the coordinator runtime.
 pub enum Event<M: Logged> {
     /// This node became the leader of a partition.
-    Lead(Box<Lead<M>>),
+    Elected(Box<Election<M>>),
     /// This node is no longer the leader of a partition.
     Resign(PartitionIndex),
     /// A partition's log was loaded, or loading failed.
-    Loaded(PartitionIndex, LeaderEpoch, Result<Loaded<M::Hard>, String>),
+    Loaded(PartitionIndex, LeaderEpoch, Result<Loaded<M::Replicated>, String>),
     /// A write operation.
-    Decide(PartitionIndex, M::Verb, OnReply<M::Reply>),
+    Decide(PartitionIndex, M::Request, OnReply<M::Reply>),
     /// A read operation on the committed state.
-    Look(PartitionIndex, Look<M>),
+    Read(PartitionIndex, ReadOperation<M>),
     /// An operation for every partition. The latest one is also applied to each partition that finishes
     /// loading later.
-    #[doc(alias = "Broadcast")]
-    TellAll(MakeVerb<M>),
+    Broadcast(RequestFactory<M>),
     /// A shard reports the result of an append.
-    Told(PartitionIndex, LeaderEpoch, Outcome),
+    AppendResult(PartitionIndex, LeaderEpoch, Outcome),
 }
 
 /// The election of this node as a coordinator partition's leader.
-#[doc(alias = "Election")]
-pub struct Lead<M: Soft> {
+pub struct Election<M: LeaderState> {
     /// The partition.
     pub partition: PartitionIndex,
     /// The leader epoch.
@@ -110,9 +111,9 @@ pub struct Lead<M: Soft> {
 /// The event queue of a coordinator runtime.
 pub type CoordinatorQueue<M> = Queue<Event<M>>;
 
-impl<M: Logged> Told for CoordinatorQueue<M> {
-    fn tell(&self, partition: PartitionIndex, epoch: LeaderEpoch, outcome: Outcome) -> bool {
-        self.push(&mut vec![Event::Told(partition, epoch, outcome)])
+impl<M: Logged> AppendListener for CoordinatorQueue<M> {
+    fn on_append_result(&self, partition: PartitionIndex, epoch: LeaderEpoch, outcome: Outcome) -> bool {
+        self.push(&mut vec![Event::AppendResult(partition, epoch, outcome)])
     }
 
     fn wake(&self) {
@@ -175,8 +176,8 @@ pub struct Coordinators<M: Logged> {
     touched: Vec<PartitionIndex>,
     /// Each partition's earliest timer.
     due: BTreeSet<(MonoTime, PartitionIndex)>,
-    /// The latest [`Event::TellAll`] operation.
-    last_broadcast: Option<MakeVerb<M>>,
+    /// The latest [`Event::Broadcast`] operation.
+    last_broadcast: Option<RequestFactory<M>>,
 }
 
 impl<M: Logged> Coordinators<M> {
@@ -216,11 +217,11 @@ impl<M: Logged> Coordinators<M> {
 
     fn handle(&mut self, event: Event<M>, now: Now, loads: &mut Vec<LoadJob<M>>) {
         match event {
-            Event::Lead(lead) => {
-                let partition = lead.partition;
+            Event::Elected(election) => {
+                let partition = election.partition;
                 self.resign(partition);
-                loads.push(LoadJob::new(&lead, &self.queue, self.settings.load_buffer_bytes));
-                self.partitions.insert(partition, CoordinatorPartition::new(*lead));
+                loads.push(LoadJob::new(&election, &self.queue, self.settings.load_buffer_bytes));
+                self.partitions.insert(partition, CoordinatorPartition::new(*election));
             }
             Event::Resign(partition) => self.resign(partition),
             Event::Loaded(partition, epoch, loaded) => {
@@ -235,25 +236,25 @@ impl<M: Logged> Coordinators<M> {
                     coordinator.await_commit(&self.queue);
                 }
             }
-            Event::Decide(partition, verb, on_reply) => {
+            Event::Decide(partition, request, on_reply) => {
                 self.touched.push(partition);
                 match self.partitions.get_mut(&partition) {
-                    Some(coordinator) => coordinator.submit(verb, on_reply, now),
+                    Some(coordinator) => coordinator.submit(request, on_reply, now),
                     None => on_reply(Err(ErrorCode::NOT_COORDINATOR)),
                 }
             }
-            Event::Look(partition, read) => match self.partitions.get(&partition) {
+            Event::Read(partition, read) => match self.partitions.get(&partition) {
                 Some(coordinator) => read(coordinator.shard()),
                 None => read(Err(ErrorCode::NOT_COORDINATOR)),
             },
-            Event::TellAll(make) => {
+            Event::Broadcast(make) => {
                 self.touched.extend(self.partitions.keys());
                 for coordinator in self.partitions.values_mut() {
                     coordinator.submit(make(), Box::new(|_| {}), now);
                 }
                 self.last_broadcast = Some(make);
             }
-            Event::Told(partition, epoch, outcome) => {
+            Event::AppendResult(partition, epoch, outcome) => {
                 self.touched.push(partition);
                 let Some(coordinator) =
                     self.partitions.get_mut(&partition).filter(|coordinator| coordinator.epoch() == epoch)
@@ -262,7 +263,7 @@ impl<M: Logged> Coordinators<M> {
                 };
                 if let Some(reload) = coordinator.on_append_result(outcome, now) {
                     tracing::warn!(topic = %reload.handle.shared.topic, %partition, "a coordinator's log has an unexpected end offset; reloading it");
-                    self.handle(Event::Lead(Box::new(reload)), now, loads);
+                    self.handle(Event::Elected(Box::new(reload)), now, loads);
                 }
             }
         }

@@ -25,7 +25,7 @@ use protocol::messages::produce_response::{
 };
 use replication::acks::Acks;
 use storage::append::{AppendRefusal, Appended};
-use storage::producers::Producers;
+use storage::producers::ProducerStateManager;
 
 use crate::broker::Broker;
 use crate::handler_context;
@@ -219,7 +219,7 @@ impl ProducePart {
 
     /// Returns the error of an earlier batch of the same producer that was rejected and is still missing from
     /// the log.
-    pub(crate) fn earlier_rejection(&self, producers: &Producers, now: Now) -> Option<ErrorCode> {
+    pub(crate) fn earlier_rejection(&self, producers: &ProducerStateManager, now: Now) -> Option<ErrorCode> {
         let refused = &self.pending.broker.refused_batches;
         let (producer, sequence) = self.sequenced.filter(|_| !refused.is_empty(now.mono))?;
         let entry = producers.entry(producer.id).filter(|entry| entry.epoch() == producer.epoch);

@@ -22,7 +22,7 @@ use base::time::{MonoTime, Now};
 use protocol::messages::fetch_response::{
     FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
-use replication::changed_partitions::News;
+use replication::changed_partitions::ChangedPartitions;
 use replication::fetch_session::{OpenFetch, Outcome, PartitionKey, TopicKey};
 use replication::follower_progress::Fetched;
 
@@ -62,7 +62,7 @@ enum WakeCondition {
     /// Enough bytes were appended across its partitions.
     Bytes(Arc<FetchWaiter>),
     /// A partition of the follower's fetch session changed.
-    News(Arc<News>),
+    ChangedPartitions(Arc<ChangedPartitions>),
 }
 
 /// A validated Fetch request with its open fetch session.
@@ -132,14 +132,14 @@ impl WakeCondition {
     fn is_met(&self) -> bool {
         match self {
             Self::Bytes(waiter) => waiter.is_done(),
-            Self::News(changes) => !changes.is_awaited(),
+            Self::ChangedPartitions(changes) => !changes.is_awaited(),
         }
     }
 
     fn end(&self) {
         match self {
             Self::Bytes(waiter) => waiter.cancel(),
-            Self::News(changes) => changes.stop_waiting(),
+            Self::ChangedPartitions(changes) => changes.stop_waiting(),
         }
     }
 }
@@ -178,7 +178,7 @@ impl Fetch {
 
         for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
             let Some(handle) = &found.handle else { continue };
-            self.open.news.iter().for_each(|changes| handle.shared.watch(changes));
+            self.open.changes.iter().for_each(|changes| handle.shared.watch(changes));
             if found.matches_log() && partition.current_leader_epoch == handle.shared.leader_epoch() {
                 let (offset, log_start) = (partition.fetch_offset, partition.log_start_offset);
                 // The shard checks the metadata when it expands the ISR. A verdict from here could be stale for
@@ -194,7 +194,7 @@ impl Fetch {
     }
 
     fn is_satisfied(&self, reads: &FetchReads) -> bool {
-        let is_empty = self.open.partitions.is_empty() && self.open.news.is_none();
+        let is_empty = self.open.partitions.is_empty() && self.open.changes.is_none();
         is_empty || reads.must_respond || reads.bytes as i64 >= self.min_bytes.max(reads.is_delayed.into())
     }
 
@@ -208,12 +208,12 @@ impl Fetch {
         (mut deadline, now): (MonoTime, Now),
         waker: Waker,
     ) -> Option<ParkedFetch> {
-        let wait = match &self.open.news {
+        let wait = match &self.open.changes {
             Some(changes) => {
                 changes.wait(waker);
                 // After the registration, so that a concurrent `expedite_follower_fetches` is not missed.
                 deadline = broker.follower_deadline_limit(now).map_or(deadline, |limit| limit.min(deadline));
-                WakeCondition::News(changes.clone())
+                WakeCondition::ChangedPartitions(changes.clone())
             }
             None => {
                 let waiter = FetchWaiter::new(self.min_bytes.max(1) - reads.bytes as i64, waker);
@@ -238,7 +238,7 @@ impl Fetch {
         if throttled.is_some() {
             reads.found.iter_mut().for_each(PartitionRead::drop_records);
         }
-        if let Some(changes) = &self.open.news {
+        if let Some(changes) = &self.open.changes {
             self.mark_unread_as_changed(changes, &reads);
         }
         if reads.bytes > 0 {
@@ -262,7 +262,7 @@ impl Fetch {
     }
 
     /// Keeps partitions that the size limits skipped marked as changed, so that the next fetch reads them.
-    fn mark_unread_as_changed(&self, changes: &News, reads: &FetchReads) {
+    fn mark_unread_as_changed(&self, changes: &ChangedPartitions, reads: &FetchReads) {
         for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
             if let Some(handle) = &found.handle
                 && found.is_empty()

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use base::error_code::ErrorCode;
 use base::ids::PartitionIndex;
 use bytes::Bytes;
-use groups::request::Surroundings;
-use groups::{Client, GroupCoordinator, OFFSETS_TOPIC, Reply, Request, Verb};
+use groups::request::CoordinatorContext;
+use groups::{Client, GroupCoordinator, GroupRequest, OFFSETS_TOPIC, Reply, Request};
 use machine::{Marker, Shard};
 use metadata::delta::Delta;
 use protocol::group_record::GroupRecord;
@@ -44,24 +44,24 @@ impl GroupCoordinators {
     /// Validates a request without group state, and then submits it to the group's coordinator.
     pub(crate) fn submit(
         &self,
-        surroundings: &Surroundings,
+        coordinator_context: &CoordinatorContext,
         group: &str,
         client: Client,
-        verb: Verb,
+        body: GroupRequest,
         on_reply: OnReply<Reply>,
     ) {
-        let verb = match groups::admit(&client, surroundings, verb) {
-            Ok(verb) => verb,
+        let body = match groups::admit(&client, coordinator_context, body) {
+            Ok(body) => body,
             Err(refusal) => return on_reply(Ok(*refusal)),
         };
-        let partition = Self::partition_of(&surroundings.image, group);
-        self.queue.submit_one(Event::Decide(partition, Request { client, verb }, on_reply));
+        let partition = Self::partition_of(&coordinator_context.image, group);
+        self.queue.submit_one(Event::Decide(partition, Request { client, body }, on_reply));
     }
 
     /// Writes a transaction marker through a partition's coordinator, which commits or discards the
     /// transaction's pending offsets.
     pub(crate) fn end_transaction(&self, partition: PartitionIndex, marker: Marker, on_written: OnWritten) {
-        let request = Request { client: Client::default(), verb: Verb::EndTransaction(marker) };
+        let request = Request { client: Client::default(), body: GroupRequest::EndTransaction(marker) };
         let on_reply: OnReply<Reply> = Box::new(|reply| {
             on_written(match reply {
                 Ok(_) => ErrorCode::NONE,
@@ -80,10 +80,10 @@ impl GroupCoordinators {
     /// Applies a metadata update: elects and resigns coordinators, and broadcasts changes of topics, configs
     /// and brokers.
     pub(crate) fn on_metadata_update(&self, broker: &Broker, delta: &Delta) {
-        let surroundings = broker.surroundings();
-        let make = || GroupCoordinator::new(surroundings.clone());
+        let coordinator_context = broker.coordinator_context();
+        let make = || GroupCoordinator::new(coordinator_context.clone());
         let on_effect: OnEffect<GroupCoordinator> = Arc::new(|_, never, _| match never {});
-        let mut events = self.lead(broker, &surroundings.image, make, &on_effect);
+        let mut events = self.lead(broker, &coordinator_context.image, make, &on_effect);
         let deleted_topics: Vec<String> =
             delta.topics_deleted.values().map(|name| name.to_string()).collect();
         let affects_groups = !deleted_topics.is_empty()
@@ -92,10 +92,10 @@ impl GroupCoordinators {
             || !delta.configs_changed.is_empty()
             || !delta.brokers_changed.is_empty();
         if affects_groups {
-            events.push(Event::TellAll(Arc::new(move || Request {
+            events.push(Event::Broadcast(Arc::new(move || Request {
                 client: Client::default(),
-                verb: Verb::Surroundings {
-                    now: surroundings.clone(),
+                body: GroupRequest::UpdateContext {
+                    now: coordinator_context.clone(),
                     deleted_topics: deleted_topics.clone(),
                 },
             })));

@@ -11,8 +11,8 @@ use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId};
 use base::time::{MonoTime, Now};
 use base::uuid::Uuid;
-use groups::{Reply as GroupReply, Verb};
-use metadata::controller::{Client, ControllerReply, ControllerRequest, ControllerVerb};
+use groups::{GroupRequest, Reply as GroupReply};
+use metadata::controller::{Client, ControllerReply, ControllerRequest, ControllerRequestBody};
 use net::memory_permits::Permit;
 use net::session::Close;
 use protocol::api::ApiKey;
@@ -26,7 +26,7 @@ use wire::reader::Reader;
 use crate::access::sasl_login::LoginState;
 use crate::access::{Caller, ControllerAccess, Rights};
 use crate::broker::Broker;
-use crate::controller_channel::{Answer, Submission};
+use crate::controller_channel::{ControllerResponse, Submission};
 use crate::fetch::ParkedFetch;
 use crate::quotas::Throttle;
 use crate::request_context::{ConnectionContext, RequestContext};
@@ -50,15 +50,14 @@ pub struct Call<'a> {
     /// The connection's response queue.
     pub replies: &'a Arc<Replies>,
     /// The connection's state: buffered shard operations, caller and parked fetch.
-    pub gathered: &'a mut Gathered,
+    pub connection_state: &'a mut ConnectionState,
     /// When processing started.
     pub now: Now,
 }
 
 /// The per-connection state that handlers use, including the shard operations that are buffered until all
 /// available input is read.
-#[doc(alias = "ConnectionState")]
-pub struct Gathered {
+pub struct ConnectionState {
     pub(crate) ops: ShardOps,
     pub(crate) caller: Arc<Caller>,
     /// Present on a SASL listener.
@@ -77,7 +76,7 @@ pub struct Gathered {
     pub waker: Waker,
 }
 
-impl Gathered {
+impl ConnectionState {
     /// Buffers an operation for a shard.
     pub fn push(&mut self, shard: &Arc<ShardQueue>, op: Op) {
         self.ops.push(shard, op);
@@ -113,7 +112,7 @@ impl Gathered {
 
 impl Call<'_> {
     pub(crate) fn caller(&self) -> &Arc<Caller> {
-        &self.gathered.caller
+        &self.connection_state.caller
     }
 
     /// Returns the caller's rights for this request.
@@ -151,10 +150,10 @@ impl Call<'_> {
     /// `Err`, the controller's reply was for another API, and the connection closes.
     pub fn decide<M: Message>(
         &self,
-        verb: ControllerVerb,
-        respond: impl FnOnce(Answer) -> Result<M, ControllerReply> + Send + 'static,
+        body: ControllerRequestBody,
+        respond: impl FnOnce(ControllerResponse) -> Result<M, ControllerReply> + Send + 'static,
     ) {
-        self.ask_controller(verb, |context, result| match respond(result) {
+        self.ask_controller(body, |context, result| match respond(result) {
             Ok(response) => reply(context, &response),
             Err(other) => {
                 Reply::Close(format!("{} got the unexpected reply {other:?}", context.header.api_key))
@@ -165,10 +164,10 @@ impl Call<'_> {
     /// Submits a request to the controller. `respond` converts the result to a [`Reply`].
     pub fn ask_controller(
         &self,
-        verb: ControllerVerb,
-        respond: impl FnOnce(&RequestContext, Answer) -> Reply + Send + 'static,
+        body: ControllerRequestBody,
+        respond: impl FnOnce(&RequestContext, ControllerResponse) -> Reply + Send + 'static,
     ) {
-        self.submit_to_controller_as(self.caller(), &self.context.header, verb, respond);
+        self.submit_to_controller_as(self.caller(), &self.context.header, body, respond);
     }
 
     /// Like [`Call::ask_controller`], with the caller and header of a request inside an Envelope.
@@ -176,12 +175,12 @@ impl Call<'_> {
         &self,
         caller: &Arc<Caller>,
         header: &RequestHeader,
-        verb: ControllerVerb,
-        respond: impl FnOnce(&RequestContext, Answer) -> Reply + Send + 'static,
+        body: ControllerRequestBody,
+        respond: impl FnOnce(&RequestContext, ControllerResponse) -> Reply + Send + 'static,
     ) {
         let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
         let connection = &self.context.connection;
-        let request = controller_request(self.broker, caller, header, verb, self.now.mono);
+        let request = controller_request(self.broker, caller, header, body, self.now.mono);
         let on_reply = Box::new(move |result| replies.answer(ticket, respond(&context, result)));
         // A request on a controller listener is for that controller and is not forwarded.
         let submission = match connection.listener.is_controller {
@@ -196,7 +195,7 @@ impl Call<'_> {
     pub fn coordinate<M: Message>(
         &self,
         group: &str,
-        verb: Verb,
+        body: GroupRequest,
         respond: impl FnOnce(Result<GroupReply, ErrorCode>) -> Option<M> + Send + 'static,
     ) {
         let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
@@ -207,8 +206,8 @@ impl Call<'_> {
             };
             replies.answer(ticket, response);
         });
-        let client = self.client(&verb);
-        self.broker.groups().submit(&self.broker.surroundings(), group, client, verb, on_reply);
+        let client = self.client(&body);
+        self.broker.groups().submit(&self.broker.coordinator_context(), group, client, body, on_reply);
     }
 
     /// Returns a function that downgrades error codes to those that the request's version knows.
@@ -226,9 +225,9 @@ impl Call<'_> {
         Box::new(move |result| replies.answer(ticket, reply(&context, &respond(result))))
     }
 
-    /// Returns the client's details for a group coordinator, with a new member id if `verb` needs one.
-    pub fn client(&self, verb: &Verb) -> groups::Client {
-        let fresh_id = if verb.wants_fresh_id() { self.broker.fresh_id() } else { Uuid::ZERO };
+    /// Returns the client's details for a group coordinator, with a new member id if `body` needs one.
+    pub fn client(&self, body: &GroupRequest) -> groups::Client {
+        let fresh_id = if body.wants_fresh_id() { self.broker.fresh_id() } else { Uuid::ZERO };
         groups::Client { fresh_id, ..self.group_client() }
     }
 
@@ -248,13 +247,13 @@ pub(crate) fn controller_request(
     broker: &Arc<Broker>,
     caller: &Arc<Caller>,
     header: &RequestHeader,
-    verb: ControllerVerb,
+    body: ControllerRequestBody,
     now: MonoTime,
 ) -> ControllerRequest {
     let client =
         Client { principal: caller.principal.clone(), id: header.client_id.clone(), address: caller.address };
-    let access = Arc::new(ControllerAccess::new(broker, caller, header, &verb, now));
-    ControllerRequest { api_version: header.api_version, verb, access, client: Some(client) }
+    let access = Arc::new(ControllerAccess::new(broker, caller, header, &body, now));
+    ControllerRequest { api_version: header.api_version, body, access, client: Some(client) }
 }
 
 /// Returns the reason for closing a connection that sent a malformed request.

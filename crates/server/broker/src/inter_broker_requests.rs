@@ -5,7 +5,7 @@
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, PartitionIndex, TopicId};
 use bytes::Bytes;
-use net::peer::OnAnswer;
+use net::peer::ResponseCallback;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::request::{Request, Response};
 use replication::acks::Acks;
@@ -17,19 +17,17 @@ use crate::shard::{Append, Appender, OnWritten, Op};
 const WRITE_TIMEOUT_MS: i32 = 10_000;
 
 /// A request to another broker.
-#[doc(alias = "InterBrokerRequest")]
-pub struct Question {
+pub struct InterBrokerRequest {
     /// The destination broker.
     pub node: NodeId,
     /// The request.
     pub request: Request,
     /// The callback for the response.
-    pub on_answer: OnAnswer,
+    pub on_response: ResponseCallback,
 }
 
 /// The queue of requests to other brokers.
-#[doc(alias = "InterBrokerRequestQueue")]
-pub type Others = Queue<Question>;
+pub type InterBrokerRequestQueue = Queue<InterBrokerRequest>;
 
 /// Appends a batch with `acks=all` on the broker's own behalf, locally or on the partition's leader.
 pub(crate) fn produce(
@@ -59,7 +57,7 @@ pub(crate) fn produce(
         timeout_ms: WRITE_TIMEOUT_MS,
         topic_data,
     });
-    let on_answer = Box::new(|response| {
+    let on_response = Box::new(|response| {
         let Ok(Response::Produce(response)) = response else {
             return on_written(ErrorCode::LEADER_NOT_AVAILABLE);
         };
@@ -68,5 +66,5 @@ pub(crate) fn produce(
             partitions.next().map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |partition| partition.error_code),
         );
     });
-    broker.others().submit_one(Question { node: leader, request, on_answer });
+    broker.inter_broker_requests().submit_one(InterBrokerRequest { node: leader, request, on_response });
 }

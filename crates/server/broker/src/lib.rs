@@ -4,15 +4,13 @@
 //!  net::Session ─► session ─► dispatch ─► apis/* ──┬─► shard queues ─► Shard::run ─► replies
 //!                                                  ├─► log readers (fetch, offset_lookup)
 //!                                                  ├─► coordinator queues ─► Coordinators::run ─► shards
-//!                                                  └─► controller queue ─► … ─► Hosting::publish ─► image
+//!                                                  └─► controller queue ─► … ─► ReplicaManager::publish ─► image
 //! ```
 //! The `ottla` binary supplies threads and time, and the simulator supplies its own.
 //!
 //! Terms that differ from Apache Kafka's:
 //! - A *shard* is a set of partitions that one thread at a time appends to; see [`shard`].
-//! - A *verb* is a request to the controller or to a coordinator's state machine.
 //! - A *ticket* is a request's position in its connection's response order; see [`response_queue`].
-//! - A partition's *standing* is its leader and ISR state; see [`partition::Standing`].
 
 pub mod access;
 pub mod alter_partition_sender;
@@ -62,17 +60,14 @@ pub mod topic_config;
 pub mod transactions;
 
 // Earlier names of public modules.
-pub use self::alter_partition_sender as in_sync;
 pub use self::compaction_round as cleaning;
 pub use self::controller_channel as controller;
 pub use self::coordinator_metrics as statistics;
 pub use self::coordinator_runtime as coordinator;
 pub use self::delayed_metadata_response as failover;
 pub use self::handler_context as call;
-pub use self::inter_broker_requests as others;
 pub use self::log_dir_moves as moves;
 pub use self::mpsc_queue as queue;
-pub use self::replica_manager as hosting;
 pub use self::replication_throttle as throttled;
 pub use self::request_context as context;
 pub use self::response_queue as replies;

@@ -6,10 +6,10 @@
 //!  Registered ─shut_down─► the controller moves leaderships away ─► may_stop
 //! ```
 //! The state machine does no I/O: the caller sends what [`Lifecycle::next_request`] returns and passes the
-//! response or failure to [`Lifecycle::on_answer`].
+//! response or failure to [`Lifecycle::on_response`].
 //!
 //! Invariant: after `next_request` returns a BrokerRegistration or BrokerHeartbeat, it returns nothing until
-//! `on_answer` is called, so each response belongs to the last request. Checked by the test
+//! `on_response` is called, so each response belongs to the last request. Checked by the test
 //! `broker_retries_registration_and_heartbeats_until_unfenced`.
 
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId};
 use base::time::{MonoTime, Now};
 use base::uuid::Uuid;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequestBody};
 use metadata::features;
 use metadata::image::Image;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -28,7 +28,7 @@ use protocol::messages::broker_registration_response::BrokerRegistrationResponse
 use storage::incarnation::Incarnation;
 
 use crate::broker::Broker;
-use crate::controller_channel::Answer;
+use crate::controller_channel::ControllerResponse;
 use crate::log_dirs::LogDirState;
 
 /// The backoff before a failed registration or a rejected heartbeat is retried.
@@ -181,14 +181,14 @@ impl Lifecycle {
     }
 
     /// Returns the registration or heartbeat to send now, if any.
-    pub fn next_request(&mut self, now: Now) -> Option<ControllerVerb> {
+    pub fn next_request(&mut self, now: Now) -> Option<ControllerRequestBody> {
         if self.is_in_flight {
             return None;
         }
-        let verb = match &self.state {
+        let body = match &self.state {
             LifecycleState::EndingPreviousSession(epoch) => exit_heartbeat(self.broker.node(), *epoch),
             LifecycleState::Registering(at) if *at <= now.mono => {
-                ControllerVerb::RegisterBroker(self.registration.clone())
+                ControllerRequestBody::RegisterBroker(self.registration.clone())
             }
             LifecycleState::Registered { epoch, next_heartbeat, .. }
                 if *next_heartbeat <= now.mono
@@ -196,19 +196,19 @@ impl Lifecycle {
                     || self.has_new_controller() =>
             {
                 let epoch = *epoch;
-                ControllerVerb::Heartbeat(self.heartbeat(epoch))
+                ControllerRequestBody::Heartbeat(self.heartbeat(epoch))
             }
             _ => return None,
         };
         self.is_in_flight = true;
-        Some(verb)
+        Some(body)
     }
 
     /// Handles the response to [`Self::next_request`].
     ///
     /// # Errors
     /// The controller has rejected the registration for good, so the broker must exit.
-    pub fn on_answer(&mut self, reply: Answer, now: Now) -> Result<(), String> {
+    pub fn on_response(&mut self, reply: ControllerResponse, now: Now) -> Result<(), String> {
         self.is_in_flight = false;
         match reply {
             Ok(ControllerReply::RegisterBroker(response)) => self.on_registration(&response, now)?,
@@ -380,8 +380,8 @@ impl Lifecycle {
 }
 
 /// Returns the heartbeat that fences an exited incarnation and ends its session.
-pub fn exit_heartbeat(broker: NodeId, epoch: BrokerEpoch) -> ControllerVerb {
-    ControllerVerb::Heartbeat(BrokerHeartbeatRequest {
+pub fn exit_heartbeat(broker: NodeId, epoch: BrokerEpoch) -> ControllerRequestBody {
+    ControllerRequestBody::Heartbeat(BrokerHeartbeatRequest {
         broker_id: broker.0,
         broker_epoch: epoch.0,
         want_fence: true,
@@ -410,19 +410,19 @@ mod tests {
 
     /// Returns the kind of request that is sent at `ms`.
     fn request_at(lifecycle: &mut Lifecycle, ms: i64) -> Option<&'static str> {
-        lifecycle.next_request(at(ms)).map(|verb| match verb {
-            ControllerVerb::RegisterBroker(_) => "register",
-            ControllerVerb::Heartbeat(_) => "heartbeat",
+        lifecycle.next_request(at(ms)).map(|body| match body {
+            ControllerRequestBody::RegisterBroker(_) => "register",
+            ControllerRequestBody::Heartbeat(_) => "heartbeat",
             _ => "something else",
         })
     }
 
-    fn accepted() -> Answer {
+    fn accepted() -> ControllerResponse {
         let response = BrokerRegistrationResponse { broker_epoch: 5, ..Default::default() };
         Ok(ControllerReply::RegisterBroker(response))
     }
 
-    fn heartbeat_response(is_fenced: bool) -> Answer {
+    fn heartbeat_response(is_fenced: bool) -> ControllerResponse {
         Ok(ControllerReply::Heartbeat(BrokerHeartbeatResponse { is_fenced, ..Default::default() }))
     }
 
@@ -443,19 +443,19 @@ mod tests {
             (None, None),
             "a request is in flight"
         );
-        lifecycle.on_answer(Err(ErrorCode::NOT_CONTROLLER), at(1)).expect("NOT_CONTROLLER is retriable");
+        lifecycle.on_response(Err(ErrorCode::NOT_CONTROLLER), at(1)).expect("NOT_CONTROLLER is retriable");
         assert_eq!(
             (request_at(&mut lifecycle, 100), request_at(&mut lifecycle, 101)),
             (None, Some("register"))
         );
-        lifecycle.on_answer(accepted(), at(102)).expect("accepted");
+        lifecycle.on_response(accepted(), at(102)).expect("accepted");
         assert_eq!((lifecycle.serving(), request_at(&mut lifecycle, 102)), (None, Some("heartbeat")));
-        lifecycle.on_answer(heartbeat_response(true), at(103)).expect("a valid response");
+        lifecycle.on_response(heartbeat_response(true), at(103)).expect("a valid response");
         assert_eq!(
             (request_at(&mut lifecycle, 112), request_at(&mut lifecycle, 113)),
             (None, Some("heartbeat"))
         );
-        lifecycle.on_answer(heartbeat_response(false), at(114)).expect("a valid response");
+        lifecycle.on_response(heartbeat_response(false), at(114)).expect("a valid response");
         assert_eq!(lifecycle.serving(), Some(BrokerEpoch(5)));
         assert_eq!(lifecycle.next_timeout(), Some(at(2114).mono));
         dir.fail("a test");
@@ -464,7 +464,7 @@ mod tests {
             Some("heartbeat"),
             "a failed directory is reported immediately"
         );
-        lifecycle.on_answer(Err(ErrorCode::NOT_CONTROLLER), at(201)).expect("NOT_CONTROLLER is retriable");
+        lifecycle.on_response(Err(ErrorCode::NOT_CONTROLLER), at(201)).expect("NOT_CONTROLLER is retriable");
         assert_eq!(
             (request_at(&mut lifecycle, 2200), request_at(&mut lifecycle, 2201)),
             (None, Some("heartbeat"))
@@ -505,7 +505,7 @@ mod tests {
         assert_eq!(request_at(&mut lifecycle, 0), Some("register"));
         let error_code = ErrorCode::INCONSISTENT_CLUSTER_ID;
         let rejected = BrokerRegistrationResponse { error_code, ..Default::default() };
-        let error = lifecycle.on_answer(Ok(ControllerReply::RegisterBroker(rejected)), at(1));
+        let error = lifecycle.on_response(Ok(ControllerReply::RegisterBroker(rejected)), at(1));
         assert!(error.is_err_and(|error| error.contains("INCONSISTENT_CLUSTER_ID")));
     }
     #[test]
@@ -526,11 +526,11 @@ mod tests {
         };
         for ms in [0, 9_000, 59_900] {
             assert_eq!(request_at(&mut lifecycle, ms), Some("register"));
-            lifecycle.on_answer(rejected(), at(ms)).expect("the session may still expire");
+            lifecycle.on_response(rejected(), at(ms)).expect("the session may still expire");
             assert_eq!(lifecycle.next_timeout(), Some(at(ms + 100).mono));
         }
         assert_eq!(request_at(&mut lifecycle, 60_000), Some("register"));
-        let error = lifecycle.on_answer(rejected(), at(60_000));
+        let error = lifecycle.on_response(rejected(), at(60_000));
         assert!(error.is_err_and(|error| error.contains("node.id=1 is alive")));
     }
 
@@ -544,17 +544,19 @@ mod tests {
         );
         lifecycle.published(&Image::empty("cluster"));
         lifecycle.next_request(at(0));
-        lifecycle.on_answer(accepted(), at(0)).expect("accepted");
+        lifecycle.on_response(accepted(), at(0)).expect("accepted");
         lifecycle.next_request(at(0));
-        lifecycle.on_answer(heartbeat_response(false), at(0)).expect("unfenced");
+        lifecycle.on_response(heartbeat_response(false), at(0)).expect("unfenced");
         lifecycle.shut_down();
         for (ms, should_shut_down) in [(1, false), (21, true)] {
-            let Some(ControllerVerb::Heartbeat(heartbeat)) = lifecycle.next_request(at(ms)) else {
+            let Some(ControllerRequestBody::Heartbeat(heartbeat)) = lifecycle.next_request(at(ms)) else {
                 panic!("a heartbeat at {ms}")
             };
             assert!(heartbeat.want_shut_down && !lifecycle.may_stop());
             let response = BrokerHeartbeatResponse { should_shut_down, ..Default::default() };
-            lifecycle.on_answer(Ok(ControllerReply::Heartbeat(response)), at(ms)).expect("a valid response");
+            lifecycle
+                .on_response(Ok(ControllerReply::Heartbeat(response)), at(ms))
+                .expect("a valid response");
         }
         assert!(lifecycle.may_stop());
     }

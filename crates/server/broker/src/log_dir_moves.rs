@@ -1,7 +1,7 @@
 //! Moves replicas between this broker's log directories (AlterReplicaLogDirs, KIP-113 and KIP-858).
 //!
 //! ```text
-//!  Copying ─almost caught up─► Assigning ─AssignReplicasToDirs─► Accepted ─► Swapping ─► Hosting cleans up
+//!  Copying ─almost caught up─► Assigning ─AssignReplicasToDirs─► Accepted ─► Swapping ─► ReplicaManager cleans up
 //!     ▲                           │                                        (on the replica's shard)
 //!     └───────── Refused ◄────────┘
 //! ```
@@ -10,16 +10,16 @@
 //! Invariants:
 //! - The swap starts only after AssignReplicasToDirs for the target directory has succeeded once. Asserted in
 //!   [`ReplicaMove::turn`]. The controller needs the assignment to take the replica offline if that directory
-//!   fails. The assignment is not checked again, and the requests from `Hosting::review` can overwrite it:
+//!   fails. The assignment is not checked again, and the requests from `ReplicaManager::review` can overwrite it:
 //!   with a retry for the source directory, until a later review corrects that, or by reporting the replica
 //!   as lost or its directory as full.
 //! - The swap and a cancellation both hold the `outcome` lock, and only the first of them takes effect. A
 //!   move that is cancelled first is not swapped, and a later cancellation does not undo a swap. No test
 //!   checks this.
 //!
-//! After a cancelled or failed move, `Hosting::clean_up_move` keeps the future replica if the source
+//! After a cancelled or failed move, `ReplicaManager::clean_up_move` keeps the future replica if the source
 //! directory has failed, because it may be the only copy left. After a restart with no current replica and no
-//! offline directory, `Hosting::promote` can make it the current replica, even if it is incomplete.
+//! offline directory, `ReplicaManager::promote` can make it the current replica, even if it is incomplete.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ use base::error_code::ErrorCode;
 use base::ids::DirectoryId;
 use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
-use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
 use storage::Error;
 use storage::future_replica::MoveError;
@@ -38,7 +38,7 @@ use storage::log::Log;
 use storage::read::LogReader;
 
 use crate::broker::Broker;
-use crate::controller_channel::Answer;
+use crate::controller_channel::ControllerResponse;
 use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionHandle, TopicIdPartition};
 use crate::repair_state::Repair;
@@ -105,8 +105,7 @@ pub(crate) enum Outcome {
 
 /// The result of one step of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(alias = "MoveStep")]
-pub enum Turn {
+pub enum MoveStep {
     /// This many bytes were copied; there may be more.
     Copied(usize),
     /// Nothing can be done until this time, or until a waker from [`Moves::add_waker`] is woken.
@@ -142,7 +141,7 @@ impl Moves {
         self.table().remove(&replica);
     }
 
-    /// Enqueues a request for [`crate::replica_manager::Hosting`].
+    /// Enqueues a request for [`crate::replica_manager::ReplicaManager`].
     pub(crate) fn submit(&self, request: MoveRequest) {
         self.requests.lock().push(request);
     }
@@ -198,37 +197,37 @@ impl ReplicaMove {
 
     /// Runs one step on the calling thread: copies at most `max_bytes`, and advances to the next phase if the
     /// copy has caught up.
-    pub fn turn(self: &Arc<Self>, broker: &Broker, max_bytes: usize, now: Now) -> Turn {
+    pub fn turn(self: &Arc<Self>, broker: &Broker, max_bytes: usize, now: Now) -> MoveStep {
         let mut copying = self.copying();
         if self.outcome().is_some() {
-            return Turn::Waits(None);
+            return MoveStep::Waits(None);
         }
         if copying.phase == Phase::Refused {
             copying.phase = Phase::Copying;
             copying.next = now.mono.plus_ms(dir_assignments::RETRY_MS);
         }
         if now.mono < copying.next {
-            return Turn::Waits(Some(copying.next));
+            return MoveStep::Waits(Some(copying.next));
         }
         if matches!(copying.phase, Phase::Assigning | Phase::Swapping) {
-            return Turn::Waits(None);
+            return MoveStep::Waits(None);
         }
         // Reporting the new directory would make a replica under repair electable.
         if !self.target.admits(max_bytes, false) || self.handle.shared.repair() != Repair::Intact {
-            return Turn::Waits(Some(now.mono.plus_ms(dir_assignments::RETRY_MS)));
+            return MoveStep::Waits(Some(now.mono.plus_ms(dir_assignments::RETRY_MS)));
         }
-        let Some(log) = copying.log.as_mut() else { return Turn::Waits(None) };
+        let Some(log) = copying.log.as_mut() else { return MoveStep::Waits(None) };
         let (bytes, remaining) = match self.copy(log, max_bytes, now) {
             Ok(copied) => copied,
             Err(error) => {
                 copying.log = None;
                 drop(copying);
                 self.fail(&error, broker);
-                return Turn::Waits(None);
+                return MoveStep::Waits(None);
             }
         };
         if remaining > SWAP_LAG_BYTES {
-            return Turn::Copied(bytes);
+            return MoveStep::Copied(bytes);
         }
         if copying.phase == Phase::Copying {
             copying.phase = Phase::Assigning;
@@ -241,7 +240,7 @@ impl ReplicaMove {
             drop(copying);
             self.swap(log, broker);
         }
-        Turn::Copied(bytes)
+        MoveStep::Copied(bytes)
     }
 
     /// Returns the bytes copied and an estimate of the bytes left.
@@ -264,7 +263,7 @@ impl ReplicaMove {
         let target = self.target.id().unwrap_or(DirectoryId::UNASSIGNED);
         let request = dir_assignments::request(broker, &BTreeMap::from([(self.replica(), target)]));
         let (this, moves) = (self.clone(), broker.moves().clone());
-        let on_reply = Box::new(move |reply: Answer| {
+        let on_reply = Box::new(move |reply: ControllerResponse| {
             let accepted = matches!(&reply, Ok(ControllerReply::AssignReplicasToDirs(response)) if is_accepted(response));
             if !accepted {
                 tracing::warn!(?reply, "AssignReplicasToDirs failed for a moved replica; retrying");
@@ -272,18 +271,18 @@ impl ReplicaMove {
             this.copying().phase = if accepted { Phase::Accepted } else { Phase::Refused };
             moves.wake_movers();
         });
-        let verb = ControllerVerb::AssignReplicasToDirs(request);
-        broker.controller().submit(ControllerRequest::internal(verb), on_reply);
+        let body = ControllerRequestBody::AssignReplicasToDirs(request);
+        broker.controller().submit(ControllerRequest::internal(body), on_reply);
     }
 
     fn swap(self: &Arc<Self>, log: Log, broker: &Broker) {
         let (this, waker) = (self.clone(), broker.controller().waker());
-        let visit = move |source: &mut Log, now: Now| {
+        let operation = move |source: &mut Log, now: Now| {
             let result = this.swap_on_shard(source, log, now);
             waker.wake_by_ref();
             result
         };
-        self.handle.shard.submit_one(Op::Visit(self.handle.slot, Box::new(visit)));
+        self.handle.shard.submit_one(Op::WithLog(self.handle.slot, Box::new(operation)));
     }
 
     /// Runs on the shard's thread. Returns only errors of the source directory.

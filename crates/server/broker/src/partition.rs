@@ -14,7 +14,7 @@ use base::sync::Mutex;
 use base::time::MonoTime;
 use metadata::image::Partition;
 use replication::acks::Durability;
-use replication::changed_partitions::News;
+use replication::changed_partitions::ChangedPartitions;
 use storage::error::ErrorKind;
 use storage::file_names::{DirKind, TopicPartition};
 use storage::inventory::Entry;
@@ -57,8 +57,7 @@ pub struct PartitionHandle {
 
 /// A replica's leader and ISR state: its role and the epochs in which it has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias = "LeaderAndIsr")]
-pub struct Standing {
+pub struct LeaderAndIsr {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// The partition epoch, which the controller bumps on every change to the partition.
@@ -98,7 +97,7 @@ pub enum Role {
     Follower,
 }
 
-impl Standing {
+impl LeaderAndIsr {
     /// Returns the state of `node`'s replica according to the metadata.
     pub fn of(partition: &Partition, node: NodeId, min_in_sync: i32) -> Self {
         let others = |nodes: &[NodeId]| nodes.iter().copied().filter(|other| *other != node).collect();
@@ -131,12 +130,12 @@ pub enum Health {
 }
 
 impl Health {
-    fn of(standing: &Standing) -> Self {
-        let Role::Leader { in_sync, replicas } = &standing.role else { return Self::Whole };
+    fn of(leader_and_isr: &LeaderAndIsr) -> Self {
+        let Role::Leader { in_sync, replicas } = &leader_and_isr.role else { return Self::Whole };
         match in_sync.len() + 1 {
-            count if count < standing.min_in_sync => Self::UnderMinIsr,
+            count if count < leader_and_isr.min_in_sync => Self::UnderMinIsr,
             _ if in_sync.len() >= replicas.len() => Self::Whole,
-            count if count == standing.min_in_sync => Self::AtMinIsr,
+            count if count == leader_and_isr.min_in_sync => Self::AtMinIsr,
             _ => Self::UnderReplicated,
         }
     }
@@ -174,7 +173,7 @@ pub struct PartitionShared {
     /// Fetches that wait for the log end offset to advance.
     followers: Waiters,
     /// The followers' fetch sessions, which are notified of every change.
-    sessions: Mutex<Vec<Weak<News>>>,
+    sessions: Mutex<Vec<Weak<ChangedPartitions>>>,
     repair: Mutex<Repair>,
     /// An offset that the scrubber should verify ahead of its regular pass; negative if there is none.
     suspect: AtomicI64,
@@ -217,7 +216,7 @@ impl PartitionShared {
         topic_id: TopicId,
         topic: Arc<str>,
         index: PartitionIndex,
-        standing: &Standing,
+        leader_and_isr: &LeaderAndIsr,
         reader: Arc<LogReader>,
         log_dir: Arc<LogDirState>,
     ) -> Self {
@@ -227,11 +226,11 @@ impl PartitionShared {
             index,
             reader,
             log_dir: Mutex::new(log_dir),
-            leader_epoch: AtomicI32::new(standing.epoch.0),
-            leads: AtomicBool::new(standing.leads()),
-            health: AtomicU8::new(Health::of(standing) as u8),
+            leader_epoch: AtomicI32::new(leader_and_isr.epoch.0),
+            leads: AtomicBool::new(leader_and_isr.leads()),
+            health: AtomicU8::new(Health::of(leader_and_isr) as u8),
             lag: AtomicI64::new(0),
-            writer: Mutex::new(standing.writer),
+            writer: Mutex::new(leader_and_isr.writer),
             store_check: Mutex::default(),
             elected_at: AtomicI64::new(i64::MAX),
             is_move_paused: AtomicBool::new(false),
@@ -390,7 +389,7 @@ impl PartitionShared {
         LeaderEpoch(self.leader_epoch.load(Ordering::Acquire))
     }
 
-    /// Sets the leader epoch alone; [`PartitionShared::set_standing`] sets the role too.
+    /// Sets the leader epoch alone; [`PartitionShared::set_leader_and_isr`] sets the role too.
     pub fn set_leader_epoch(&self, epoch: LeaderEpoch) {
         self.leader_epoch.store(epoch.0, Ordering::Release);
     }
@@ -423,11 +422,11 @@ impl PartitionShared {
     }
 
     /// Publishes a new role, leader epoch and ISR state.
-    pub fn set_standing(&self, standing: &Standing) {
-        self.health.store(Health::of(standing) as u8, Ordering::Relaxed);
-        *self.writer.lock() = standing.writer;
-        self.leads.store(standing.leads(), Ordering::Release);
-        self.set_leader_epoch(standing.epoch);
+    pub fn set_leader_and_isr(&self, leader_and_isr: &LeaderAndIsr) {
+        self.health.store(Health::of(leader_and_isr) as u8, Ordering::Relaxed);
+        *self.writer.lock() = leader_and_isr.writer;
+        self.leads.store(leader_and_isr.leads(), Ordering::Release);
+        self.set_leader_epoch(leader_and_isr.epoch);
     }
 
     /// Returns the ISR state; always [`Health::Whole`] on a follower.
@@ -494,7 +493,7 @@ impl PartitionShared {
 
     /// Subscribes a follower's fetch session to this partition's changes. The caller must read the offsets
     /// again afterwards.
-    pub fn watch(&self, changes: &Arc<News>) {
+    pub fn watch(&self, changes: &Arc<ChangedPartitions>) {
         let mut sessions = self.sessions.lock();
         if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(changes)) {
             sessions.push(Arc::downgrade(changes));

@@ -398,14 +398,14 @@ impl Replica {
         if error.is_gone() { Failure::Obsolete } else { error.into() }
     }
 
-    /// Runs `visit` on the log's shard. An error of `visit` takes the log offline.
-    async fn visit<T: Send + 'static>(
+    /// Runs `operation` on the log's shard. An error of `operation` takes the log offline.
+    async fn with_log<T: Send + 'static>(
         &self,
-        visit: impl FnOnce(&mut Log, Now) -> Result<T, storage::Error> + Send + 'static,
+        operation: impl FnOnce(&mut Log, Now) -> Result<T, storage::Error> + Send + 'static,
     ) -> Result<T, Failure> {
         let (sender, receiver) = futures_channel::oneshot::channel();
-        let visit = move |log: &mut Log, now| visit(log, now).map(|result| _ = sender.send(result));
-        self.handle.shard.submit_one(Op::Visit(self.handle.slot, Box::new(visit)));
+        let operation = move |log: &mut Log, now| operation(log, now).map(|result| _ = sender.send(result));
+        self.handle.shard.submit_one(Op::WithLog(self.handle.slot, Box::new(operation)));
         receiver.await.map_err(|_| Failure::Obsolete)
     }
 }

@@ -4,7 +4,7 @@
 //! ```text
 //!  publish(image, delta):  create new logs ─► publish the image ─► release and rename deleted logs
 //! ```
-//! Invariants, for the order in which [`Hosting::publish`] makes changes visible to request handlers:
+//! Invariants, for the order in which [`ReplicaManager::publish`] makes changes visible to request handlers:
 //! - A newly assigned replica is added to the partition table before the image is published, so a request
 //!   that sees the assignment finds the log. The exception is a log that cannot be created, or that may
 //!   already exist in an offline directory: the image is then published without it.
@@ -37,7 +37,7 @@ use storage::log::{Log, LogSpec};
 use storage::log_dir::PartitionDir;
 use storage::remote::Tiering;
 
-use crate::alter_partition_sender::InSync;
+use crate::alter_partition_sender::AlterPartitionManager;
 use crate::broker::{Broker, Random};
 use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionHandle, PartitionShared, Writer};
@@ -71,8 +71,7 @@ pub struct HostedDir {
 pub type CreateLogs = Box<dyn Fn(Vec<LogSpec>, Now) -> Vec<Result<Log, storage::Error>> + Send>;
 
 /// Creates, configures and deletes the replicas of a node.
-#[doc(alias = "ReplicaManager")]
-pub struct Hosting {
+pub struct ReplicaManager {
     broker: Arc<Broker>,
     disk: Arc<dyn Disk>,
     create_logs: CreateLogs,
@@ -95,7 +94,7 @@ pub struct Hosting {
     assignments: Assignments,
     repairs: Repairs,
     /// The AlterPartition requests of this node's leaders.
-    in_sync: Arc<InSync>,
+    alter_partition_manager: Arc<AlterPartitionManager>,
     /// The incarnation id that this process registers with; `None` if it does not register.
     incarnation: Option<Uuid>,
     /// The metadata has this incarnation's registration. Until then, leadership in the metadata belongs to
@@ -128,12 +127,12 @@ struct NewPartition<'a> {
     config: PartitionConfig,
 }
 
-impl Hosting {
+impl ReplicaManager {
     /// Creates an instance without partitions. `dirs` are the online directories. By default, logs are
     /// created sequentially.
     pub fn new(broker: Arc<Broker>, disk: Arc<dyn Disk>, dirs: Vec<HostedDir>, random: Random) -> Self {
         let assignments = Assignments::new(broker.clone());
-        let in_sync = InSync::new(broker.controller().waker());
+        let alter_partition_manager = AlterPartitionManager::new(broker.controller().waker());
         let create_logs: CreateLogs =
             Box::new(|specs, now| specs.into_iter().map(|spec| Log::create(spec, now)).collect());
         Self {
@@ -150,7 +149,7 @@ impl Hosting {
             has_stale_checkpoints: false,
             repairs: Repairs::default(),
             assignments,
-            in_sync,
+            alter_partition_manager,
             incarnation: None,
             is_registered: true,
         }
@@ -178,7 +177,7 @@ impl Hosting {
         self.end_moves(now);
         self.review_if_requested();
         self.assignments.submit(now);
-        self.in_sync.submit(&self.broker, now);
+        self.alter_partition_manager.submit(&self.broker, now);
         self.delete_renamed_dirs(now);
         Ok(())
     }
@@ -199,7 +198,7 @@ impl Hosting {
         let is_registered =
             self.incarnation.is_none_or(|id| own.is_some_and(|broker| broker.incarnation_id == id));
         let is_newly_registered = !std::mem::replace(&mut self.is_registered, is_registered) && is_registered;
-        self.in_sync.set_image(image.clone());
+        self.alter_partition_manager.set_image(image.clone());
         self.apply_broker_configs(&image, delta);
         let before = self.broker.image();
         assert!(before.offset() <= image.offset(), "older metadata would delete the logs of newer topics");
@@ -304,13 +303,13 @@ impl Hosting {
         receiver
     }
 
-    /// Returns when [`Hosting::run`] must be called next, even without events.
+    /// Returns when [`ReplicaManager::run`] must be called next, even without events.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         self.removals
             .first()
             .map(|(at, _)| *at)
             .into_iter()
-            .chain(self.in_sync.next_timeout())
+            .chain(self.alter_partition_manager.next_timeout())
             .chain(self.assignments.next_timeout())
             .min()
     }
@@ -385,8 +384,8 @@ impl Hosting {
         let config = configs.entry(topic.id).or_insert_with(|| self.partition_config(image, topic)).clone();
         // An offline replica stays hosted: a new log in its place would hide its data.
         if let Some(handle) = self.broker.hosted(topic.id, index) {
-            let standing = self.publish_leader_state(&handle.shared, partition, &config);
-            handle.shard.submit_one(Op::Stand(handle.slot, standing));
+            let leader_and_isr = self.publish_leader_state(&handle.shared, partition, &config);
+            handle.shard.submit_one(Op::LeaderAndIsr(handle.slot, leader_and_isr));
             return None;
         }
         let name = TopicPartition::new(topic.name.as_ref(), index.0);
@@ -451,7 +450,7 @@ impl Hosting {
     fn adopt(&mut self, mut log: Log, new: NewPartition<'_>) {
         let NewPartition { topic, index, dir, config } = new;
         let partition = topic.partition(index).expect("the partition is of this topic");
-        let standing = self.leader_state_of(partition, &config);
+        let leader_and_isr = self.leader_state_of(partition, &config);
         let dir = &mut self.dirs[dir];
         dir.partitions += 1;
         let hash = topic.id.0.as_u128() as usize ^ index.0 as usize;
@@ -460,7 +459,7 @@ impl Hosting {
         log.open_tiered(config.tiering);
         let reader = log.reader();
         let (name, state) = (topic.name.clone(), dir.state.clone());
-        let shared = Arc::new(PartitionShared::new(topic.id, name, index, &standing, reader, state));
+        let shared = Arc::new(PartitionShared::new(topic.id, name, index, &leader_and_isr, reader, state));
         self.broker.tiered_storage().into_iter().for_each(|tiers| _ = shared.tiers.set(tiers.clone()));
         let is_tiered = config.tiering.is_some();
         // The partitions of a topic that is created now have nothing in the store.
@@ -469,8 +468,9 @@ impl Hosting {
             shared.advance_store_check(CheckEvent::Required);
         }
         self.repairs.adopt(&shared, !self.is_published);
-        let (config, in_sync) = (config.log, self.in_sync.clone());
-        let adopt = Adopt { slot, log, shared: shared.clone(), config, standing, in_sync };
+        let (config, alter_partition_manager) = (config.log, self.alter_partition_manager.clone());
+        let adopt =
+            Adopt { slot, log, shared: shared.clone(), config, leader_and_isr, alter_partition_manager };
         shard.submit_one(Op::Adopt(Box::new(adopt)));
         let handle = PartitionHandle { shard, slot, shared };
 

@@ -34,7 +34,7 @@ use crate::controller_channel::Submission;
 use crate::dispatch::{self, Permission};
 use crate::fetch::ParkedFetch;
 use crate::handler_context::Call;
-pub use crate::handler_context::Gathered;
+pub use crate::handler_context::ConnectionState;
 use crate::request_context::{ConnectionContext, RequestContext};
 use crate::response_queue::{Replies, Reply, Tickets};
 use crate::shard::ShardOps;
@@ -52,7 +52,7 @@ pub struct BrokerSession {
     ready: VecDeque<Reply>,
     /// Replies may have arrived since the last poll.
     must_poll: bool,
-    gathered: Gathered,
+    connection_state: ConnectionState,
     /// A barrier request that waits for the earlier ones to complete.
     deferred: Option<(RequestHeader, Reader, Frame)>,
     /// The request in flight is a barrier.
@@ -77,7 +77,7 @@ impl BrokerSession {
             tickets: Tickets::default(),
             ready: VecDeque::new(),
             must_poll: false,
-            gathered: Gathered {
+            connection_state: ConnectionState {
                 ops: ShardOps::default(),
                 heard: None,
                 parked: None,
@@ -98,18 +98,18 @@ impl BrokerSession {
 
     /// Sets the principal of the client's verified certificate.
     pub fn authenticate_by_certificate(&mut self, principal: Principal) {
-        self.gathered.log_in(&self.broker, &self.connection, &Login::new(principal), "TLS");
+        self.connection_state.log_in(&self.broker, &self.connection, &Login::new(principal), "TLS");
     }
 
     /// Requires a SASL login before any other request.
     pub fn require_sasl(&mut self, listener: SaslListener, now: Now) {
-        self.gathered.login = Some(Box::new(LoginState::new(listener, now)));
+        self.connection_state.login = Some(Box::new(LoginState::new(listener, now)));
     }
 
     /// Checks that the connection's authentication state allows this request.
     fn admit(&mut self, header: &RequestHeader, permission: Permission, now: Now) -> Result<(), Close> {
-        let (access, caller) = (self.broker.access(), &self.gathered.caller);
-        if let Some(login) = &mut self.gathered.login {
+        let (access, caller) = (self.broker.access(), &self.connection_state.caller);
+        if let Some(login) = &mut self.connection_state.login {
             login
                 .admit(header, now)
                 .inspect_err(|cause| access.audit_login(caller, "SASL", Err(cause)))
@@ -134,13 +134,13 @@ impl BrokerSession {
         now: Now,
     ) {
         if self.broker.quotas().generation() == 0 {
-            self.gathered.throttle = None;
-        } else if self.gathered.is_logged_in()
+            self.connection_state.throttle = None;
+        } else if self.connection_state.is_logged_in()
             && (permission != Permission::BeforeLogin || header.api_key == ApiKey::API_VERSIONS)
         {
-            self.gathered.throttle.get_or_insert_default().on_request(
+            self.connection_state.throttle.get_or_insert_default().on_request(
                 &self.broker,
-                &self.gathered.caller,
+                &self.connection_state.caller,
                 header,
                 size,
                 now.mono,
@@ -149,16 +149,16 @@ impl BrokerSession {
     }
 
     fn muted_until(&self) -> Option<MonoTime> {
-        self.gathered.throttle.as_ref()?.muted_until
+        self.connection_state.throttle.as_ref()?.muted_until
     }
 
     fn login_deadline(&self) -> Option<MonoTime> {
-        self.gathered.login.as_ref()?.deadline
+        self.connection_state.login.as_ref()?.deadline
     }
 
     /// Applies throttling and auditing to the response to the most recent request.
     fn finish_last(&mut self, response: &mut Output) {
-        if let Some(throttle) = &mut self.gathered.throttle {
+        if let Some(throttle) = &mut self.connection_state.throttle {
             throttle.on_response(response);
         }
         if let Some(audited) = self.audited.take() {
@@ -188,7 +188,7 @@ impl BrokerSession {
             ticket: self.tickets.issue(),
             tickets: &mut self.tickets,
             replies: &self.replies,
-            gathered: &mut self.gathered,
+            connection_state: &mut self.connection_state,
             now,
         };
         if self.is_barrier && permission.is_administrative() && self.broker.access().is_auditing() {
@@ -197,7 +197,7 @@ impl BrokerSession {
         let allowed = match permission {
             Permission::OnCluster(operations) => call.rights().cluster_any(operations).inspect(|()| {
                 if operations.contains(&Operation::ClusterAction) {
-                    call.gathered.exempt_from_quotas();
+                    call.connection_state.exempt_from_quotas();
                 }
             }),
             Permission::TokenOwner => {
@@ -238,7 +238,7 @@ impl Session for BrokerSession {
         if let Some(limit) = self.broker.decoded_request_max.get() {
             body.spend(body.allowance().saturating_sub(*limit));
         }
-        if self.gathered.login.as_ref().is_some_and(|login| login.is_raw()) {
+        if self.connection_state.login.as_ref().is_some_and(|login| login.is_raw()) {
             let header = RequestHeader {
                 api_key: ApiKey::SASL_AUTHENTICATE,
                 api_version: 0,
@@ -264,23 +264,24 @@ impl Session for BrokerSession {
     }
 
     fn end_of_input(&mut self, _now: Now) {
-        self.gathered.ops.submit();
+        self.connection_state.ops.submit();
     }
 
     fn advance(&mut self, now: Now) -> Result<(), Close> {
         if self.login_deadline().is_some_and(|at| at <= now.mono) {
             return Err(Close("the login timed out".to_owned()));
         }
-        if let Some(throttle) = &mut self.gathered.throttle {
+        if let Some(throttle) = &mut self.connection_state.throttle {
             throttle.advance(now.mono);
         }
         if self.tickets.next_expiry().is_some_and(|at| at <= now.mono) {
             self.stay_awake();
             self.tickets.expire(now.mono);
         }
-        if let Some(parked) = self.gathered.parked.take() {
+        if let Some(parked) = self.connection_state.parked.take() {
             self.stay_awake();
-            self.gathered.parked = parked.advance(&self.broker, &self.replies, &self.gathered.waker, now);
+            self.connection_state.parked =
+                parked.advance(&self.broker, &self.replies, &self.connection_state.waker, now);
         }
         self.poll_replies();
         if self.tickets.outstanding() == 0
@@ -315,7 +316,7 @@ impl Session for BrokerSession {
         // The last earlier reply has just been sent, so nothing else would wake the connection to start the
         // held request.
         if self.deferred.is_some() && self.tickets.outstanding() == 0 {
-            self.gathered.waker.wake_by_ref();
+            self.connection_state.waker.wake_by_ref();
         }
         None
     }
@@ -332,7 +333,7 @@ impl Session for BrokerSession {
     }
 
     fn next_timeout(&self) -> Option<MonoTime> {
-        let parked = self.gathered.parked.as_ref().map(ParkedFetch::deadline);
+        let parked = self.connection_state.parked.as_ref().map(ParkedFetch::deadline);
         [parked, self.tickets.next_expiry(), self.muted_until(), self.login_deadline()]
             .into_iter()
             .flatten()
@@ -340,7 +341,7 @@ impl Session for BrokerSession {
     }
 
     fn login_frame_max(&self) -> Option<usize> {
-        self.gathered
+        self.connection_state
             .login
             .as_ref()
             .filter(|login| !login.is_established())
@@ -348,11 +349,11 @@ impl Session for BrokerSession {
     }
 
     fn is_timed(&self) -> bool {
-        self.gathered.throttle.as_ref().is_some_and(|throttle| throttle.is_timed())
+        self.connection_state.throttle.as_ref().is_some_and(|throttle| throttle.is_timed())
     }
 
     fn charge(&mut self, time: std::time::Duration, now: Now) {
-        if let Some(throttle) = &self.gathered.throttle {
+        if let Some(throttle) = &self.connection_state.throttle {
             throttle.charge(time, now.mono);
         }
     }
@@ -360,13 +361,13 @@ impl Session for BrokerSession {
 
 impl Drop for BrokerSession {
     fn drop(&mut self) {
-        if let Some(parked) = self.gathered.parked.take() {
+        if let Some(parked) = self.connection_state.parked.take() {
             parked.cancel();
         }
-        if let Some((shares, connection)) = self.broker.shares().zip(self.gathered.share_connection) {
+        if let Some((shares, connection)) = self.broker.shares().zip(self.connection_state.share_connection) {
             shares.disconnected(connection);
         }
-        if let Some((broker, epoch)) = self.gathered.heard {
+        if let Some((broker, epoch)) = self.connection_state.heard {
             self.broker.controller().push(Submission::Silent(broker, epoch));
         }
     }

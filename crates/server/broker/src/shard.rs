@@ -33,16 +33,18 @@ use storage::flush::{SyncJob, Synced};
 use storage::log::Log;
 use storage::write_back::WriteBack;
 
-use crate::alter_partition_sender::InSync;
-use crate::partition::{PartitionShared, Slot, Standing};
+use crate::alter_partition_sender::AlterPartitionManager;
+use crate::partition::{LeaderAndIsr, PartitionShared, Slot};
 
 pub(crate) use appender::origin_of;
-pub use appender::{Appender, CoordinatorPart, MISPLACED, MarkerPart, OnWritten, Outcome, Told, Woken};
+pub use appender::{
+    AppendListener, Appender, CoordinatorPart, MISPLACED, MarkerPart, OnWritten, Outcome, Woken,
+};
 pub use queue::{ShardOps, ShardQueue};
 use replica::HostedReplica;
 pub use replica::{Follow, Followed, MirrorError, MirrorOp, Mirrored, OnFollowed, OnMirrored};
 use transaction_verification::Verifications;
-pub use transaction_verification::{Verdict, Verification};
+pub use transaction_verification::{Verification, VerificationResult};
 pub(crate) use write_state::{CheckEvent, Closed, Comparison, StoreCheck, WriteState};
 
 /// An operation on one partition, or on all partitions of a shard.
@@ -53,7 +55,7 @@ pub enum Op {
     /// transaction.
     AppendInTransaction(Append, Verification),
     /// The transaction coordinator's verification result for a producer.
-    Verified(Slot, Producer, Verdict),
+    Verified(Slot, Producer, VerificationResult),
     /// Notifies the appender when the high watermark reaches the current log end offset.
     AwaitCommit(Slot, Appender),
     /// Calls back when every ISR member's log start offset has reached this offset, or at the deadline.
@@ -63,15 +65,14 @@ pub enum Op {
     /// Changes the log's config.
     Configure(Slot, Arc<LogConfig>),
     /// Applies a new leader, leader epoch or ISR.
-    #[doc(alias = "LeaderAndIsr")]
-    Stand(Slot, Standing),
+    LeaderAndIsr(Slot, LeaderAndIsr),
     /// An fsync has completed.
     Synced(Slot, Synced),
     /// Hands the log back, to be closed or deleted.
     Release(Slot, Box<dyn FnOnce(Log) + Send>),
     /// Runs a closure on the log, such as a step of a compaction. An error takes the log offline. The closure
     /// is dropped if the log is no longer here.
-    Visit(Slot, Visit),
+    WithLog(Slot, LogOperation),
     /// The log's directory has failed.
     TakeOffline(Slot),
     /// A follower has fetched at an offset, in a leader epoch.
@@ -98,9 +99,8 @@ pub enum Op {
 /// The callback of [`Op::AwaitLogStart`].
 pub type OnLogStart = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
-/// The closure of an [`Op::Visit`].
-#[doc(alias = "LogOperation")]
-pub type Visit = Box<dyn FnOnce(&mut Log, Now) -> Result<(), storage::Error> + Send>;
+/// The closure of an [`Op::WithLog`].
+pub type LogOperation = Box<dyn FnOnce(&mut Log, Now) -> Result<(), storage::Error> + Send>;
 
 /// A batch to append.
 pub struct Append {
@@ -125,9 +125,9 @@ pub struct Adopt {
     /// The log's config.
     pub config: Arc<LogConfig>,
     /// The initial leader and ISR state.
-    pub standing: Standing,
+    pub leader_and_isr: LeaderAndIsr,
     /// The leader's AlterPartition sender.
-    pub in_sync: Arc<InSync>,
+    pub alter_partition_manager: Arc<AlterPartitionManager>,
 }
 
 /// The work that a shard leaves to its caller after a run.
@@ -202,7 +202,7 @@ impl Shard {
             Op::AppendInTransaction(append, verification) => {
                 self.append_in_transaction(append, verification, now, effects);
             }
-            Op::Verified(slot, producer, verdict) => self.on_verified(slot, producer, verdict, now, effects),
+            Op::Verified(slot, producer, result) => self.on_verified(slot, producer, result, now, effects),
             Op::AwaitCommit(slot, appender) => match self.get(slot) {
                 Some(replica) => {
                     replica.await_commit(appender);
@@ -238,9 +238,9 @@ impl Shard {
                     self.touch(slot);
                 }
             }
-            Op::Stand(slot, standing) => {
+            Op::LeaderAndIsr(slot, leader_and_isr) => {
                 if let Some(replica) = self.get(slot) {
-                    replica.apply_leader_state(standing, now, effects);
+                    replica.apply_leader_state(leader_and_isr, now, effects);
                     self.touch(slot);
                 }
             }
@@ -276,9 +276,9 @@ impl Shard {
             Op::CheckInSync(lag_ms) => {
                 self.slots.iter_mut().flatten().for_each(|replica| replica.maybe_shrink_isr(lag_ms, now));
             }
-            Op::Visit(slot, visit) => {
+            Op::WithLog(slot, operation) => {
                 if let Some(replica) = self.get(slot) {
-                    replica.visit(visit, now, effects);
+                    replica.with_log(operation, now, effects);
                     let next = replica.next_timeout();
                     next.into_iter().for_each(|at| self.schedule_timeout(at));
                 }

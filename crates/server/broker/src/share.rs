@@ -21,7 +21,7 @@ mod worker;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ::share::coordinator::{Operation, Outcome, ShareCoordinator, Verb};
+use ::share::coordinator::{Operation, Outcome, ShareCoordinator, ShareCoordinatorRequest};
 use ::share::{Key, STATE_TOPIC};
 use base::config::BrokerConfig;
 use base::error_code::ErrorCode;
@@ -101,7 +101,7 @@ impl Shares {
         });
         self.coordinators.queue.submit_one(coordinator_runtime::Event::Decide(
             partition,
-            Verb::Run(key, operation),
+            ShareCoordinatorRequest::Run(key, operation),
             on_reply,
         ));
     }
@@ -145,10 +145,10 @@ impl Shares {
             || ShareCoordinator::new(image.clone(), config.clone()),
             &on_effect,
         );
-        // The last `TellAll` is repeated to coordinators that load later, so it must never be older than
+        // The last `Broadcast` is repeated to coordinators that load later, so it must never be older than
         // their own image.
-        events.push(coordinator_runtime::Event::TellAll(Arc::new(move || {
-            Verb::Configure(image.clone(), config.clone())
+        events.push(coordinator_runtime::Event::Broadcast(Arc::new(move || {
+            ShareCoordinatorRequest::Configure(image.clone(), config.clone())
         })));
         self.coordinators.queue.submit(&mut events);
         self.worker
@@ -167,10 +167,10 @@ fn prune(broker: &Broker, partition: PartitionIndex, offset: Offset) {
     let topic = broker.image().topic_by_name(STATE_TOPIC).map(|topic| topic.id);
     let Some(handle) = topic.and_then(|topic| broker.led(topic, partition).ok()) else { return };
     if handle.shared.reader().ends().log_start < offset {
-        let visit = Box::new(move |log: &mut storage::log::Log, _| match log.advance_log_start(offset) {
+        let operation = Box::new(move |log: &mut storage::log::Log, _| match log.advance_log_start(offset) {
             Err(storage::Error::OutOfRange { .. }) => Ok(()),
             other => other,
         });
-        handle.shard.submit_one(Op::Visit(handle.slot, visit));
+        handle.shard.submit_one(Op::WithLog(handle.slot, operation));
     }
 }

@@ -17,7 +17,7 @@ use metadata::delta::Delta;
 use metadata::features::TRANSACTION_VERSION;
 use metadata::image::Image;
 use protocol::{DecodeError, EncodeError};
-use transactions::{Record, Reply, Settings, TRANSACTIONS_TOPIC, TransactionCoordinator, Verb};
+use transactions::{Record, Reply, Settings, TRANSACTIONS_TOPIC, TransactionCoordinator, TransactionRequest};
 use wire::output::Output;
 
 use crate::broker::Broker;
@@ -45,8 +45,14 @@ pub type TransactionCoordinators = Leading<TransactionCoordinator>;
 
 impl TransactionCoordinators {
     /// Submits an operation to the coordinator of a transactional id.
-    pub(crate) fn submit(&self, image: &Image, id: &str, verb: Verb, on_reply: OnReply<Reply>) {
-        self.queue.submit_one(Event::Decide(Self::partition_of(image, id), verb, on_reply));
+    pub(crate) fn submit(
+        &self,
+        image: &Image,
+        id: &str,
+        operation: TransactionRequest,
+        on_reply: OnReply<Reply>,
+    ) {
+        self.queue.submit_one(Event::Decide(Self::partition_of(image, id), operation, on_reply));
     }
 
     /// Like [`Self::submit`]. If the coordinator needs a new producer id, allocates one and submits the
@@ -54,11 +60,11 @@ impl TransactionCoordinators {
     pub(crate) fn submit_with_producer_id(
         broker: &Arc<Broker>,
         id: &str,
-        verb: impl Fn(Option<ProducerId>) -> Verb + Send + 'static,
+        operation: impl Fn(Option<ProducerId>) -> TransactionRequest + Send + 'static,
         on_reply: OnReply<Reply>,
     ) {
         let (shared_broker, owned_id) = (broker.clone(), id.to_owned());
-        let first = verb(None);
+        let first = operation(None);
         let on_first_reply: OnReply<Reply> = Box::new(move |reply| {
             if reply != Ok(Reply::WantsProducerId) {
                 return on_reply(reply);
@@ -69,7 +75,7 @@ impl TransactionCoordinators {
                     retry_broker.transactions().submit(
                         &retry_broker.image(),
                         &owned_id,
-                        verb(Some(producer_id)),
+                        operation(Some(producer_id)),
                         on_reply,
                     );
                 }
@@ -89,7 +95,7 @@ impl TransactionCoordinators {
             Arc::new(move |partition, effect, now| markers::write(&shared_broker, partition, effect, now));
         let mut events = coordinators.lead(broker, &image, make, &on_effect);
         if delta.features_changed || !delta.configs_changed.is_empty() {
-            events.push(Event::TellAll(Arc::new(move || Verb::Settings(settings))));
+            events.push(Event::Broadcast(Arc::new(move || TransactionRequest::Settings(settings))));
         }
         if !events.is_empty() {
             coordinators.queue.submit(&mut events);

@@ -6,7 +6,7 @@
 //!                 └ each record is applied to a copy of the group at once, so later steps see it
 //! ```
 //! A group is fully defined by its records ([`ConsumerGroup`]), so a new coordinator continues where the old
-//! one stopped. Only timers and [`Upkeep`] are not persisted.
+//! one stopped. Only timers and [`TransientState`] are not persisted.
 //!
 //! Invariants:
 //! - Reconciliation never gives a member a partition that another member of the group is assigned or is still
@@ -49,11 +49,11 @@ pub use describe::describe;
 pub use group::ConsumerGroup;
 pub(crate) use heartbeat::{check, heartbeat, refused};
 pub use regex_subscription::NameExpression;
-pub use transient_state::Upkeep;
+pub use transient_state::TransientState;
 
 use crate::classic::ClassicGroups;
 use crate::coordinator::{Context, Decision, Timer};
-use crate::request::Surroundings;
+use crate::request::CoordinatorContext;
 use crate::{GroupId, MemberId};
 use member::{MemberState, STATIC_LEAVE_EPOCH};
 use settings::Settings;
@@ -102,9 +102,10 @@ impl ConsumerGroup {
 
 /// Whether the consumer protocol is enabled: by `group.coordinator.rebalance.protocols` and by
 /// `group.version`.
-pub fn is_enabled(surroundings: &Surroundings) -> bool {
-    let protocols = &surroundings.config.group_coordinator_rebalance_protocols;
-    protocols.iter().any(|protocol| protocol == "consumer") && surroundings.image.feature(GROUP_VERSION) >= 1
+pub fn is_enabled(coordinator_context: &CoordinatorContext) -> bool {
+    let protocols = &coordinator_context.config.group_coordinator_rebalance_protocols;
+    protocols.iter().any(|protocol| protocol == "consumer")
+        && coordinator_context.image.feature(GROUP_VERSION) >= 1
 }
 
 /// Returns the timers of all members, after an election or a failed append.
@@ -134,12 +135,14 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
 
 pub(crate) fn timer(
     classic: &mut ClassicGroups,
-    upkeep: &mut Upkeep,
+    transient_state: &mut TransientState,
     context: &Context<'_>,
     id: &GroupId,
     timer: ConsumerTimer,
 ) -> Decision {
-    let Some(mut update) = GroupUpdate::find(context, upkeep, id) else { return Decision::nothing() };
+    let Some(mut update) = GroupUpdate::find(context, transient_state, id) else {
+        return Decision::nothing();
+    };
     match timer {
         ConsumerTimer::Resolve => update.resolve_expressions(),
         ConsumerTimer::Session(member) | ConsumerTimer::Join(member) | ConsumerTimer::Sync(member) => {

@@ -12,12 +12,12 @@
 //! record in the log must not cause a panic.
 
 use base::time::{MonoTime, Now};
-use machine::{InTransaction, Soft, Ticket, TimerChange, View};
+use machine::{InTransaction, LeaderState, Ticket, TimerChange, View};
 
 use crate::classic::{ClassicGroups, ClassicTimer};
-use crate::consumer::{self, ConsumerTimer, Upkeep};
+use crate::consumer::{self, ConsumerTimer, TransientState};
 use crate::list::GroupType;
-use crate::request::{Client, Reply, Request, Surroundings, Verb};
+use crate::request::{Client, CoordinatorContext, GroupRequest, Reply, Request};
 use crate::state::Groups;
 use crate::streams::StreamsTimer;
 use crate::{GroupId, MemberId, offsets, share, streams};
@@ -28,9 +28,9 @@ pub(crate) type Decision = machine::Decision<GroupCoordinator>;
 /// The group coordinator of one `__consumer_offsets` partition. It runs on that partition's leader.
 #[derive(Debug)]
 pub struct GroupCoordinator {
-    pub(crate) surroundings: Surroundings,
+    pub(crate) coordinator_context: CoordinatorContext,
     pub(crate) classic: ClassicGroups,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) transient_state: TransientState,
 }
 
 /// A timer of the group coordinator.
@@ -53,7 +53,7 @@ pub enum Timer {
 pub(crate) struct Context<'a> {
     /// The replayed state, including records that are not committed yet.
     pub(crate) groups: &'a Groups,
-    pub(crate) surroundings: &'a Surroundings,
+    pub(crate) coordinator: &'a CoordinatorContext,
     /// The client that sent the request; the default value for a timer.
     pub(crate) client: &'a Client,
     pub(crate) now: Now,
@@ -68,14 +68,14 @@ impl Context<'_> {
 
 impl GroupCoordinator {
     /// Creates a coordinator that is not the leader yet.
-    pub fn new(surroundings: Surroundings) -> Self {
-        let upkeep = Upkeep::new(&surroundings.image);
-        Self { surroundings, classic: ClassicGroups::default(), upkeep }
+    pub fn new(coordinator_context: CoordinatorContext) -> Self {
+        let transient_state = TransientState::new(&coordinator_context.image);
+        Self { coordinator_context, classic: ClassicGroups::default(), transient_state }
     }
 
     /// Returns the current configs and metadata image.
-    pub fn surroundings(&self) -> &Surroundings {
-        &self.surroundings
+    pub fn coordinator_context(&self) -> &CoordinatorContext {
+        &self.coordinator_context
     }
 
     /// Calls a handler with the in-memory state and a [`Context`].
@@ -84,14 +84,15 @@ impl GroupCoordinator {
         view: &View<'_, Groups>,
         now: Now,
         client: &Client,
-        decide: impl FnOnce(&mut ClassicGroups, &mut Upkeep, &Context<'_>) -> T,
+        decide: impl FnOnce(&mut ClassicGroups, &mut TransientState, &Context<'_>) -> T,
     ) -> T {
-        let context = Context { groups: view.hard, surroundings: &self.surroundings, client, now };
-        decide(&mut self.classic, &mut self.upkeep, &context)
+        let context =
+            Context { groups: view.replicated, coordinator: &self.coordinator_context, client, now };
+        decide(&mut self.classic, &mut self.transient_state, &context)
     }
 
     fn next_expiry(&self, now: Now) -> TimerChange<Timer> {
-        let interval_ms = self.surroundings.config.offsets_retention_check_interval_ms;
+        let interval_ms = self.coordinator_context.config.offsets_retention_check_interval_ms;
         TimerChange::Arm(Timer::Expiry, now.mono.plus_ms(interval_ms))
     }
 }
@@ -100,77 +101,90 @@ fn member_timers(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
     [consumer::load, share::load, streams::load].into_iter().flat_map(|load| load(context)).collect()
 }
 
-impl Soft for GroupCoordinator {
-    type Hard = Groups;
-    type Verb = Request;
+impl LeaderState for GroupCoordinator {
+    type Replicated = Groups;
+    type Request = Request;
     type Reply = Reply;
     type Effect = std::convert::Infallible;
     type Timer = Timer;
 
     fn decide(&mut self, view: View<'_, Groups>, now: Now, ticket: Ticket, request: Request) -> Decision {
-        let Request { client, verb } = request;
-        if let Verb::Surroundings { now: surroundings, deleted_topics } = verb {
-            self.upkeep.metadata_changed(&self.surroundings.image, &surroundings.image);
-            self.surroundings = surroundings;
+        let Request { client, body } = request;
+        if let GroupRequest::UpdateContext { now: coordinator_context, deleted_topics } = body {
+            self.transient_state
+                .metadata_changed(&self.coordinator_context.image, &coordinator_context.image);
+            self.coordinator_context = coordinator_context;
             return Decision::write(
-                offsets::delete::deleted_topic_tombstones(view.hard, &deleted_topics),
+                offsets::delete::deleted_topic_tombstones(view.replicated, &deleted_topics),
                 Reply::Done,
             );
         }
-        if let Verb::EndTransaction(marker) = verb {
+        if let GroupRequest::EndTransaction(marker) = body {
             return Decision { in_transaction: InTransaction::End(marker), ..Decision::reply(Reply::Done) };
         }
-        self.with_context(&view, now, &client, |classic, upkeep, context| match verb {
-            Verb::JoinGroup(request)
+        self.with_context(&view, now, &client, |classic, transient_state, context| match body {
+            GroupRequest::JoinGroup(request)
                 if context
                     .groups
                     .type_of(&request.group_id)
                     .is_some_and(|kind| kind != GroupType::Classic) =>
             {
-                consumer::classic_members::join(classic, upkeep, context, ticket, request)
+                consumer::classic_members::join(classic, transient_state, context, ticket, request)
             }
-            Verb::JoinGroup(request) => classic.join(context, ticket, request),
-            Verb::SyncGroup(request) if context.groups.consumer.contains_key(request.group_id.as_str()) => {
-                consumer::classic_members::sync(upkeep, context, request)
+            GroupRequest::JoinGroup(request) => classic.join(context, ticket, request),
+            GroupRequest::SyncGroup(request)
+                if context.groups.consumer.contains_key(request.group_id.as_str()) =>
+            {
+                consumer::classic_members::sync(transient_state, context, request)
             }
-            Verb::SyncGroup(request) => classic.sync(context, ticket, request),
-            Verb::Heartbeat(request) if context.groups.consumer.contains_key(request.group_id.as_str()) => {
-                consumer::classic_members::heartbeat(upkeep, context, request)
+            GroupRequest::SyncGroup(request) => classic.sync(context, ticket, request),
+            GroupRequest::Heartbeat(request)
+                if context.groups.consumer.contains_key(request.group_id.as_str()) =>
+            {
+                consumer::classic_members::heartbeat(transient_state, context, request)
             }
-            Verb::Heartbeat(request) => classic.heartbeat(context, request),
-            Verb::LeaveGroup(request) if context.groups.consumer.contains_key(request.group_id.as_str()) => {
-                consumer::classic_members::leave(classic, upkeep, context, request)
+            GroupRequest::Heartbeat(request) => classic.heartbeat(context, request),
+            GroupRequest::LeaveGroup(request)
+                if context.groups.consumer.contains_key(request.group_id.as_str()) =>
+            {
+                consumer::classic_members::leave(classic, transient_state, context, request)
             }
-            Verb::LeaveGroup(request) => classic.leave(context, request),
-            Verb::ConsumerGroupHeartbeat(request) => consumer::heartbeat(classic, upkeep, context, request),
-            Verb::RestrictedHeartbeat(request, filter) => {
-                let decision = consumer::heartbeat(classic, upkeep, context, request);
+            GroupRequest::LeaveGroup(request) => classic.leave(context, request),
+            GroupRequest::ConsumerGroupHeartbeat(request) => {
+                consumer::heartbeat(classic, transient_state, context, request)
+            }
+            GroupRequest::RestrictedHeartbeat(request, filter) => {
+                let decision = consumer::heartbeat(classic, transient_state, context, request);
                 for timer in &decision.timers {
                     if let TimerChange::Arm(Timer::Consumer(group, ConsumerTimer::Resolve), _) = timer {
-                        upkeep.topic_filters.insert(group.clone(), filter.clone());
+                        transient_state.topic_filters.insert(group.clone(), filter.clone());
                     }
                 }
                 decision
             }
-            Verb::Share(id, verb) => share::decide(upkeep, context, &id, verb),
-            Verb::StreamsGroupHeartbeat(request) => streams::heartbeat(classic, upkeep, context, &request),
-            Verb::OffsetCommit(request) => offsets::commit::commit(classic, context, &request, None),
-            Verb::TxnOffsetCommit(producer, request) => {
+            GroupRequest::Share(id, body) => share::decide(transient_state, context, &id, body),
+            GroupRequest::StreamsGroupHeartbeat(request) => {
+                streams::heartbeat(classic, transient_state, context, &request)
+            }
+            GroupRequest::OffsetCommit(request) => offsets::commit::commit(classic, context, &request, None),
+            GroupRequest::TxnOffsetCommit(producer, request) => {
                 offsets::commit::commit(classic, context, &request, Some(producer))
             }
-            Verb::OffsetFetch(request) => {
+            GroupRequest::OffsetFetch(request) => {
                 let response = offsets::fetch::fetch(context.groups, &request, true);
                 Decision::reply(Reply::OffsetFetch(response))
             }
-            Verb::OffsetDelete(request) => offsets::delete::delete(classic, context, request),
-            Verb::DeleteGroups(ids) => offsets::delete::delete_groups(classic, context, ids),
-            Verb::EndTransaction(_) | Verb::Surroundings { .. } => unreachable!("handled above"),
+            GroupRequest::OffsetDelete(request) => offsets::delete::delete(classic, context, request),
+            GroupRequest::DeleteGroups(ids) => offsets::delete::delete_groups(classic, context, ids),
+            GroupRequest::EndTransaction(_) | GroupRequest::UpdateContext { .. } => {
+                unreachable!("handled above")
+            }
         })
     }
 
     fn elected(&mut self, view: View<'_, Groups>, now: Now) -> Decision {
         let next = self.next_expiry(now);
-        self.upkeep = Upkeep::new(&self.surroundings.image);
+        self.transient_state = TransientState::new(&self.coordinator_context.image);
         self.with_context(&view, now, &Client::default(), |classic, _, context| {
             let mut decision = classic.load(context);
             decision.timers.extend(member_timers(context));
@@ -184,7 +198,7 @@ impl Soft for GroupCoordinator {
     }
 
     fn restored(&mut self, view: View<'_, Groups>, now: Now) -> Decision {
-        self.upkeep.attempts.clear();
+        self.transient_state.attempts.clear();
         self.with_context(&view, now, &Client::default(), |classic, _, context| {
             let mut decision = classic.restore(context);
             decision.timers.extend(member_timers(context));
@@ -194,16 +208,18 @@ impl Soft for GroupCoordinator {
 
     fn timer(&mut self, view: View<'_, Groups>, now: Now, timer: Timer) -> Decision {
         let next = self.next_expiry(now);
-        self.with_context(&view, now, &Client::default(), |classic, upkeep, context| match timer {
+        self.with_context(&view, now, &Client::default(), |classic, transient_state, context| match timer {
             Timer::Expiry => {
                 classic.expire_removed(now.mono);
                 let records = offsets::expire(classic, context);
                 Decision { records, timers: vec![next], ..Decision::nothing() }
             }
             Timer::Classic(group, timer) => classic.timer(context, &group, timer),
-            Timer::Consumer(group, timer) => consumer::timer(classic, upkeep, context, &group, timer),
+            Timer::Consumer(group, timer) => {
+                consumer::timer(classic, transient_state, context, &group, timer)
+            }
             Timer::ShareSession(group, member) => share::expire_session(context, &group, &member),
-            Timer::Streams(group, timer) => streams::timer(upkeep, context, &group, timer),
+            Timer::Streams(group, timer) => streams::timer(transient_state, context, &group, timer),
         })
     }
 }

@@ -30,7 +30,7 @@ mod validation;
 use std::sync::Arc;
 
 pub use coordinator::GroupCoordinator;
-pub use request::{Client, Reply, Request, Verb};
+pub use request::{Client, GroupRequest, Reply, Request};
 pub use state::Groups;
 pub use validation::admit;
 

@@ -27,7 +27,7 @@ use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 
 use crate::GroupId;
-use crate::share::{ShareReply, ShareVerb};
+use crate::share::{ShareGroupRequest, ShareReply};
 use crate::streams::StreamsReply;
 
 /// A request to the group coordinator.
@@ -36,7 +36,7 @@ pub struct Request {
     /// The sender.
     pub client: Client,
     /// The operation and its message.
-    pub verb: Verb,
+    pub body: GroupRequest,
 }
 
 /// The context of a request: its client and API version.
@@ -48,15 +48,14 @@ pub struct Client {
     pub host: Arc<str>,
     /// The version of the request.
     pub api_version: i16,
-    /// A random UUID for generating a member id, if [`Verb::wants_fresh_id`]; otherwise zero.
+    /// A random UUID for generating a member id, if [`GroupRequest::wants_fresh_id`]; otherwise zero.
     pub fresh_id: Uuid,
 }
 
 /// An operation of the group coordinator. Reads of committed state bypass it: see, for example,
 /// [`crate::offsets::fetch`].
 #[derive(Clone, Debug)]
-#[doc(alias = "GroupRequest")]
-pub enum Verb {
+pub enum GroupRequest {
     /// JoinGroup.
     JoinGroup(JoinGroupRequest),
     /// SyncGroup.
@@ -71,7 +70,7 @@ pub enum Verb {
     /// those.
     RestrictedHeartbeat(ConsumerGroupHeartbeatRequest, Arc<dyn TopicFilter>),
     /// A request about a share group.
-    Share(GroupId, ShareVerb),
+    Share(GroupId, ShareGroupRequest),
     /// A StreamsGroupHeartbeat that passed [`crate::streams::validate`].
     StreamsGroupHeartbeat(Box<StreamsGroupHeartbeatRequest>),
     /// OffsetCommit.
@@ -88,15 +87,15 @@ pub enum Verb {
     /// DeleteGroups, with the groups that belong to this partition.
     DeleteGroups(Vec<String>),
     /// The metadata image or the configs have changed.
-    Surroundings {
+    UpdateContext {
         /// The new metadata image and configs.
-        now: Surroundings,
+        now: CoordinatorContext,
         /// The names of the topics that were deleted since the previous update.
         deleted_topics: Vec<String>,
     },
 }
 
-impl Verb {
+impl GroupRequest {
     /// Whether the caller must set [`Client::fresh_id`], because the request has no member id.
     pub fn wants_fresh_id(&self) -> bool {
         match self {
@@ -117,8 +116,7 @@ pub trait TopicFilter: std::fmt::Debug + Send + Sync {
 
 /// The metadata image and configs that the coordinator uses. They are not in `__consumer_offsets`.
 #[derive(Clone, Debug)]
-#[doc(alias = "CoordinatorContext")]
-pub struct Surroundings {
+pub struct CoordinatorContext {
     /// The cluster's metadata.
     pub image: Arc<Image>,
     /// The configs of this broker.
@@ -127,7 +125,7 @@ pub struct Surroundings {
     pub layers: Arc<Layers>,
 }
 
-impl Surroundings {
+impl CoordinatorContext {
     /// A group's configs: its overrides, and otherwise the broker's.
     pub fn group_config(&self, group: &str) -> GroupConfig {
         let overrides = self.image.config(&Resource { kind: ResourceType::Group, name: group.into() });
@@ -141,7 +139,7 @@ impl Surroundings {
     }
 }
 
-/// The coordinator's reply to a [`Verb`].
+/// The coordinator's reply to a [`GroupRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// The response to JoinGroup.

@@ -3,7 +3,7 @@
 //! Partitions are shared, so nothing is revoked and a member moves to its target assignment at once. The
 //! share coordinator stores the partitions' state, but this module never calls it. A [`ShareReply`] tells the
 //! broker to send InitializeShareGroupState or DeleteShareGroupState, and the broker reports the result with
-//! another [`ShareVerb`].
+//! another [`ShareGroupRequest`].
 //!
 //! Invariant: a partition is assigned only after an InitializeShareGroupState has succeeded for it, because
 //! its leader cannot read the state before that. The test
@@ -31,7 +31,7 @@ use metadata::image::Image;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 
-use crate::consumer::Upkeep;
+use crate::consumer::TransientState;
 use crate::coordinator::{Context, Decision, Timer};
 use crate::request::Reply;
 use crate::share_streams_common::GroupDraft;
@@ -46,8 +46,7 @@ pub type Partitions = BTreeSet<(TopicId, PartitionIndex)>;
 /// A request about a share group.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-#[doc(alias = "ShareGroupRequest")]
-pub enum ShareVerb {
+pub enum ShareGroupRequest {
     /// A ShareGroupHeartbeat that passed [`validate`].
     Heartbeat(ShareGroupHeartbeatRequest),
     /// Prepares AlterShareGroupOffsets, and creates the group if necessary.
@@ -65,7 +64,7 @@ pub enum ShareVerb {
     Deleted(Vec<TopicId>),
 }
 
-/// The reply to a [`ShareVerb`]. Each field is set by the verbs that it names.
+/// The reply to a [`ShareGroupRequest`]. Each field is set by the requests that it names.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct ShareReply {
@@ -77,7 +76,7 @@ pub struct ShareReply {
     pub delete: Partitions,
 }
 
-/// Share partitions to initialize. The caller reports the result with [`ShareVerb::Initialized`].
+/// Share partitions to initialize. The caller reports the result with [`ShareGroupRequest::Initialized`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Initialization {
@@ -127,21 +126,30 @@ fn find<'a>(
     }
 }
 
-pub(crate) fn decide(upkeep: &mut Upkeep, context: &Context<'_>, id: &str, verb: ShareVerb) -> Decision {
-    let may_create = match &verb {
-        ShareVerb::Heartbeat(request) => request.member_epoch == 0,
-        other => matches!(other, ShareVerb::BeginReset(_)),
+pub(crate) fn decide(
+    transient_state: &mut TransientState,
+    context: &Context<'_>,
+    id: &str,
+    operation: ShareGroupRequest,
+) -> Decision {
+    let may_create = match &operation {
+        ShareGroupRequest::Heartbeat(request) => request.member_epoch == 0,
+        other => matches!(other, ShareGroupRequest::BeginReset(_)),
     };
     let decided = find(context, id, may_create).and_then(|mut draft| {
         let mut reply = ShareReply::default();
-        match verb {
-            ShareVerb::Heartbeat(request) => reply = draft.heartbeat(upkeep, &request)?,
-            ShareVerb::BeginReset(partitions) => {
-                reply.initialize = Some(draft.begin_reset(upkeep, partitions)?)
+        match operation {
+            ShareGroupRequest::Heartbeat(request) => reply = draft.heartbeat(transient_state, &request)?,
+            ShareGroupRequest::BeginReset(partitions) => {
+                reply.initialize = Some(draft.begin_reset(transient_state, partitions)?)
             }
-            ShareVerb::Initialized { done, is_fenced } => draft.initialized(upkeep, done, is_fenced)?,
-            ShareVerb::BeginDelete(topics) => reply.delete = draft.begin_delete(upkeep, topics)?,
-            ShareVerb::Deleted(topics) => draft.deleted(upkeep, &topics),
+            ShareGroupRequest::Initialized { done, is_fenced } => {
+                draft.initialized(transient_state, done, is_fenced)?
+            }
+            ShareGroupRequest::BeginDelete(topics) => {
+                reply.delete = draft.begin_delete(transient_state, topics)?
+            }
+            ShareGroupRequest::Deleted(topics) => draft.deleted(transient_state, &topics),
         }
         Ok(draft.reply(Reply::Share(Ok(reply))))
     });
@@ -153,7 +161,7 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
     let mut timers = Vec::new();
     for (id, group) in &context.groups.share {
         let at =
-            context.after_ms(heartbeat::session_timeout_ms(context, &context.surroundings.group_config(id)));
+            context.after_ms(heartbeat::session_timeout_ms(context, &context.coordinator.group_config(id)));
         timers.extend(
             group
                 .membership

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use imbl::OrdMap;
-use machine::{Hard, Stamp};
+use machine::{ReplicatedState, Stamp};
 use protocol::group_record::GroupRecord;
 use protocol::records::group_metadata_value::GroupMetadataValue;
 
@@ -106,7 +106,7 @@ impl Groups {
     }
 }
 
-impl Hard for Groups {
+impl ReplicatedState for Groups {
     type Record = GroupRecord;
     type Error = Infallible;
 

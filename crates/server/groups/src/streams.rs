@@ -36,9 +36,9 @@ use protocol::messages::current::streams_group_heartbeat_response::StreamsGroupH
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 
 use crate::classic::ClassicGroups;
-use crate::consumer::Upkeep;
+use crate::consumer::TransientState;
 use crate::coordinator::{Context, Decision, Timer};
-use crate::request::{Reply, Surroundings};
+use crate::request::{CoordinatorContext, Reply};
 use crate::share_streams_common::{GroupDraft, LEAVE_EPOCH};
 use crate::{GroupId, MemberId};
 pub use describe::describe;
@@ -72,10 +72,10 @@ pub enum StreamsTimer {
 }
 
 /// The in-memory state of each group with members. It is not persisted.
-pub(crate) type TransientStates = BTreeMap<GroupId, TransientState>;
+pub(crate) type StreamsTransientStates = BTreeMap<GroupId, StreamsTransientState>;
 
 #[derive(Debug, Default)]
-pub(crate) struct TransientState {
+pub(crate) struct StreamsTransientState {
     is_delayed: bool,
     /// The member that asked to shut the application down.
     shutdown_by: Option<MemberId>,
@@ -86,7 +86,7 @@ pub(crate) struct TransientState {
     resend_at: BTreeMap<MemberId, MonoTime>,
 }
 
-impl TransientState {
+impl StreamsTransientState {
     /// Whether a member has differed from its assignment for a heartbeat interval, so that it may have missed
     /// a response.
     fn is_assignment_overdue(
@@ -106,9 +106,10 @@ impl TransientState {
 }
 
 /// Whether the broker serves streams groups.
-pub fn is_enabled(surroundings: &Surroundings) -> bool {
-    let protocols = &surroundings.config.group_coordinator_rebalance_protocols;
-    protocols.iter().any(|protocol| protocol == "streams") && surroundings.image.feature(STREAMS_VERSION) >= 1
+pub fn is_enabled(coordinator_context: &CoordinatorContext) -> bool {
+    let protocols = &coordinator_context.config.group_coordinator_rebalance_protocols;
+    protocols.iter().any(|protocol| protocol == "streams")
+        && coordinator_context.image.feature(STREAMS_VERSION) >= 1
 }
 
 /// A group's configs, within the broker's bounds.
@@ -124,7 +125,7 @@ struct Settings {
 impl Settings {
     fn of(context: &Context<'_>, id: &str) -> Self {
         let (own, broker): (GroupConfig, _) =
-            (context.surroundings.group_config(id), &context.surroundings.config);
+            (context.coordinator.group_config(id), &context.coordinator.config);
         let within = |value: i32, min: i32, max: i32| value.max(min).min(max);
         Self {
             session_timeout_ms: within(
@@ -152,15 +153,15 @@ impl Settings {
 /// Handles a heartbeat that passed [`validate`].
 pub(crate) fn heartbeat(
     classic: &mut ClassicGroups,
-    upkeep: &mut Upkeep,
+    transient_state: &mut TransientState,
     context: &Context<'_>,
     request: &StreamsGroupHeartbeatRequest,
 ) -> Decision {
     let id = request.group_id.as_str();
     let decided = find(classic, context, id, request.member_epoch == 0).and_then(|mut draft| {
         let reply = match request.member_epoch {
-            LEAVE_EPOCH => draft.leave(upkeep, request)?,
-            _ => draft.heartbeat(upkeep, request)?,
+            LEAVE_EPOCH => draft.leave(transient_state, request)?,
+            _ => draft.heartbeat(transient_state, request)?,
         };
         if let Ok(tombstone) = classic.delete(context.groups, id) {
             draft.decision.records.insert(0, tombstone);
@@ -207,19 +208,26 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
     timers
 }
 
-pub(crate) fn timer(upkeep: &mut Upkeep, context: &Context<'_>, id: &str, timer: StreamsTimer) -> Decision {
+pub(crate) fn timer(
+    transient_state: &mut TransientState,
+    context: &Context<'_>,
+    id: &str,
+    timer: StreamsTimer,
+) -> Decision {
     let Some(group) = context.groups.streams.get(id) else {
-        upkeep.streams.remove(id);
+        transient_state.streams.remove(id);
         return Decision::nothing();
     };
     let mut draft = GroupDraft::new(context, id, group.as_ref().clone());
     let state = |member: &MemberId| group.membership.members.get(member).map(|member| member.state);
     match timer {
-        StreamsTimer::Session(member) if state(&member).is_some() => draft.remove_member(upkeep, &member),
-        StreamsTimer::Rebalance(member) if state(&member) == Some(MemberState::Unrevoked) => {
-            draft.remove_member(upkeep, &member)
+        StreamsTimer::Session(member) if state(&member).is_some() => {
+            draft.remove_member(transient_state, &member)
         }
-        StreamsTimer::InitialDelay => draft.end_initial_delay(upkeep),
+        StreamsTimer::Rebalance(member) if state(&member) == Some(MemberState::Unrevoked) => {
+            draft.remove_member(transient_state, &member)
+        }
+        StreamsTimer::InitialDelay => draft.end_initial_delay(transient_state),
         StreamsTimer::Session(_) | StreamsTimer::Rebalance(_) => {}
     }
     draft.decision

@@ -12,7 +12,7 @@ use metadata::image::Image;
 use protocol::group_record::GroupRecord;
 
 use crate::coordinator::GroupCoordinator;
-use crate::request::{Client, Reply, Request, Surroundings, Verb};
+use crate::request::{Client, CoordinatorContext, GroupRequest, Reply, Request};
 use crate::state::Groups;
 
 /// An elected coordinator, with the records and replies that it has produced.
@@ -35,13 +35,13 @@ impl Harness {
         let configs = required.iter().chain(configs);
         let configs = configs.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let layers = Layers::of_static(configs.collect::<Properties>());
-        let surroundings = Surroundings {
+        let coordinator_context = CoordinatorContext {
             image: Arc::new(image),
             config: Arc::new(layers.broker_config().expect("the test's configs are valid")),
             layers: Arc::new(layers),
         };
         let mut harness = Self {
-            shard: Shard::new(Groups::default(), GroupCoordinator::new(surroundings)),
+            shard: Shard::new(Groups::default(), GroupCoordinator::new(coordinator_context)),
             now: at_mono(MonoTime(0)),
             log: Vec::new(),
             replies: Vec::new(),
@@ -53,7 +53,7 @@ impl Harness {
     }
 
     /// Submits a request and returns its ticket.
-    pub(crate) fn submit(&mut self, api_version: i16, verb: Verb) -> Ticket {
+    pub(crate) fn submit(&mut self, api_version: i16, body: GroupRequest) -> Ticket {
         self.next += 1;
         let ticket = self.next;
         let client = Client {
@@ -62,8 +62,8 @@ impl Harness {
             api_version,
             fresh_id: Uuid::from_u128(u128::from(ticket)),
         };
-        match crate::admit(&client, self.shard.soft().surroundings(), verb) {
-            Ok(verb) => self.step(|shard, now, out| shard.submit(ticket, Request { client, verb }, now, out)),
+        match crate::admit(&client, self.shard.leader_state().coordinator_context(), body) {
+            Ok(body) => self.step(|shard, now, out| shard.submit(ticket, Request { client, body }, now, out)),
             Err(refusal) => self.replies.push((ticket, Ok(*refusal))),
         }
         ticket

@@ -82,8 +82,7 @@ impl Stamp {
 ///
 /// `Clone` must be O(1) (use persistent maps), because the runtime keeps a copy from before each uncommitted
 /// write. The state holds no clock, configuration or metadata image.
-#[doc(alias = "ReplicatedState")]
-pub trait Hard: Clone {
+pub trait ReplicatedState: Clone {
     /// The type of the log's records.
     type Record;
     /// The error of a record that cannot be replayed. The runtime treats it as log corruption.
@@ -99,22 +98,21 @@ pub trait Hard: Clone {
     fn end_transaction(&mut self, _stamp: Stamp, _committed: bool) {}
 
     /// Applies consecutive records, starting at `first`. An override must give the same result as
-    /// [`Hard::replay`] on each.
+    /// [`ReplicatedState::replay`] on each.
     ///
     /// # Errors
-    /// As for [`Hard::replay`].
+    /// As for [`ReplicatedState::replay`].
     fn replay_all(&mut self, first: Stamp, records: &[Self::Record]) -> Result<(), Self::Error> {
         (0..).zip(records).try_for_each(|(index, record)| self.replay(first.plus(index), record))
     }
 }
 
 /// The leader's in-memory state, which is lost on failover, and its request handling.
-#[doc(alias = "LeaderState")]
-pub trait Soft: Sized {
+pub trait LeaderState: Sized {
     /// The replicated state.
-    type Hard: Hard;
+    type Replicated: ReplicatedState;
     /// The request type.
-    type Verb;
+    type Request;
     /// The response type.
     type Reply;
     /// A side effect to run once a decision is committed.
@@ -126,14 +124,14 @@ pub trait Soft: Sized {
     /// defer the reply, keep `ticket` and return it in a later [`Decision::answers`].
     fn decide(
         &mut self,
-        view: View<'_, Self::Hard>,
+        view: View<'_, Self::Replicated>,
         now: Now,
         ticket: Ticket,
-        verb: Self::Verb,
+        request: Self::Request,
     ) -> Decision<Self>;
 
     /// Initializes from the loaded state when this node becomes the leader. The decision's reply is ignored.
-    fn elected(&mut self, view: View<'_, Self::Hard>, now: Now) -> Decision<Self>;
+    fn elected(&mut self, view: View<'_, Self::Replicated>, now: Now) -> Decision<Self>;
 
     /// Clears this state when leadership is lost. Returns the tickets of deferred requests, which then fail
     /// with `NotLeader`.
@@ -141,17 +139,17 @@ pub trait Soft: Sized {
 
     /// Discards in-memory state that depended on failed appends. `view` is the state after the rollback. The
     /// decision's reply is ignored.
-    fn restored(&mut self, view: View<'_, Self::Hard>, now: Now) -> Decision<Self>;
+    fn restored(&mut self, view: View<'_, Self::Replicated>, now: Now) -> Decision<Self>;
 
     /// Handles an expired timer, which is now disarmed. The decision's reply is ignored.
-    fn timer(&mut self, view: View<'_, Self::Hard>, now: Now, timer: Self::Timer) -> Decision<Self>;
+    fn timer(&mut self, view: View<'_, Self::Replicated>, now: Now, timer: Self::Timer) -> Decision<Self>;
 }
 
 /// The read-only state available to a decision.
 #[derive(Debug)]
 pub struct View<'a, H> {
     /// The state after all appended records, committed or not.
-    pub hard: &'a H,
+    pub replicated: &'a H,
     /// The state at the high watermark.
     pub committed: &'a H,
     /// The current leader epoch.
@@ -163,9 +161,9 @@ pub struct View<'a, H> {
 }
 
 /// The result of handling a request, a timer or a leadership event.
-pub struct Decision<S: Soft> {
+pub struct Decision<S: LeaderState> {
     /// The records to append, atomically as one batch.
-    pub records: Vec<<S::Hard as Hard>::Record>,
+    pub records: Vec<<S::Replicated as ReplicatedState>::Record>,
     /// The transaction that the records belong to, or the marker to write.
     pub in_transaction: InTransaction,
     /// The reply. It is sent once all records appended so far, including these, are committed. `None` if the
@@ -188,7 +186,7 @@ pub enum TimerChange<T> {
     Cancel(T),
 }
 
-impl<S: Soft> Decision<S> {
+impl<S: LeaderState> Decision<S> {
     /// Returns a decision with no records and no reply.
     pub fn nothing() -> Self {
         Self {
@@ -207,7 +205,7 @@ impl<S: Soft> Decision<S> {
     }
 
     /// Returns a decision that appends `records` and replies once they are committed.
-    pub fn write(records: Vec<<S::Hard as Hard>::Record>, reply: S::Reply) -> Self {
+    pub fn write(records: Vec<<S::Replicated as ReplicatedState>::Record>, reply: S::Reply) -> Self {
         Self { records, ..Self::reply(reply) }
     }
 }

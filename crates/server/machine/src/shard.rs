@@ -31,7 +31,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use base::ids::{LeaderEpoch, Offset};
 use base::time::{MonoTime, Now};
 
-use crate::contract::{Decision, Hard, InTransaction, Soft, Stamp, Ticket, TimerChange, View};
+use crate::contract::{
+    Decision, InTransaction, LeaderState, ReplicatedState, Stamp, Ticket, TimerChange, View,
+};
 
 #[cfg(test)]
 mod tests;
@@ -50,7 +52,7 @@ pub enum Failure {
 }
 
 /// An action for the caller. Outputs must be executed in the order given.
-pub enum Output<S: Soft> {
+pub enum Output<S: LeaderState> {
     /// Append these records as one batch. Report the outcome with [`Shard::committed_to`] or
     /// [`Shard::append_failed`].
     Append {
@@ -59,7 +61,7 @@ pub enum Output<S: Soft> {
         /// The offset that the first record must get.
         base: Offset,
         /// The records; empty only for a transaction marker.
-        records: Vec<<S::Hard as Hard>::Record>,
+        records: Vec<<S::Replicated as ReplicatedState>::Record>,
         /// The transaction that the records belong to, or the marker to write.
         in_transaction: InTransaction,
     },
@@ -70,9 +72,9 @@ pub enum Output<S: Soft> {
 }
 
 /// The runtime of one state machine.
-pub struct Shard<S: Soft> {
-    soft: S,
-    hard: S::Hard,
+pub struct Shard<S: LeaderState> {
+    leader_state: S,
+    replicated: S::Replicated,
     /// The leader epoch, or `None` while this node is not the leader.
     leading: Option<LeaderEpoch>,
     next_offset: Offset,
@@ -84,17 +86,17 @@ pub struct Shard<S: Soft> {
 }
 
 /// An uncommitted write.
-struct UncommittedWrite<S: Soft> {
+struct UncommittedWrite<S: LeaderState> {
     base: Offset,
     /// The offset after its last record.
     end: Offset,
     /// The state before the write, for committed reads and for rollback.
-    before: S::Hard,
+    before: S::Replicated,
     /// The replies and effects that wait for its commit, in decision order.
     parked: Vec<DeferredReplies<S>>,
 }
 
-struct DeferredReplies<S: Soft> {
+struct DeferredReplies<S: LeaderState> {
     answers: Vec<(Ticket, S::Reply)>,
     effects: Vec<S::Effect>,
     /// When the replies time out. Deadlines do not decrease in decision order.
@@ -106,12 +108,12 @@ struct Timers<T> {
     armed: BTreeMap<T, MonoTime>,
 }
 
-impl<S: Soft> Shard<S> {
+impl<S: LeaderState> Shard<S> {
     /// Returns a shard at offset 0 that is not the leader.
-    pub fn new(hard: S::Hard, soft: S) -> Self {
+    pub fn new(replicated: S::Replicated, leader_state: S) -> Self {
         Self {
-            soft,
-            hard,
+            leader_state,
+            replicated,
             leading: None,
             next_offset: Offset::ZERO,
             high_watermark: Offset::ZERO,
@@ -129,13 +131,13 @@ impl<S: Soft> Shard<S> {
     }
 
     /// Returns the state after all appended records, committed or not.
-    pub fn hard(&self) -> &S::Hard {
-        &self.hard
+    pub fn replicated_state(&self) -> &S::Replicated {
+        &self.replicated
     }
 
     /// Returns the committed state, from which reads are served.
-    pub fn committed(&self) -> &S::Hard {
-        self.writes.front().map_or(&self.hard, |write| &write.before)
+    pub fn committed(&self) -> &S::Replicated {
+        self.writes.front().map_or(&self.replicated, |write| &write.before)
     }
 
     /// Returns the end offset of [`Shard::committed`]. It is below the high watermark while that lies inside
@@ -145,8 +147,8 @@ impl<S: Soft> Shard<S> {
     }
 
     /// Returns the leader's in-memory state.
-    pub fn soft(&self) -> &S {
-        &self.soft
+    pub fn leader_state(&self) -> &S {
+        &self.leader_state
     }
 
     /// Returns the leader epoch, or `None` if this node is not the leader.
@@ -175,16 +177,22 @@ impl<S: Soft> Shard<S> {
     }
 
     /// Consumes the shard and returns its in-memory state, for reuse in a new shard.
-    pub fn into_soft(self) -> S {
-        self.soft
+    pub fn into_leader_state(self) -> S {
+        self.leader_state
     }
 
-    /// Replaces the state with one loaded from the log: `committed` at the high watermark, and `hard` at the
+    /// Replaces the state with one loaded from the log: `committed` at the high watermark, and `replicated` at the
     /// log end offset.
     ///
     /// # Panics
     /// If this node is the leader, or the high watermark exceeds `next_offset`.
-    pub fn load(&mut self, committed: S::Hard, high_watermark: Offset, hard: S::Hard, next_offset: Offset) {
+    pub fn load(
+        &mut self,
+        committed: S::Replicated,
+        high_watermark: Offset,
+        replicated: S::Replicated,
+        next_offset: Offset,
+    ) {
         assert!(self.leading.is_none(), "a leader's state comes from its own writes");
         assert!(high_watermark <= next_offset, "the high watermark is inside the log");
         self.writes.clear();
@@ -197,7 +205,7 @@ impl<S: Soft> Shard<S> {
             };
             self.push_write(write);
         }
-        self.hard = hard;
+        self.replicated = replicated;
         self.high_watermark = high_watermark;
         self.next_offset = next_offset;
     }
@@ -208,8 +216,8 @@ impl<S: Soft> Shard<S> {
         assert!(self.next_offset <= next_offset, "the whole log was loaded");
         self.leading = Some(epoch);
         self.next_offset = next_offset;
-        let (soft, view) = self.split(epoch);
-        let decision = soft.elected(view, now);
+        let (leader_state, view) = self.split(epoch);
+        let decision = leader_state.elected(view, now);
         self.apply(epoch, now, None, decision, out);
     }
 
@@ -218,7 +226,7 @@ impl<S: Soft> Shard<S> {
         if self.leading.take().is_none() {
             return;
         }
-        self.hard = self.committed().clone();
+        self.replicated = self.committed().clone();
         self.next_offset = self.high_watermark;
         self.timers.clear();
         for write in std::mem::take(&mut self.writes) {
@@ -243,24 +251,24 @@ impl<S: Soft> Shard<S> {
 
     /// Fails the requests that the state machine deferred, with `NotLeader`.
     fn fail_deferred(&mut self, out: &mut Vec<Output<S>>) {
-        let kept = self.soft.resigned();
+        let kept = self.leader_state.resigned();
         out.extend(kept.into_iter().map(|ticket| Output::Reply(ticket, Err(Failure::NotLeader))));
     }
 
     /// Applies a change that does not come from a record, to the latest state and to every retained earlier
     /// one.
-    pub fn amend(&mut self, change: impl Fn(&mut S::Hard)) {
-        change(&mut self.hard);
+    pub fn amend(&mut self, change: impl Fn(&mut S::Replicated)) {
+        change(&mut self.replicated);
         self.writes.iter_mut().for_each(|write| change(&mut write.before));
     }
 
     /// Handles a request.
-    pub fn submit(&mut self, ticket: Ticket, verb: S::Verb, now: Now, out: &mut Vec<Output<S>>) {
+    pub fn submit(&mut self, ticket: Ticket, request: S::Request, now: Now, out: &mut Vec<Output<S>>) {
         let Some(epoch) = self.leading else {
             return out.push(Output::Reply(ticket, Err(Failure::NotLeader)));
         };
-        let (soft, view) = self.split(epoch);
-        let decision = soft.decide(view, now, ticket, verb);
+        let (leader_state, view) = self.split(epoch);
+        let decision = leader_state.decide(view, now, ticket, request);
         self.apply(epoch, now, Some(ticket), decision, out);
     }
 
@@ -274,12 +282,12 @@ impl<S: Soft> Shard<S> {
     pub fn replicated(
         &mut self,
         base: Stamp,
-        records: &[<S::Hard as Hard>::Record],
-    ) -> Result<(), <S::Hard as Hard>::Error> {
+        records: &[<S::Replicated as ReplicatedState>::Record],
+    ) -> Result<(), <S::Replicated as ReplicatedState>::Error> {
         assert!(self.leading.is_none(), "a leader does not replicate from another node");
         assert!(self.next_offset <= base.offset, "the log only grows");
-        let before = self.hard.clone();
-        self.hard.replay_all(base, records)?;
+        let before = self.replicated.clone();
+        self.replicated.replay_all(base, records)?;
         self.next_offset = base.offset.plus(records.len() as i64);
         let write = UncommittedWrite { base: base.offset, end: self.next_offset, before, parked: Vec::new() };
         self.push_write(write);
@@ -306,15 +314,15 @@ impl<S: Soft> Shard<S> {
         }
         let Some(first) = self.writes.iter().position(|write| write.base >= base) else { return };
         let lost = self.writes.split_off(first);
-        self.hard = lost[0].before.clone();
+        self.replicated = lost[0].before.clone();
         self.next_offset = lost[0].base;
         let mut failure = Failure::AppendFailed;
         for write in lost {
             write.fail(failure, out);
             failure = Failure::Undone;
         }
-        let (soft, view) = self.split(epoch);
-        let decision = soft.restored(view, now);
+        let (leader_state, view) = self.split(epoch);
+        let decision = leader_state.restored(view, now);
         self.apply(epoch, now, None, decision, out);
     }
 
@@ -352,8 +360,8 @@ impl<S: Soft> Shard<S> {
         while let Some(epoch) = self.leading
             && let Some(timer) = self.timers.pop_due(now.mono)
         {
-            let (soft, view) = self.split(epoch);
-            let decision = soft.timer(view, now, timer);
+            let (leader_state, view) = self.split(epoch);
+            let decision = leader_state.timer(view, now, timer);
             self.apply(epoch, now, None, decision, out);
         }
     }
@@ -366,15 +374,15 @@ impl<S: Soft> Shard<S> {
         self.writes.push_back(write);
     }
 
-    fn split(&mut self, epoch: LeaderEpoch) -> (&mut S, View<'_, S::Hard>) {
+    fn split(&mut self, epoch: LeaderEpoch) -> (&mut S, View<'_, S::Replicated>) {
         let view = View {
-            hard: &self.hard,
-            committed: self.writes.front().map_or(&self.hard, |write| &write.before),
+            replicated: &self.replicated,
+            committed: self.writes.front().map_or(&self.replicated, |write| &write.before),
             epoch,
             next_offset: self.next_offset,
             high_watermark: self.high_watermark,
         };
-        (&mut self.soft, view)
+        (&mut self.leader_state, view)
     }
 
     fn apply(
@@ -408,23 +416,23 @@ impl<S: Soft> Shard<S> {
     fn write(
         &mut self,
         epoch: LeaderEpoch,
-        records: Vec<<S::Hard as Hard>::Record>,
+        records: Vec<<S::Replicated as ReplicatedState>::Record>,
         in_transaction: InTransaction,
         out: &mut Vec<Output<S>>,
     ) {
-        let before = self.hard.clone();
+        let before = self.replicated.clone();
         let base = self.next_offset;
         let stamp = Stamp::new(base, epoch);
         let stamp = match in_transaction {
             InTransaction::No => stamp,
             InTransaction::Of(producer) => stamp.of_producer(producer),
             InTransaction::End(marker) => {
-                self.hard.end_transaction(stamp.of_producer(marker.producer), marker.committed);
+                self.replicated.end_transaction(stamp.of_producer(marker.producer), marker.committed);
                 stamp
             }
         };
         // Records that fail to replay here would also fail on every replica and at every restart.
-        self.hard.replay_all(stamp, &records).expect("a decision's records can be replayed");
+        self.replicated.replay_all(stamp, &records).expect("a decision's records can be replayed");
         let ends = matches!(in_transaction, InTransaction::End(_));
         self.next_offset = base.plus(records.len() as i64 + i64::from(ends));
         self.push_write(UncommittedWrite { base, end: self.next_offset, before, parked: Vec::new() });
@@ -432,7 +440,7 @@ impl<S: Soft> Shard<S> {
     }
 }
 
-impl<S: Soft> UncommittedWrite<S> {
+impl<S: LeaderState> UncommittedWrite<S> {
     fn fail(self, failure: Failure, out: &mut Vec<Output<S>>) {
         // The effects of a rolled-back write are dropped.
         for mut parked in self.parked {
@@ -441,7 +449,7 @@ impl<S: Soft> UncommittedWrite<S> {
     }
 }
 
-impl<S: Soft> DeferredReplies<S> {
+impl<S: LeaderState> DeferredReplies<S> {
     fn release(self, out: &mut Vec<Output<S>>) {
         out.extend(self.effects.into_iter().map(Output::Effect));
         out.extend(self.answers.into_iter().map(|(ticket, reply)| Output::Reply(ticket, Ok(reply))));

@@ -34,7 +34,7 @@ pub(crate) use broker_lifecycle::fence_offline;
 
 use base::ids::{BrokerEpoch, NodeId};
 use base::time::{MonoTime, Now};
-use machine::{Decision, Soft, Ticket, TimerChange, View};
+use machine::{Decision, LeaderState, Ticket, TimerChange, View};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
@@ -48,7 +48,7 @@ use protocol::messages::update_features_response::UpdateFeaturesResponse;
 use protocol::metadata_record::MetadataRecord;
 
 pub use request::{
-    Access, AllowAll, Client, ControllerReply, ControllerRequest, ControllerSettings, ControllerVerb,
+    Access, AllowAll, Client, ControllerReply, ControllerRequest, ControllerRequestBody, ControllerSettings,
     Principal, Random,
 };
 
@@ -124,13 +124,13 @@ impl Controller {
     }
 
     fn brokers<'a>(&self, view: &View<'a, State>) -> Brokers<'a> {
-        Brokers { state: view.hard, next_offset: view.next_offset, defaults: self.defaults }
+        Brokers { state: view.replicated, next_offset: view.next_offset, defaults: self.defaults }
     }
 
     fn configs<'a>(&'a self, view: &View<'a, State>, access: &'a dyn Access) -> configs::AlterConfigs<'a> {
         configs::AlterConfigs {
             access,
-            image: view.hard.image(),
+            image: view.replicated.image(),
             settings: &self.settings,
             local: self.local,
         }
@@ -145,7 +145,7 @@ impl Controller {
     ) -> Decision<Self> {
         let decider = topics::create::CreateTopics {
             now: now.wall,
-            image: view.hard.image(),
+            image: view.replicated.image(),
             settings: &self.settings,
             local: self.local,
             access,
@@ -210,7 +210,9 @@ impl Controller {
     ) -> Decision<Self> {
         let brokers = self.brokers(view);
         let checked = brokers.check_epoch(NodeId(request.broker_id), BrokerEpoch(request.broker_epoch));
-        match checked.and_then(|_| producer_ids::allocate(view.hard.image(), request, view.epoch, now.wall)) {
+        match checked
+            .and_then(|_| producer_ids::allocate(view.replicated.image(), request, view.epoch, now.wall))
+        {
             Ok((record, response)) => {
                 Decision::write(vec![record], ControllerReply::AllocateProducerIds(response))
             }
@@ -250,9 +252,9 @@ impl Controller {
 
     fn run_periodic_elections(&mut self, view: &View<'_, State>, now: Now) -> Decision<Self> {
         self.apply_dynamic_configs(view);
-        let mut records = elect_leaders::elect_uncleanly(view.hard.image(), self.defaults);
+        let mut records = elect_leaders::elect_uncleanly(view.replicated.image(), self.defaults);
         if self.next_balance.is_some_and(|at| at <= now.mono) {
-            records.extend(elect_leaders::balance(view.hard.image(), self.defaults));
+            records.extend(elect_leaders::balance(view.replicated.image(), self.defaults));
             self.schedule_balance(now);
         }
         Decision { records, timers: vec![self.election_timer(now)], ..Decision::nothing() }
@@ -260,7 +262,7 @@ impl Controller {
 
     /// Applies `unclean.leader.election.enable` if it was set dynamically for this node.
     fn apply_dynamic_configs(&mut self, view: &View<'_, State>) {
-        let config = self.settings.layers(view.hard.image(), self.local).broker_config();
+        let config = self.settings.layers(view.replicated.image(), self.local).broker_config();
         self.defaults.unclean = config.is_ok_and(|config| config.unclean_leader_election_enable);
     }
 
@@ -280,9 +282,9 @@ fn write<R>(
     Decision::write(records, reply(response))
 }
 
-impl Soft for Controller {
-    type Hard = State;
-    type Verb = ControllerRequest;
+impl LeaderState for Controller {
+    type Replicated = State;
+    type Request = ControllerRequest;
     type Reply = ControllerReply;
     type Effect = std::convert::Infallible;
     type Timer = ControllerTimer;
@@ -295,24 +297,24 @@ impl Soft for Controller {
         request: ControllerRequest,
     ) -> Decision<Self> {
         self.sessions.set_now(now);
-        let image = view.hard.image();
+        let image = view.replicated.image();
         let requester =
             || request.client.as_ref().map_or_else(Principal::anonymous, |client| client.principal.clone());
-        match &request.verb {
-            ControllerVerb::CreateAcls(body) => write(
+        match &request.body {
+            ControllerRequestBody::CreateAcls(body) => write(
                 acls::create(image, self.has_authorizer, body, self.random.as_mut()),
                 ControllerReply::CreateAcls,
             ),
-            ControllerVerb::DeleteAcls(body) => {
+            ControllerRequestBody::DeleteAcls(body) => {
                 write(acls::delete(image, self.has_authorizer, body), ControllerReply::DeleteAcls)
             }
-            ControllerVerb::AlterClientQuotas(body) => {
+            ControllerRequestBody::AlterClientQuotas(body) => {
                 write(client_quotas::alter(image, body), ControllerReply::AlterClientQuotas)
             }
-            ControllerVerb::AlterUserScramCredentials(body) => {
+            ControllerRequestBody::AlterUserScramCredentials(body) => {
                 write(scram::alter(image, body), ControllerReply::AlterUserScramCredentials)
             }
-            ControllerVerb::CreateDelegationToken(body) => write(
+            ControllerRequestBody::CreateDelegationToken(body) => write(
                 self.tokens.create(
                     image,
                     requester(),
@@ -322,20 +324,20 @@ impl Soft for Controller {
                 ),
                 ControllerReply::CreateDelegationToken,
             ),
-            ControllerVerb::RenewDelegationToken(body) => write(
+            ControllerRequestBody::RenewDelegationToken(body) => write(
                 self.tokens.renew(image, &requester(), body, now.wall),
                 ControllerReply::RenewDelegationToken,
             ),
-            ControllerVerb::ExpireDelegationToken(body) => write(
+            ControllerRequestBody::ExpireDelegationToken(body) => write(
                 self.tokens.expire(image, &requester(), body, now.wall),
                 ControllerReply::ExpireDelegationToken,
             ),
-            ControllerVerb::CreateTopics(body) => {
+            ControllerRequestBody::CreateTopics(body) => {
                 self.create_topics(&view, body, request.access.as_ref(), now)
             }
-            ControllerVerb::DeleteTopics(body) => {
+            ControllerRequestBody::DeleteTopics(body) => {
                 let decider = topics::delete::DeleteTopics {
-                    image: view.hard.image(),
+                    image: view.replicated.image(),
                     settings: &self.settings,
                     access: request.access.as_ref(),
                     api_version: request.api_version,
@@ -343,64 +345,65 @@ impl Soft for Controller {
                 let (records, response) = decider.decide(body);
                 Decision::write(records, ControllerReply::DeleteTopics(response))
             }
-            ControllerVerb::CreatePartitions(body) => {
+            ControllerRequestBody::CreatePartitions(body) => {
                 let decider = topics::create_partitions::CreatePartitions {
-                    image: view.hard.image(),
+                    image: view.replicated.image(),
                     access: request.access.as_ref(),
                     random: self.random.as_mut(),
                 };
                 let (records, response) = decider.decide(body);
                 Decision::write(records, ControllerReply::CreatePartitions(response))
             }
-            ControllerVerb::AlterConfigs(body) => {
+            ControllerRequestBody::AlterConfigs(body) => {
                 let (records, response) = self.configs(&view, request.access.as_ref()).replace(body);
                 Self::write_configs(records, ControllerReply::AlterConfigs(response), now)
             }
-            ControllerVerb::IncrementalAlterConfigs(body) => {
+            ControllerRequestBody::IncrementalAlterConfigs(body) => {
                 let configs = configs::AlterConfigs {
                     access: request.access.as_ref(),
-                    image: view.hard.image(),
+                    image: view.replicated.image(),
                     settings: &self.settings,
                     local: self.local,
                 };
                 let (records, response) = configs.incremental(body, self.random.as_mut(), now.wall);
                 Self::write_configs(records, ControllerReply::IncrementalAlterConfigs(response), now)
             }
-            ControllerVerb::ElectLeaders(body) => {
+            ControllerRequestBody::ElectLeaders(body) => {
                 let (records, response) =
-                    elect_leaders::elect_leaders(view.hard.image(), body, self.defaults);
+                    elect_leaders::elect_leaders(view.replicated.image(), body, self.defaults);
                 Decision::write(records, ControllerReply::ElectLeaders(response))
             }
-            ControllerVerb::AlterReassignments(body) => {
-                let (records, response) = reassignments::alter(view.hard.image(), body, self.defaults);
+            ControllerRequestBody::AlterReassignments(body) => {
+                let (records, response) = reassignments::alter(view.replicated.image(), body, self.defaults);
                 Decision::write(records, ControllerReply::AlterReassignments(response))
             }
-            ControllerVerb::ListReassignments(body) => {
-                let response = reassignments::list(view.hard.image(), body);
+            ControllerRequestBody::ListReassignments(body) => {
+                let response = reassignments::list(view.replicated.image(), body);
                 Decision::reply(ControllerReply::ListReassignments(response))
             }
-            ControllerVerb::DescribeQuorum(_)
-            | ControllerVerb::AddVoter(_)
-            | ControllerVerb::RemoveVoter(_)
-            | ControllerVerb::UpdateVoter(_) => unreachable!("Raft handles these requests"),
-            ControllerVerb::UpdateFeatures(body) => {
-                let (records, response) = self.update_features(view.hard.image(), body, request.api_version);
+            ControllerRequestBody::DescribeQuorum(_)
+            | ControllerRequestBody::AddVoter(_)
+            | ControllerRequestBody::RemoveVoter(_)
+            | ControllerRequestBody::UpdateVoter(_) => unreachable!("Raft handles these requests"),
+            ControllerRequestBody::UpdateFeatures(body) => {
+                let (records, response) =
+                    self.update_features(view.replicated.image(), body, request.api_version);
                 Decision::write(records, ControllerReply::UpdateFeatures(response))
             }
-            ControllerVerb::UnregisterBroker(body) => {
+            ControllerRequestBody::UnregisterBroker(body) => {
                 let (records, response) = self.brokers(&view).unregister(body);
                 self.sessions.end(NodeId(body.broker_id));
                 Decision::write(records, ControllerReply::UnregisterBroker(response))
             }
-            ControllerVerb::RegisterBroker(body) => self.register(&view, body),
-            ControllerVerb::RegisterController(body) => controller_registration::register(&view, body),
-            ControllerVerb::UnregisterController(body) => {
+            ControllerRequestBody::RegisterBroker(body) => self.register(&view, body),
+            ControllerRequestBody::RegisterController(body) => controller_registration::register(&view, body),
+            ControllerRequestBody::UnregisterController(body) => {
                 controller_registration::unregister(&view, self.local, body)
             }
-            ControllerVerb::Heartbeat(body) => self.heartbeat(&view, body),
-            ControllerVerb::AllocateProducerIds(body) => self.allocate_producer_ids(&view, body, now),
-            ControllerVerb::AssignReplicasToDirs(body) => self.assign_replicas(&view, body),
-            ControllerVerb::AlterPartition(body) => {
+            ControllerRequestBody::Heartbeat(body) => self.heartbeat(&view, body),
+            ControllerRequestBody::AllocateProducerIds(body) => self.allocate_producer_ids(&view, body, now),
+            ControllerRequestBody::AssignReplicasToDirs(body) => self.assign_replicas(&view, body),
+            ControllerRequestBody::AlterPartition(body) => {
                 let (records, response) = self.brokers(&view).alter_partitions(body);
                 Decision::write(records, ControllerReply::AlterPartition(response))
             }
@@ -413,9 +416,10 @@ impl Soft for Controller {
     fn elected(&mut self, view: View<'_, State>, now: Now) -> Decision<Self> {
         self.sessions.clear();
         self.sessions.set_now(now);
-        let records = activation::records(view.hard, &self.bootstrap, self.defaults.min_insync_replicas);
+        let records =
+            activation::records(view.replicated, &self.bootstrap, self.defaults.min_insync_replicas);
         let mut timers = Vec::new();
-        for broker in view.hard.published().brokers() {
+        for broker in view.replicated.published().brokers() {
             if broker.id == self.local {
                 let until = now.mono.plus_ms(self.settings.broker_session_timeout_ms);
                 timers.push(TimerChange::Arm(ControllerTimer::Session(broker.id), until));
@@ -444,7 +448,7 @@ impl Soft for Controller {
         let id = match timer {
             ControllerTimer::Session(id) => id,
             ControllerTimer::TokenExpiry => {
-                let records = delegation_tokens::sweep(view.hard.image(), now.wall);
+                let records = delegation_tokens::sweep(view.replicated.image(), now.wall);
                 return Decision {
                     records,
                     timers: self.tokens.next_sweep(now).into_iter().collect(),

@@ -69,7 +69,7 @@ use files::Files;
 pub(crate) use files::io_error;
 pub use follower::Message;
 use inbound_requests::DelayedFetch;
-pub use inbound_requests::OnAnswer;
+pub use inbound_requests::ResponseCallback;
 use snapshots::Snapshots;
 pub use stored_levels::check_stored_levels;
 
@@ -431,7 +431,7 @@ impl MetadataReplica {
                         self.commit(offset);
                     }
                 }
-                quorum::Effect::Cut { epoch, end } => self.truncate(epoch, end, now)?,
+                quorum::Effect::Truncate { epoch, end } => self.truncate(epoch, end, now)?,
                 quorum::Effect::TakeSnapshot(id, bytes) => self.install_snapshot(id, bytes, now)?,
             }
         }
@@ -452,9 +452,9 @@ impl MetadataReplica {
     /// Copies `kraft.version` from the quorum into the image, because no metadata record sets it.
     fn sync_kraft_version(&mut self) {
         let level = self.quorum.history().kraft_version();
-        if self.shard.hard().image().feature(KRAFT_VERSION) != level {
+        if self.shard.replicated_state().image().feature(KRAFT_VERSION) != level {
             self.shard.amend(|state| state.set_kraft_version(level));
-            self.appended = self.shard.hard().image().clone();
+            self.appended = self.shard.replicated_state().image().clone();
         }
     }
 
@@ -520,7 +520,7 @@ impl MetadataReplica {
 
     fn append(&mut self, epoch: LeaderEpoch, base: Offset, records: &[MetadataRecord], now: Now) {
         let end = base.plus(records.len() as i64);
-        let metadata_version = self.shard.hard().image().feature(METADATA_VERSION);
+        let metadata_version = self.shard.replicated_state().image().feature(METADATA_VERSION);
         let staged = encode(epoch, base, records, metadata_version, now.wall).and_then(|batch| {
             let size = batch.len() as u64;
             let staged = self.log.stage(now, epoch, batch, Origin::RaftLeader);
@@ -536,7 +536,7 @@ impl MetadataReplica {
         self.quorum.appended(end);
         let mut delta = Delta::default();
         records.iter().for_each(|record| delta.note(&self.appended, record));
-        self.appended = self.shard.hard().image().clone();
+        self.appended = self.shard.replicated_state().image().clone();
         self.unpublished.push_back(UnpublishedBatch { end, delta, timestamp: now.wall, size });
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use base::ids::{NodeId, Offset};
 use imbl::OrdMap;
-use machine::{Hard, Stamp};
+use machine::{ReplicatedState, Stamp};
 use protocol::metadata_record::MetadataRecord;
 
 use crate::image::{Image, ReplayError};
@@ -55,7 +55,7 @@ impl State {
     }
 }
 
-impl Hard for State {
+impl ReplicatedState for State {
     type Record = MetadataRecord;
     type Error = ReplayError;
 

@@ -15,7 +15,9 @@ use storage::disk::Disk;
 use storage::disk::memory::MemoryDisk;
 use storage::log_dir::LogDir;
 
-use crate::controller::{ControllerReply, ControllerRequest, ControllerSettings, ControllerVerb, Random};
+use crate::controller::{
+    ControllerReply, ControllerRequest, ControllerRequestBody, ControllerSettings, Random,
+};
 use crate::delta::Delta;
 use crate::error::Error;
 use crate::features::{registered, supported};
@@ -128,8 +130,8 @@ impl Harness {
     }
 
     /// Submits a request, runs, and returns the response.
-    pub(crate) fn call(&mut self, verb: ControllerVerb) -> ControllerReply {
-        self.call_as(ControllerRequest::internal(verb))
+    pub(crate) fn call(&mut self, body: ControllerRequestBody) -> ControllerReply {
+        self.call_as(ControllerRequest::internal(body))
     }
 
     pub(crate) fn call_as(&mut self, request: ControllerRequest) -> ControllerReply {
@@ -141,7 +143,7 @@ impl Harness {
 
     pub(crate) fn register(&mut self, broker: i32, incarnation: u128) -> ControllerReply {
         let request = registration(broker, incarnation);
-        self.call(ControllerVerb::RegisterBroker(request))
+        self.call(ControllerRequestBody::RegisterBroker(request))
     }
 
     /// Sends a heartbeat from a broker that is caught up and wants to be unfenced.
@@ -153,7 +155,7 @@ impl Harness {
             current_metadata_offset: image.offset().0,
             ..Default::default()
         };
-        self.call(ControllerVerb::Heartbeat(request))
+        self.call(ControllerRequestBody::Heartbeat(request))
     }
 
     pub(crate) fn image(&mut self) -> Arc<Image> {

@@ -41,7 +41,7 @@ use serde_json::Value;
 use storage::disk::memory::Crash;
 use wire::reader::Reader;
 
-use crate::controller::{AllowAll, ControllerReply, ControllerRequest, ControllerVerb};
+use crate::controller::{AllowAll, ControllerReply, ControllerRequest, ControllerRequestBody};
 use crate::delta::Delta;
 use crate::image::Image;
 use crate::testing::{Harness, registration};
@@ -136,7 +136,7 @@ impl Transcript {
         let mut words = step.split_whitespace();
         let name = words.next().expect("a step has a name");
         let words = Words(words.collect());
-        let verb = match name {
+        let body = match name {
             "open" => return self.open(out),
             "crash" => {
                 self.harness.node = None;
@@ -148,25 +148,25 @@ impl Transcript {
                 self.harness.run();
                 return self.show(out);
             }
-            "register" => ControllerVerb::RegisterBroker(self.registration(&words)),
-            "heartbeat" => ControllerVerb::Heartbeat(self.heartbeat(&words)),
-            "create" => ControllerVerb::CreateTopics(creation(&words)),
-            "delete" => ControllerVerb::DeleteTopics(deletion(&words)),
-            "grow" => ControllerVerb::CreatePartitions(growth(&words)),
-            "alter" => ControllerVerb::IncrementalAlterConfigs(alteration(&words)),
-            "replace" => ControllerVerb::AlterConfigs(replacement(&words)),
-            "producer-ids" => ControllerVerb::AllocateProducerIds(AllocateProducerIdsRequest {
+            "register" => ControllerRequestBody::RegisterBroker(self.registration(&words)),
+            "heartbeat" => ControllerRequestBody::Heartbeat(self.heartbeat(&words)),
+            "create" => ControllerRequestBody::CreateTopics(creation(&words)),
+            "delete" => ControllerRequestBody::DeleteTopics(deletion(&words)),
+            "grow" => ControllerRequestBody::CreatePartitions(growth(&words)),
+            "alter" => ControllerRequestBody::IncrementalAlterConfigs(alteration(&words)),
+            "replace" => ControllerRequestBody::AlterConfigs(replacement(&words)),
+            "producer-ids" => ControllerRequestBody::AllocateProducerIds(AllocateProducerIdsRequest {
                 broker_id: words.first().parse().expect("an id"),
                 broker_epoch: words.number("epoch").expect("an epoch"),
             }),
-            "assign" => ControllerVerb::AssignReplicasToDirs(self.assignment_to_dirs(&words)),
-            "elect" => ControllerVerb::ElectLeaders(election(&words)),
-            "reassign" => ControllerVerb::AlterReassignments(reassignment(&words)),
-            "reassigning" => ControllerVerb::ListReassignments(Default::default()),
-            "in-sync" => ControllerVerb::AlterPartition(self.in_sync(&words)),
+            "assign" => ControllerRequestBody::AssignReplicasToDirs(self.assignment_to_dirs(&words)),
+            "elect" => ControllerRequestBody::ElectLeaders(election(&words)),
+            "reassign" => ControllerRequestBody::AlterReassignments(reassignment(&words)),
+            "reassigning" => ControllerRequestBody::ListReassignments(Default::default()),
+            "in-sync" => ControllerRequestBody::AlterPartition(self.in_sync(&words)),
             other => panic!("no step is called {other}"),
         };
-        let request = ControllerRequest { verb, api_version: 7, access: Arc::new(AllowAll), client: None };
+        let request = ControllerRequest { body, api_version: 7, access: Arc::new(AllowAll), client: None };
         let reply = self.harness.call_as(request);
         self.show(out);
         let _ = writeln!(out, "  {}", describe(&reply));

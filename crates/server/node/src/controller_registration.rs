@@ -4,7 +4,7 @@
 
 use base::ids::NodeId;
 use base::time::{MonoTime, Now};
-use metadata::controller::ControllerVerb;
+use metadata::controller::ControllerRequestBody;
 use metadata::image::{Image, METADATA_VERSION};
 use metadata::record_versions::level;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
@@ -25,12 +25,12 @@ impl ControllerRegistration {
     }
 
     /// Returns the ControllerRegistration request if one is due.
-    pub(crate) fn next_request(&mut self, image: &Image, now: Now) -> Option<ControllerVerb> {
+    pub(crate) fn next_request(&mut self, image: &Image, now: Now) -> Option<ControllerRequestBody> {
         if self.next_at.is_none_or(|at| at > now.mono) || self.is_registered(image) {
             return None;
         }
         self.next_at = None;
-        Some(ControllerVerb::RegisterController(self.request.clone()))
+        Some(ControllerRequestBody::RegisterController(self.request.clone()))
     }
 
     /// Schedules a retry after any response. Only the metadata shows whether the registration succeeded.

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use base::error_code::ErrorCode;
 use base::time::{MonoTime, Now};
-use broker::controller_channel::{Answer, OnReply};
+use broker::controller_channel::{ControllerResponse, OnReply};
 use bytes::Bytes;
 use metadata::controller::{Client, ControllerReply, ControllerRequest};
 use net::peer::PeerError;
@@ -50,7 +50,7 @@ impl ForwardedRequest {
     /// # Errors
     /// INVALID_REQUEST if it cannot be encoded in the client's version.
     pub(crate) fn message(&self) -> Result<Request, ErrorCode> {
-        let body = Request::from(self.request.verb.clone());
+        let body = Request::from(self.request.body.clone());
         let Some(client) = &self.request.client else { return Ok(body) };
         let envelope = EnvelopeRequest {
             request_data: request_data(&body, self.version(&body), client)?,
@@ -70,7 +70,11 @@ impl ForwardedRequest {
 
     /// Returns the result of an attempt, or `None` to retry: the peer was unreachable or not the active
     /// controller, and the deadline has not passed.
-    pub(crate) fn on_response(&mut self, reply: Result<Response, PeerError>, now: Now) -> Option<Answer> {
+    pub(crate) fn on_response(
+        &mut self,
+        reply: Result<Response, PeerError>,
+        now: Now,
+    ) -> Option<ControllerResponse> {
         let reply = match reply {
             Ok(response) => self.read(response),
             Err(error @ PeerError::Unsupported(_)) => {
@@ -104,7 +108,7 @@ impl ForwardedRequest {
         (self.on_reply)(Err(code));
     }
 
-    fn read(&self, response: Response) -> Answer {
+    fn read(&self, response: Response) -> ControllerResponse {
         let response = match response {
             Response::Envelope(envelope)
                 if envelope.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED =>
@@ -118,7 +122,7 @@ impl ForwardedRequest {
                 return Err(envelope.error_code);
             }
             Response::Envelope(envelope) => {
-                let body = Request::from(self.request.verb.clone());
+                let body = Request::from(self.request.body.clone());
                 let (key, version) = (body.api_key(), self.version(&body));
                 read_inner(envelope.response_data.unwrap_or_default(), key, version)?
             }

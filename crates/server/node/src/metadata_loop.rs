@@ -2,8 +2,8 @@
 //! broker, and routes requests to the active controller.
 //!
 //! ```text
-//!  broker ─► ControllerHandle ─► local controller ─► Publish ─► Hosting ─► the broker's image
-//!                          └───► peers ─► remote controller ─► log replicated ─┘
+//!  broker ─► ControllerHandle ─► local controller ─► Publish ─► ReplicaManager ─► the broker's image
+//!                          └───► peers ─► remote controller ─► log replicated ────────┘
 //! ```
 //! It has no thread of its own. The runtime calls [`Metadata::run`] when it is woken or at
 //! [`Metadata::next_timeout`], and executes the fsync that [`Metadata::take_sync`] returns.
@@ -24,13 +24,13 @@ use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId, Offset};
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
-use broker::controller_channel::{Answer as ControllerAnswer, ControllerHandle, OnReply, Submission};
-use broker::inter_broker_requests::Question;
+use broker::controller_channel::{ControllerHandle, ControllerResponse, OnReply, Submission};
+use broker::inter_broker_requests::InterBrokerRequest;
 use broker::lifecycle::{Lifecycle, exit_heartbeat};
 use broker::log_dirs::LogDirs;
 use broker::queue::Queue;
-use broker::replica_manager::Hosting;
-use metadata::controller::{ControllerRequest, ControllerVerb};
+use broker::replica_manager::ReplicaManager;
+use metadata::controller::{ControllerRequest, ControllerRequestBody};
 use metadata::delta::Delta;
 use metadata::image::Image;
 use metadata::node::{Message, MetadataReplica, NodeEffect};
@@ -38,7 +38,7 @@ use net::node_identity::Identity;
 use net::peer::{Call, PeerError};
 use protocol::api::ApiKey;
 use protocol::request::{Request, Response};
-use quorum::Silence;
+use quorum::RequestFailure;
 use storage::flush::{SyncJob, Synced};
 use storage::incarnation::Incarnation;
 
@@ -95,7 +95,7 @@ pub struct Metadata {
 
 /// The components of the broker role.
 struct BrokerComponents {
-    hosting: Hosting,
+    replica_manager: ReplicaManager,
     lifecycle: Lifecycle,
     fetchers: FetcherManager,
 }
@@ -110,9 +110,9 @@ struct LocalRequest {
 /// A response to a request that this node sent.
 pub(crate) enum Event {
     /// The response to this broker's BrokerRegistration or BrokerHeartbeat.
-    Membership(ControllerAnswer),
+    Membership(ControllerResponse),
     /// The response to this controller's ControllerRegistration.
-    Registered(ControllerAnswer),
+    Registered(ControllerResponse),
     /// The response to the Raft request with this number.
     Quorum(u64, Result<Response, PeerError>),
     /// The response to a request forwarded to the active controller.
@@ -128,7 +128,7 @@ pub(crate) struct MetadataParts {
     pub(crate) handle: Arc<ControllerHandle>,
     pub(crate) dirs: Arc<LogDirs>,
     /// The broker role's components; `None` on a controller-only node.
-    pub(crate) member: Option<(Hosting, Lifecycle)>,
+    pub(crate) member: Option<(ReplicaManager, Lifecycle)>,
     /// The controller registration; `None` on a broker-only node.
     pub(crate) registration: Option<ControllerRegistration>,
     /// The inter-broker listener.
@@ -151,7 +151,7 @@ impl Metadata {
             fetcher_threads,
         } = parts;
         let events = Arc::new(Queue::new(handle.waker()));
-        let member = member.map(|(hosting, lifecycle)| {
+        let member = member.map(|(replica_manager, lifecycle)| {
             let template = FetcherTemplate {
                 broker: broker.clone(),
                 dirs: dirs.clone(),
@@ -159,7 +159,7 @@ impl Metadata {
                 listener: listener.clone(),
             };
             BrokerComponents {
-                hosting,
+                replica_manager,
                 lifecycle,
                 fetchers: FetcherManager::new(template, fetcher_threads, handle.waker()),
             }
@@ -275,7 +275,7 @@ impl Metadata {
             self.replica.next_timeout(),
             self.registration.as_ref().and_then(|one| one.next_timeout(&self.broker.image())),
             member.and_then(|member| member.lifecycle.next_timeout()),
-            member.and_then(|member| member.hosting.next_timeout()),
+            member.and_then(|member| member.replica_manager.next_timeout()),
             member.and_then(|member| member.fetchers.next_timeout()),
             self.forwarded.iter().map(|forwarded| forwarded.not_before).min(),
             self.delayed_responses.next_timeout(),
@@ -325,50 +325,50 @@ impl Metadata {
     ///
     /// # Errors
     /// The metadata log could not be fsynced or closed.
-    pub fn close(self, now: Now) -> (Option<Hosting>, Result<(), String>) {
+    pub fn close(self, now: Now) -> (Option<ReplicaManager>, Result<(), String>) {
         let mut replica = self.replica;
         let mut synced = Ok(());
         if let Some(job) = self.sync {
             synced = replica.synced(job.run(), now).map_err(|error| failed(&error));
         }
         let closed = synced.and_then(|()| replica.close(now).map_err(|error| failed(&error)));
-        (self.member.map(|member| member.hosting), closed)
+        (self.member.map(|member| member.replica_manager), closed)
     }
 
     fn on_timers(&mut self, now: Now) -> Result<(), String> {
         let (is_checkpoint, is_retention) = (self.checkpoints.is_due(now), self.retention.is_due(now));
         let (is_expiry, is_isr_shrink) = (self.producer_expiry.is_due(now), self.isr_shrink.is_due(now));
         let registration = self.registration.as_mut();
-        if let Some(verb) = registration.and_then(|one| one.next_request(&self.broker.image(), now)) {
+        if let Some(body) = registration.and_then(|one| one.next_request(&self.broker.image(), now)) {
             let events = self.events.clone();
             let on_reply = Box::new(move |response| events.submit_one(Event::Registered(response)));
-            self.submit(Submission::Active(ControllerRequest::internal(verb), on_reply), now)?;
+            self.submit(Submission::Active(ControllerRequest::internal(body), on_reply), now)?;
         }
         if self.space.is_due(now) {
             self.dirs.check_space(&self.broker);
-            self.member.iter().for_each(|member| member.hosting.reclaim_space());
+            self.member.iter().for_each(|member| member.replica_manager.reclaim_space());
         }
         let Some(member) = &mut self.member else { return Ok(()) };
         if is_retention {
-            member.hosting.maintain();
+            member.replica_manager.maintain();
         }
         if is_isr_shrink {
-            member.hosting.check_in_sync();
+            member.replica_manager.check_in_sync();
         }
         if is_expiry {
-            member.hosting.expire_producers();
+            member.replica_manager.expire_producers();
         }
-        if is_checkpoint && !member.hosting.has_unclaimed() {
+        if is_checkpoint && !member.replica_manager.has_unclaimed() {
             self.dirs.write_checkpoints(&self.broker);
         }
-        member.hosting.run(now)?;
-        member.hosting.rewrite_stale_checkpoints(&|broker| self.dirs.write_checkpoints(broker));
-        member.lifecycle.stay_fenced(member.hosting.has_unreported_losses());
+        member.replica_manager.run(now)?;
+        member.replica_manager.rewrite_stale_checkpoints(&|broker| self.dirs.write_checkpoints(broker));
+        member.lifecycle.stay_fenced(member.replica_manager.has_unreported_losses());
         member.lifecycle.tick(now)?;
-        if let Some(verb) = member.lifecycle.next_request(now) {
+        if let Some(body) = member.lifecycle.next_request(now) {
             let events = self.events.clone();
             let on_reply = Box::new(move |response| events.submit_one(Event::Membership(response)));
-            self.submit(Submission::Active(ControllerRequest::internal(verb), on_reply), now)?;
+            self.submit(Submission::Active(ControllerRequest::internal(body), on_reply), now)?;
         }
         Ok(())
     }
@@ -397,8 +397,8 @@ impl Metadata {
                 self.detector.suspect(|id, watched| (id, watched) == (broker, epoch));
                 Ok(())
             }
-            Submission::Replica(requested, on_answer) => {
-                self.replica.answer(requested, on_answer, now).map_err(|error| failed(&error))
+            Submission::Replica(requested, on_response) => {
+                self.replica.respond_to(requested, on_response, now).map_err(|error| failed(&error))
             }
         }
     }
@@ -411,7 +411,7 @@ impl Metadata {
 
     /// Handles the local controller's reply. On NOT_CONTROLLER the request is forwarded to the new active
     /// controller.
-    fn reply(&mut self, id: u64, response: ControllerAnswer, now: Now) {
+    fn reply(&mut self, id: u64, response: ControllerResponse, now: Now) {
         let LocalRequest { on_reply, retry } =
             self.local_requests.remove(&id).expect("each request gets one reply");
         match retry.filter(|_| response == Err(ErrorCode::NOT_CONTROLLER)) {
@@ -431,9 +431,9 @@ impl Metadata {
         }
         for (id, epoch, endpoint) in self.detector.due_probes(now) {
             let events = self.events.clone();
-            let on_answer = Box::new(move |result| events.submit_one(Event::Probed(id, epoch, result)));
+            let on_response = Box::new(move |result| events.submit_one(Event::Probed(id, epoch, result)));
             let request = Request::ApiVersions(Identity::request());
-            let call = Call { request, deadline: now.mono.plus_ms(self.internal_timeout_ms()), on_answer };
+            let call = Call { request, deadline: now.mono.plus_ms(self.internal_timeout_ms()), on_response };
             self.peers.call(
                 Some(id),
                 (&endpoint.host, endpoint.port),
@@ -482,14 +482,14 @@ impl Metadata {
                         _ => Purpose::Requests,
                     };
                     let (events, deadline) = (self.events.clone(), forwarded.deadline);
-                    let on_answer = Box::new(move |response| {
+                    let on_response = Box::new(move |response| {
                         events.submit_one(Event::Forwarded(Box::new(forwarded), response))
                     });
                     self.peers.call(
                         Some(self.replica.leader().0),
                         (&endpoint.host, endpoint.port),
                         purpose,
-                        Call { request, deadline, on_answer },
+                        Call { request, deadline, on_response },
                     );
                 }
                 Err(code) => forwarded.refuse(code),
@@ -509,7 +509,7 @@ impl Metadata {
             return self.forwarded.push(forwarded);
         };
         let (request, on_reply, _) = forwarded.into_parts();
-        let only_reads = matches!(request.verb, ControllerVerb::DescribeQuorum(_));
+        let only_reads = matches!(request.body, ControllerRequestBody::DescribeQuorum(_));
         if request.client.is_none() || response.is_err() || only_reads {
             return on_reply(response);
         }
@@ -519,11 +519,11 @@ impl Metadata {
     /// Sends the broker's queued requests to other brokers.
     fn send_broker_requests(&mut self, now: Now) {
         let mut requests = Vec::new();
-        self.broker.others().drain(&mut requests);
+        self.broker.inter_broker_requests().drain(&mut requests);
         let image = self.broker.image();
-        for Question { node, request, on_answer } in requests {
+        for InterBrokerRequest { node, request, on_response } in requests {
             let Some(endpoint) = image.broker(node).and_then(|broker| broker.endpoint(&self.listener)) else {
-                on_answer(Err(PeerError::Unreachable(format!("broker {node} is not registered"))));
+                on_response(Err(PeerError::Unreachable(format!("broker {node} is not registered"))));
                 continue;
             };
             let purpose = match request.api_key() {
@@ -538,16 +538,16 @@ impl Metadata {
                 Some(node),
                 (&endpoint.host, endpoint.port),
                 purpose,
-                Call { request, deadline, on_answer },
+                Call { request, deadline, on_response },
             );
         }
     }
 
     /// Sends the Raft requests that are due.
     fn send_raft_requests(&mut self, now: Now) {
-        while let Some(Message { number, to, request }) = self.replica.next_question(now) {
+        while let Some(Message { number, to, request }) = self.replica.next_request(now) {
             let events = self.events.clone();
-            let on_answer = Box::new(move |response| events.submit_one(Event::Quorum(number, response)));
+            let on_response = Box::new(move |response| events.submit_one(Event::Quorum(number, response)));
             let (purpose, max_wait_ms) = match request.api_key() {
                 ApiKey::FETCH | ApiKey::FETCH_SNAPSHOT => (Purpose::MetadataLog, FETCH_MAX_WAIT_MS),
                 _ => (Purpose::Quorum, 0),
@@ -557,7 +557,7 @@ impl Metadata {
                 self.replica.voter_at(&to),
                 (&to.host, to.port),
                 purpose,
-                Call { request, deadline, on_answer },
+                Call { request, deadline, on_response },
             );
         }
     }
@@ -571,7 +571,7 @@ impl Metadata {
                     let member =
                         self.member.as_mut().expect("only a broker sends registrations and heartbeats");
                     let before = self.broker.producer_ids().epoch();
-                    member.lifecycle.on_answer(response, now)?;
+                    member.lifecycle.on_response(response, now)?;
                     let epoch = self.broker.producer_ids().epoch();
                     if epoch != before {
                         self.dirs.note(&Incarnation { epoch: Some(epoch), ids: Vec::new() });
@@ -587,12 +587,12 @@ impl Metadata {
                     let response = response.map_err(|error| {
                         tracing::debug!(%error, "a request to a controller failed");
                         match error {
-                            PeerError::Refused(_) => Silence::Gone,
-                            PeerError::Unsupported(_) => Silence::Unsupported,
-                            PeerError::Unreachable(_) | PeerError::Lost(_) => Silence::Unknown,
+                            PeerError::Refused(_) => RequestFailure::Gone,
+                            PeerError::Unsupported(_) => RequestFailure::Unsupported,
+                            PeerError::Unreachable(_) | PeerError::Lost(_) => RequestFailure::Unknown,
                         }
                     });
-                    self.replica.on_answer(number, response, now).map_err(|error| failed(&error))?;
+                    self.replica.on_response(number, response, now).map_err(|error| failed(&error))?;
                 }
                 Event::Probed(id, epoch, result) => {
                     if self.detector.on_probe(id, epoch, &result, now) && self.replica.is_active() {
@@ -618,9 +618,9 @@ impl Metadata {
         if self.replica.is_current() {
             member.lifecycle.published(&image);
         }
-        member.hosting.delete_obsolete(&image, || self.replica.deleted_topics(), now);
+        member.replica_manager.delete_obsolete(&image, || self.replica.deleted_topics(), now);
         let dirs = &self.dirs;
-        member.hosting.publish(image.clone(), &delta, now, |broker| dirs.write_checkpoints(broker));
+        member.replica_manager.publish(image.clone(), &delta, now, |broker| dirs.write_checkpoints(broker));
         member.fetchers.published(&image, delta);
     }
 }

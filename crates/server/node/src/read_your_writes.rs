@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 use base::ids::Offset;
 use base::time::{MonoTime, Now};
-use broker::controller_channel::{Answer, OnReply, Submission, describe_high_watermark};
+use broker::controller_channel::{ControllerResponse, OnReply, Submission, describe_high_watermark};
 
 /// The maximum delay of a response.
 const DELAY_MS_MAX: i64 = 2000;
@@ -27,7 +27,7 @@ const DELAY_MS_MAX: i64 = 2000;
 pub(crate) struct DelayedResponses(Vec<DelayedResponse>);
 
 struct DelayedResponse {
-    response: Answer,
+    response: ControllerResponse,
     on_reply: OnReply,
     /// The controller's high watermark after it responded, once known.
     committed: Arc<OnceLock<Offset>>,
@@ -36,7 +36,7 @@ struct DelayedResponse {
 
 impl DelayedResponses {
     /// Delays a response. Returns the DescribeQuorum request to send to the active controller.
-    pub(crate) fn delay(&mut self, response: Answer, on_reply: OnReply, now: Now) -> Submission {
+    pub(crate) fn delay(&mut self, response: ControllerResponse, on_reply: OnReply, now: Now) -> Submission {
         let (committed, deadline) = (Arc::new(OnceLock::new()), now.mono.plus_ms(DELAY_MS_MAX));
         self.0.push(DelayedResponse { response, on_reply, committed: committed.clone(), deadline });
         describe_high_watermark(move |offset| _ = committed.set(offset.unwrap_or(Offset::ZERO)))

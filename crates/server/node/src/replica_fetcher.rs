@@ -11,7 +11,7 @@
 //!   response, because the fetch offset would not be the final log end offset (a debug assertion).
 //! - No Fetch lists a partition before its shard has applied the follower role: until then, the shard may
 //!   still write batches that it accepted as the leader.
-//! - After a shard reports a truncation (`Followed::Cut`), `Fetcher::run` in `fetcher_manager` tries to
+//! - After a shard reports a truncation (`Followed::Truncated`), `Fetcher::run` in `fetcher_manager` tries to
 //!   rewrite the checkpoint files before the next Fetch. Otherwise the old recovery point would mark the
 //!   records appended next as fsynced. A failed write is reported to its log directory, and the fetcher
 //!   continues. A response that moves an empty log back to its first batch (`Log::begin_with`) is appended
@@ -337,9 +337,9 @@ impl ReplicaFetcher {
             leader.is_fetch_in_flight = true;
             leader.next_at = now.mono;
             let (events, id) = (self.events.clone(), *id);
-            let on_answer = Box::new(move |response| submit(&events, id, Completion::Fetched(response)));
+            let on_response = Box::new(move |response| submit(&events, id, Completion::Fetched(response)));
             let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
-            let call = Call { request: Request::Fetch(request), deadline, on_answer };
+            let call = Call { request: Request::Fetch(request), deadline, on_response };
             peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
         }
     }
@@ -392,14 +392,14 @@ impl ReplicaFetcher {
             Completion::Applied(replica, followed) => {
                 leader.pending_operations -= 1;
                 self.pending_on_shard.remove(&replica);
-                self.was_truncated |= followed == Followed::Cut;
+                self.was_truncated |= followed == Followed::Truncated;
                 if followed == Followed::Refused {
                     leader.delay(replica, backoff);
                 } else if let Some(partition) = leader.partitions.get_mut(&replica) {
                     partition.failures = 0;
                 }
                 if let Some(next) = self.followed.get(&replica).and_then(|id| self.leaders.get_mut(id))
-                    && (followed == Followed::Cut || !next.partitions[&replica].is_listed)
+                    && (followed == Followed::Truncated || !next.partitions[&replica].is_listed)
                 {
                     next.session.mark(replica);
                 }
@@ -421,7 +421,7 @@ impl ReplicaFetcher {
             ErrorCode::NONE if data.diverging_epoch.end_offset >= 0 => {
                 let epoch = LeaderEpoch(data.diverging_epoch.epoch);
                 let end = Offset(data.diverging_epoch.end_offset);
-                self.apply(id, replica, Follow::Cut { epoch, end });
+                self.apply(id, replica, Follow::Truncate { epoch, end });
             }
             ErrorCode::NONE => {
                 let Ok(batches) =
@@ -517,11 +517,11 @@ impl ReplicaFetcher {
             ..ListOffsetsRequest::default()
         };
         let events = self.events.clone();
-        let on_answer = Box::new(move |response| {
+        let on_response = Box::new(move |response| {
             submit(&events, id, Completion::Offset(replica, timestamp, response));
         });
         let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
-        let call = Call { request: Request::ListOffsets(request), deadline, on_answer };
+        let call = Call { request: Request::ListOffsets(request), deadline, on_response };
         peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
     }
 
@@ -551,13 +551,13 @@ impl ReplicaFetcher {
             partition.handle.shared.reader().start_of_epoch(LeaderEpoch(partition.epoch.0.saturating_add(1)))
         {
             return match is_registered {
-                true => self.apply(id, replica, Follow::CutAt(start)),
+                true => self.apply(id, replica, Follow::TruncateTo(start)),
                 false => self.leaders.entry(id).or_default().delay(replica, now.mono.plus_ms(100)),
             };
         }
         match timestamp {
             // The leader's log is shorter only after an unclean leader election.
-            LATEST if offset < own => self.apply(id, replica, Follow::CutAt(offset)),
+            LATEST if offset < own => self.apply(id, replica, Follow::TruncateTo(offset)),
             LATEST => self.list_offset(id, replica, EARLIEST, peers, now),
             _ if offset > own => self.apply(id, replica, Follow::BeginAt(offset)),
             // The fetch offset is back within the leader's range. Fetch again.

@@ -11,7 +11,7 @@ use broker::broker::Broker;
 use broker::controller_channel::ControllerHandle;
 use broker::lifecycle::Lifecycle;
 use broker::log_dirs::{Found, LogDirs};
-use broker::replica_manager::{HostedDir, Hosting};
+use broker::replica_manager::{HostedDir, ReplicaManager};
 use metadata::image::Image;
 use metadata::node::MetadataReplica;
 use protocol::messages::broker_registration_request::Listener;
@@ -82,14 +82,14 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let member = match config.roles.broker {
         true => {
             dirs.audit(&found).map_err(|error| error.to_string())?;
-            let mut hosting = hosting(&broker, disk, &dirs, found, host)?;
+            let mut replica_manager = replica_manager(&broker, disk, &dirs, found, host)?;
             let registration = settings::registration(config, &dirs, listeners, &random);
-            hosting.lead_only_as(registration.incarnation_id);
+            replica_manager.lead_only_as(registration.incarnation_id);
             let previous = dirs.previous();
             dirs.note(&previous.followed_by(registration.incarnation_id));
             let mut lifecycle = Lifecycle::new(broker.clone(), registration, previous.clone());
             lifecycle.succeed(dirs.predecessor());
-            Some((hosting, lifecycle))
+            Some((replica_manager, lifecycle))
         }
         false => None,
     };
@@ -114,21 +114,21 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     Ok(Node { broker, dirs, metadata: Metadata::new(parts, host.now()) })
 }
 
-fn hosting(
+fn replica_manager(
     broker: &Arc<Broker>,
     disk: Arc<dyn Disk>,
     dirs: &LogDirs,
     found: Found,
     host: &mut impl Host,
-) -> Result<Hosting, String> {
+) -> Result<ReplicaManager, String> {
     let mut hosted = Vec::new();
     for (index, dir) in dirs.online().enumerate() {
         hosted.push(HostedDir::new(dir.clone(), host.start_shards(index)?));
     }
-    let mut hosting = Hosting::new(broker.clone(), disk, hosted, host.random());
-    hosting.follow_audit(dirs);
-    hosting.create_logs_with(host.create_logs());
-    found.logs.into_iter().for_each(|log| hosting.found(log));
-    hosting.found_futures(found.futures);
-    Ok(hosting)
+    let mut replica_manager = ReplicaManager::new(broker.clone(), disk, hosted, host.random());
+    replica_manager.follow_audit(dirs);
+    replica_manager.create_logs_with(host.create_logs());
+    found.logs.into_iter().for_each(|log| replica_manager.found(log));
+    replica_manager.found_futures(found.futures);
+    Ok(replica_manager)
 }

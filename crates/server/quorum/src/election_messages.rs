@@ -1,5 +1,5 @@
 //! Converts the election RPCs (Vote, BeginQuorumEpoch, EndQuorumEpoch) between Kafka's messages and
-//! [`Question`] and [`Answer`]. The election rules are in `vote` and `role`.
+//! [`RaftRequest`] and [`RaftResponse`]. The election rules are in `vote` and `role`.
 
 use base::error_code::ErrorCode;
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset};
@@ -7,11 +7,13 @@ use protocol::messages::begin_quorum_epoch_request::{self as begin, BeginQuorumE
 use protocol::messages::begin_quorum_epoch_response as begin_response;
 use protocol::messages::end_quorum_epoch_request::{self as end, EndQuorumEpochRequest};
 use protocol::messages::end_quorum_epoch_response as end_response;
-use protocol::messages::vote_request::{self, VoteRequest};
+use protocol::messages::vote_request;
 use protocol::messages::vote_response;
 
-use crate::fetch_messages::{Answer, Asked, Asker, Leadership, Payload, Question, TOPIC, check_cluster};
-use crate::vote::Ballot;
+use crate::fetch_messages::{
+    InboundRequest, Leadership, Payload, RaftRequest, RaftResponse, RequestSender, TOPIC, check_cluster,
+};
+use crate::vote::VoteRequest;
 use crate::voters::{Endpoint, ReplicaKey};
 
 /// Returns the key of the voter that a request is addressed to, or `None` if the request omits it.
@@ -19,7 +21,7 @@ fn voter(id: i32, directory: base::uuid::Uuid) -> Option<ReplicaKey> {
     (id >= 0).then(|| ReplicaKey::new(NodeId(id), DirectoryId(directory)))
 }
 
-pub(crate) fn vote_request(vote: Ballot, sender: &Asker) -> VoteRequest {
+pub(crate) fn vote_request(vote: VoteRequest, sender: &RequestSender) -> vote_request::VoteRequest {
     let partition = vote_request::PartitionData {
         partition_index: 0,
         replica_epoch: vote.epoch.0,
@@ -31,7 +33,7 @@ pub(crate) fn vote_request(vote: Ballot, sender: &Asker) -> VoteRequest {
         pre_vote: vote.is_pre_vote,
     };
     let topic = vote_request::TopicData { topic_name: TOPIC.to_owned(), partitions: vec![partition] };
-    VoteRequest {
+    vote_request::VoteRequest {
         cluster_id: Some(sender.cluster_id.clone()),
         voter_id: vote.voter.map_or(NodeId::NONE, |voter| voter.id).0,
         topics: vec![topic],
@@ -42,7 +44,7 @@ pub(crate) fn begin_request(
     epoch: LeaderEpoch,
     recipient: Option<ReplicaKey>,
     endpoint: Option<Endpoint>,
-    sender: &Asker,
+    sender: &RequestSender,
 ) -> BeginQuorumEpochRequest {
     let partition = begin::PartitionData {
         partition_index: 0,
@@ -63,7 +65,7 @@ pub(crate) fn end_request(
     epoch: LeaderEpoch,
     successors: &[ReplicaKey],
     endpoint: Option<Endpoint>,
-    sender: &Asker,
+    sender: &RequestSender,
 ) -> EndQuorumEpochRequest {
     let candidate = |key: &ReplicaKey| end::ReplicaInfo {
         candidate_id: key.id.0,
@@ -84,11 +86,11 @@ pub(crate) fn end_request(
     }
 }
 
-impl Asked {
+impl InboundRequest {
     /// Returns an inbound request without fetch limits.
-    fn without_limits(question: Question, id: i32, directory: base::uuid::Uuid) -> Self {
+    fn without_limits(body: RaftRequest, id: i32, directory: base::uuid::Uuid) -> Self {
         let key = ReplicaKey::new(NodeId(id), DirectoryId(directory));
-        Self { question, key, max_wait_ms: 0, max_bytes: 0 }
+        Self { body, key, max_wait_ms: 0, max_bytes: 0 }
     }
 
     /// Validates and converts a Vote request.
@@ -96,7 +98,7 @@ impl Asked {
     /// # Errors
     /// INCONSISTENT_CLUSTER_ID if the cluster id differs. INVALID_REQUEST if the request is not for exactly
     /// the metadata partition, or has an invalid id, epoch or offset.
-    pub fn from_vote(request: &VoteRequest, cluster_id: &str) -> Result<Self, ErrorCode> {
+    pub fn from_vote(request: &vote_request::VoteRequest, cluster_id: &str) -> Result<Self, ErrorCode> {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
         let [partition] = &topic.partitions[..] else { return Err(ErrorCode::INVALID_REQUEST) };
@@ -112,20 +114,24 @@ impl Asked {
         if !is_valid {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let vote = Ballot {
+        let vote = VoteRequest {
             epoch: LeaderEpoch(epoch),
             voter: voter(request.voter_id, partition.voter_directory_id),
             log_end: Offset(partition.last_offset),
             last_epoch: LeaderEpoch(last_epoch),
             is_pre_vote: partition.pre_vote,
         };
-        Ok(Self::without_limits(Question::Vote(vote), partition.replica_id, partition.replica_directory_id))
+        Ok(Self::without_limits(
+            RaftRequest::Vote(vote),
+            partition.replica_id,
+            partition.replica_directory_id,
+        ))
     }
 
     /// Validates and converts a BeginQuorumEpoch request.
     ///
     /// # Errors
-    /// As for [`Asked::from_vote`].
+    /// As for [`InboundRequest::from_vote`].
     pub fn from_begin(request: &BeginQuorumEpochRequest, cluster_id: &str) -> Result<Self, ErrorCode> {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
@@ -135,7 +141,7 @@ impl Asked {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let endpoint = request.leader_endpoints.first();
-        let body = Question::BeginEpoch {
+        let body = RaftRequest::BeginEpoch {
             epoch: LeaderEpoch(partition.leader_epoch),
             voter: voter(request.voter_id, partition.voter_directory_id),
             endpoint: endpoint.map(|one| Endpoint {
@@ -150,7 +156,7 @@ impl Asked {
     /// Validates and converts an EndQuorumEpoch request.
     ///
     /// # Errors
-    /// As for [`Asked::from_vote`].
+    /// As for [`InboundRequest::from_vote`].
     pub fn from_end(request: &EndQuorumEpochRequest, cluster_id: &str) -> Result<Self, ErrorCode> {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
@@ -168,7 +174,7 @@ impl Asked {
             successors.extend(ids.map(|id| ReplicaKey::new(NodeId(*id), DirectoryId::default())));
         }
         let endpoint = request.leader_endpoints.first();
-        let body = Question::EndEpoch {
+        let body = RaftRequest::EndEpoch {
             epoch: LeaderEpoch(partition.leader_epoch),
             successors,
             endpoint: endpoint.map(|one| Endpoint {
@@ -184,7 +190,7 @@ impl Asked {
 /// Defines the conversions of an election response. The three differ only in Vote's `vote_granted`.
 macro_rules! response_conversions {
     ($module:ident :: $response:ident, $from:ident, $to:ident, $read:expr $(, $field:ident = $write:expr)?) => {
-        impl Answer {
+        impl RaftResponse {
             pub(crate) fn $from(response: $module::$response) -> Result<Self, String> {
                 if response.error_code != ErrorCode::NONE {
                     return Ok(Self::refusal(response.error_code));

@@ -1,4 +1,4 @@
-//! The requests ([`Question`]) and responses ([`Answer`]) between replicas of the metadata log, and their
+//! The requests ([`RaftRequest`]) and responses ([`RaftResponse`]) between replicas of the metadata log, and their
 //! conversion from and to Kafka's Fetch and FetchSnapshot messages.
 //!
 //! Every message is for the single partition `__cluster_metadata-0`. Inbound requests for any other are
@@ -12,7 +12,7 @@ use protocol::request::{Request, Response};
 use wire::piece::Piece;
 
 use crate::snapshot::SnapshotId;
-use crate::vote::Ballot;
+use crate::vote::VoteRequest;
 use crate::voters::{Endpoint, ReplicaKey, Voter};
 use crate::{election_messages, voter_change_messages};
 
@@ -21,8 +21,7 @@ pub const TOPIC: &str = "__cluster_metadata";
 
 /// A Raft request from one replica to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias = "RaftRequest")]
-pub enum Question {
+pub enum RaftRequest {
     /// Fetch: requests the batches from `offset` on.
     Fetch {
         /// The sender's current leader epoch.
@@ -44,7 +43,7 @@ pub enum Question {
         position: u64,
     },
     /// Vote: requests a vote or a pre-vote.
-    Vote(Ballot),
+    Vote(VoteRequest),
     /// BeginQuorumEpoch: the sender is the leader of `epoch`.
     BeginEpoch {
         /// The sender's leader epoch.
@@ -80,8 +79,7 @@ pub enum Question {
 
 /// The sender's identity and fetch limits, added to each outbound request.
 #[derive(Clone, Debug)]
-#[doc(alias = "RequestSender")]
-pub struct Asker {
+pub struct RequestSender {
     /// The cluster id. A recipient in another cluster rejects the request.
     pub cluster_id: String,
     /// The sender's replica key.
@@ -105,10 +103,9 @@ pub struct Leadership {
     pub endpoint: Option<Endpoint>,
 }
 
-/// The response to a [`Question`].
+/// The response to a [`RaftRequest`].
 #[derive(Clone, Debug, PartialEq)]
-#[doc(alias = "RaftResponse")]
-pub struct Answer {
+pub struct RaftResponse {
     /// The error code and the current leader.
     pub leadership: Leadership,
     /// The response body, which is empty on an error.
@@ -153,9 +150,9 @@ pub enum Payload {
     Versions((i16, i16)),
 }
 
-impl Question {
+impl RaftRequest {
     /// Returns the Kafka request message.
-    pub fn to_request(self, sender: &Asker) -> Request {
+    pub fn to_request(self, sender: &RequestSender) -> Request {
         let directory = sender.key.directory.0;
         match self {
             Self::Fetch { epoch, offset, last_epoch, high_watermark } => {
@@ -227,7 +224,7 @@ impl Question {
     }
 }
 
-impl Answer {
+impl RaftResponse {
     /// Converts a Kafka response message.
     ///
     /// # Errors
@@ -328,10 +325,9 @@ impl Leadership {
 
 /// A validated inbound request from another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias = "InboundRequest")]
-pub struct Asked {
+pub struct InboundRequest {
     /// The request.
-    pub question: Question,
+    pub body: RaftRequest,
     /// The sender's replica key.
     pub key: ReplicaKey,
     /// How long the response may be delayed, in ms.
@@ -340,7 +336,7 @@ pub struct Asked {
     pub max_bytes: usize,
 }
 
-impl Asked {
+impl InboundRequest {
     /// Validates and converts a Fetch request.
     ///
     /// # Errors
@@ -362,7 +358,7 @@ impl Asked {
         let id = request.replica_id.max(request.replica_state.replica_id);
         let known = |offset: i64| (0..i64::MAX).contains(&offset).then_some(Offset(offset));
         Ok(Self {
-            question: Question::Fetch {
+            body: RaftRequest::Fetch {
                 epoch: LeaderEpoch(partition.current_leader_epoch),
                 offset: Offset(partition.fetch_offset),
                 last_epoch: LeaderEpoch(partition.last_fetched_epoch),
@@ -397,7 +393,7 @@ impl Asked {
         }
         let id = &partition.snapshot_id;
         Ok(Self {
-            question: Question::Snapshot {
+            body: RaftRequest::Snapshot {
                 epoch: LeaderEpoch(partition.current_leader_epoch),
                 id: SnapshotId { end_offset: Offset(id.end_offset), epoch: LeaderEpoch(id.epoch) },
                 position: u64::try_from(partition.position).map_err(|_| ErrorCode::POSITION_OUT_OF_RANGE)?,
@@ -416,7 +412,7 @@ pub(crate) fn check_cluster(theirs: Option<&str>, ours: &str) -> Result<(), Erro
     }
 }
 
-impl Answer {
+impl RaftResponse {
     /// Returns the Kafka Fetch response.
     pub fn to_fetch(self) -> fetch_response::FetchResponse {
         let Leadership { code, epoch, leader, endpoint } = self.leadership;

@@ -6,10 +6,6 @@
 //! ```
 //! The crate does no I/O and reads no clock. The caller owns the log of `__cluster_metadata-0`, executes each
 //! [`Effect`] in order, sends requests to other replicas, and reports how far the log is fsynced.
-//!
-//! Public names in Raft's terms: [`Question`] is a request, [`Asking`] an outbound and [`Asked`] an inbound
-//! request, [`Answer`] a response, [`Silence`] a request failure, [`Ballot`] a Vote request, and
-//! [`Effect::Cut`] log truncation.
 
 pub mod batch;
 pub mod control_records;
@@ -39,10 +35,10 @@ pub use self::voter_changes as membership;
 pub use batch::{Content, LogBatch, LogBatches};
 pub use control_records::ControlRecord;
 pub use error::Error;
-pub use fetch_messages::{Answer, Asked, Asker, Leadership, Question};
-pub use node::{Asking, Effect, Loaded, Quorum, Settings, Silence, Timing};
+pub use fetch_messages::{InboundRequest, Leadership, RaftRequest, RaftResponse, RequestSender};
+pub use node::{Effect, Loaded, OutboundRequest, Quorum, RequestFailure, Settings, Timing};
 pub use snapshot::{Snapshot, SnapshotId, SnapshotWriter};
 pub use state_file::StateFile;
-pub use vote::Ballot;
+pub use vote::VoteRequest;
 pub use voter_changes::Change;
 pub use voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};

@@ -13,8 +13,7 @@ use crate::snapshot::SnapshotId;
 
 /// The range of the leader's log, and its snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(alias = "LogRange")]
-pub struct Holdings {
+pub struct LogRange {
     /// The log start offset.
     pub log_start: Offset,
     /// The log end offset.
@@ -23,7 +22,7 @@ pub struct Holdings {
     pub snapshots: Option<(SnapshotId, SnapshotId)>,
 }
 
-impl Holdings {
+impl LogRange {
     /// Validates a fetch offset and last fetched epoch. Returns the snapshot id or diverging epoch to respond
     /// with, or `None` if the follower's log matches this one up to `offset`.
     ///
@@ -79,8 +78,8 @@ mod tests {
     fn a_fetch_at_a_snapshots_end_offset_must_match_its_epoch() {
         let (end, epoch) = (Offset(5), LeaderEpoch(1));
         let id = SnapshotId { end_offset: end, epoch };
-        let holdings = Holdings { log_start: Offset::ZERO, log_end: Offset(9), snapshots: Some((id, id)) };
-        let part = |last_epoch| holdings.part(end, LeaderEpoch(last_epoch), |_| Some((epoch, end)));
+        let log_range = LogRange { log_start: Offset::ZERO, log_end: Offset(9), snapshots: Some((id, id)) };
+        let part = |last_epoch| log_range.part(end, LeaderEpoch(last_epoch), |_| Some((epoch, end)));
         assert_eq!((part(1), part(2)), (None, Some(Payload::Diverges { epoch, end })));
     }
 }

@@ -28,8 +28,8 @@
 //!   `node::simulation_tests`, without snapshots.
 //!
 //! Usage: call [`Quorum::start`] once. Then call [`Quorum::tick`] at [`Quorum::next_timeout`], call
-//! [`Quorum::next_question`] until it returns `None`, and pass each response to [`Quorum::on_answer`] and
-//! each failure to [`Quorum::on_silence`]. Execute the effects in order before the next call.
+//! [`Quorum::next_request`] until it returns `None`, and pass each response to [`Quorum::on_response`] and
+//! each failure to [`Quorum::on_request_failure`]. Execute the effects in order before the next call.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset};
@@ -39,12 +39,12 @@ use bytes::Bytes;
 
 use crate::control_records::ControlRecord;
 use crate::error::Error;
-use crate::fetch_messages::{Answer, Leadership, Payload, Question};
+use crate::fetch_messages::{Leadership, Payload, RaftRequest, RaftResponse};
 use crate::rng::Rng;
 use crate::role::{Candidate, FetchState, Follower, Prospective, Role, Unattached};
 use crate::snapshot::SnapshotId;
 use crate::state_file::StateFile;
-use crate::vote::Ballot;
+use crate::vote::VoteRequest;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};
 
 #[cfg(test)]
@@ -133,8 +133,7 @@ pub enum Effect {
     /// Pass the leader's high watermark to [`Quorum::follow_to`], after appending the preceding batches.
     Follow(Offset),
     /// Truncate the log at the divergence point (see [`crate::log_divergence::cut_at`]).
-    #[doc(alias = "Truncate")]
-    Cut {
+    Truncate {
         /// The diverging epoch: the last one that both logs may share.
         epoch: LeaderEpoch,
         /// The end offset of that epoch in the leader's log.
@@ -146,20 +145,18 @@ pub enum Effect {
 
 /// An outbound request to another replica.
 #[derive(Clone, Debug, PartialEq)]
-#[doc(alias = "OutboundRequest")]
-pub struct Asking {
+pub struct OutboundRequest {
     /// The request number, to pass back with the response or failure.
     pub number: u64,
     /// The destination.
     pub whom: Endpoint,
     /// The request.
-    pub question: Question,
+    pub body: RaftRequest,
 }
 
 /// The reason that a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(alias = "RequestFailure")]
-pub enum Silence {
+pub enum RequestFailure {
     /// A timeout or another failure that may be transient.
     Unknown,
     /// The peer's process is down: nothing listens at its endpoint.
@@ -263,7 +260,7 @@ impl Quorum {
         }
     }
 
-    /// Returns when [`Quorum::tick`] or [`Quorum::next_question`] next has work to do.
+    /// Returns when [`Quorum::tick`] or [`Quorum::next_request`] next has work to do.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         let change = match &self.role {
             Role::Leader(leader) => {
@@ -281,20 +278,24 @@ impl Quorum {
         (may_start || is_or_was_leader).then(|| self.role.next_timeout()).flatten()
     }
 
-    /// Returns the next request to send. Report the result to [`Quorum::on_answer`] or
-    /// [`Quorum::on_silence`].
-    pub fn next_question(&mut self, now: Now) -> Option<Asking> {
+    /// Returns the next request to send. Report the result to [`Quorum::on_response`] or
+    /// [`Quorum::on_request_failure`].
+    pub fn next_request(&mut self, now: Now) -> Option<OutboundRequest> {
         self.last_request += 1;
         let number = self.last_request;
-        if let Some((destination, question)) = self.next_api_versions_request(number) {
-            return Some(Asking { number, whom: destination, question });
+        if let Some((destination, body)) = self.next_api_versions_request(number) {
+            return Some(OutboundRequest { number, whom: destination, body });
         }
         let (epoch, log_end, last_epoch) = (self.epoch(), self.log_end, self.last_epoch);
         let endpoint = self.local.endpoints.first().cloned();
         let (round, is_pre_vote) = match &mut self.role {
             Role::Unattached(_) | Role::Follower(_) => {
                 let request = self.next_fetch(now).or_else(|| self.next_membership_request(number, now));
-                return request.map(|(destination, question)| Asking { number, whom: destination, question });
+                return request.map(|(destination, body)| OutboundRequest {
+                    number,
+                    whom: destination,
+                    body,
+                });
             }
             Role::Prospective(role) => (&mut role.round, true),
             Role::Candidate(role) => (&mut role.round, false),
@@ -305,24 +306,30 @@ impl Quorum {
         // Skip a voter that was removed after the round started.
         let voter = self.history.voters().get(id)?;
         let destination = voter.endpoints.first()?.clone();
-        let question = match &self.role {
-            Role::Leader(_) => Question::BeginEpoch { epoch, voter: Some(voter.key), endpoint },
+        let body = match &self.role {
+            Role::Leader(_) => RaftRequest::BeginEpoch { epoch, voter: Some(voter.key), endpoint },
             Role::Resigned(role) => {
-                Question::EndEpoch { epoch, successors: role.successors.clone(), endpoint }
+                RaftRequest::EndEpoch { epoch, successors: role.successors.clone(), endpoint }
             }
-            _ => Question::Vote(Ballot { epoch, voter: Some(voter.key), log_end, last_epoch, is_pre_vote }),
+            _ => RaftRequest::Vote(VoteRequest {
+                epoch,
+                voter: Some(voter.key),
+                log_end,
+                last_epoch,
+                is_pre_vote,
+            }),
         };
-        Some(Asking { number, whom: destination, question })
+        Some(OutboundRequest { number, whom: destination, body })
     }
 
     /// Handles the response to request `number`.
     ///
     /// # Errors
     /// The leader's log diverges below the local high watermark, or its cluster id differs. Both are fatal.
-    pub fn on_answer(
+    pub fn on_response(
         &mut self,
         number: u64,
-        response: Answer,
+        response: RaftResponse,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Error> {
@@ -349,22 +356,28 @@ impl Quorum {
     }
 
     /// Handles the failure of request `number`.
-    pub fn on_silence(&mut self, number: u64, failure: Silence, now: Now, effects: &mut Vec<Effect>) {
+    pub fn on_request_failure(
+        &mut self,
+        number: u64,
+        failure: RequestFailure,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) {
         if self.fetch_state.take(number) {
-            return self.on_fetch_failure(failure == Silence::Gone, now);
+            return self.on_fetch_failure(failure == RequestFailure::Gone, now);
         }
         let is_prospective = matches!(self.role, Role::Prospective(_));
         let is_resigned = matches!(self.role, Role::Resigned(_));
         if let Some(round) = self.role.round() {
             match failure {
                 // A voter does not support pre-vote: go straight to a real election (KIP-996).
-                Silence::Unsupported if is_prospective => {
+                RequestFailure::Unsupported if is_prospective => {
                     if round.on_response(number, false) {
                         self.start_election(now, effects);
                     }
                 }
                 // Do not retry EndQuorumEpoch to a voter that is down.
-                Silence::Gone if is_resigned => drop(round.on_response(number, false)),
+                RequestFailure::Gone if is_resigned => drop(round.on_response(number, false)),
                 _ => round.on_failure(number, now),
             }
         }

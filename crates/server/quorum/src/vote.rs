@@ -14,7 +14,7 @@ use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
 use base::time::Now;
 
-use crate::fetch_messages::{Answer, Asked, Leadership, Payload, Question};
+use crate::fetch_messages::{InboundRequest, Leadership, Payload, RaftRequest, RaftResponse};
 use crate::node::{Effect, Quorum};
 use crate::role::Role;
 use crate::voters::{Endpoint, ReplicaKey};
@@ -27,8 +27,7 @@ const EPOCH_JUMP_MAX: LeaderEpoch = LeaderEpoch(1 << 30);
 
 /// A Vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(alias = "VoteRequest")]
-pub struct Ballot {
+pub struct VoteRequest {
     /// The candidate's epoch. In a pre-vote it is the sender's current epoch, not yet incremented.
     pub epoch: LeaderEpoch,
     /// The intended recipient, if the request names one.
@@ -44,18 +43,23 @@ pub struct Ballot {
 impl Quorum {
     /// Handles a Vote, BeginQuorumEpoch or EndQuorumEpoch request, and returns the response. Send it only
     /// after executing the effects.
-    pub fn on_question(&mut self, request: &Asked, now: Now, effects: &mut Vec<Effect>) -> Answer {
-        let (code, content) = match &request.question {
-            Question::Vote(Ballot { epoch, .. })
-            | Question::BeginEpoch { epoch, .. }
-            | Question::EndEpoch { epoch, .. }
+    pub fn on_request(
+        &mut self,
+        request: &InboundRequest,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> RaftResponse {
+        let (code, content) = match &request.body {
+            RaftRequest::Vote(VoteRequest { epoch, .. })
+            | RaftRequest::BeginEpoch { epoch, .. }
+            | RaftRequest::EndEpoch { epoch, .. }
                 if self.is_implausible(*epoch) =>
             {
                 tracing::warn!(%epoch, sender = %request.key, "rejected a quorum request with an implausible epoch");
                 (ErrorCode::INVALID_REQUEST, Payload::Nothing)
             }
-            Question::Vote(vote) => self.handle_vote_request(request.key, vote, now, effects),
-            Question::BeginEpoch { epoch, voter, endpoint } => {
+            RaftRequest::Vote(vote) => self.handle_vote_request(request.key, vote, now, effects),
+            RaftRequest::BeginEpoch { epoch, voter, endpoint } => {
                 let code = self.handle_leader_epoch(*epoch, request.key, endpoint.clone(), now, effects);
                 let is_recipient = voter.is_none_or(|voter| voter.is_same(self.local.key));
                 let code = if code == ErrorCode::NONE && !is_recipient {
@@ -65,22 +69,24 @@ impl Quorum {
                 };
                 (code, Payload::Nothing)
             }
-            Question::EndEpoch { epoch, successors, endpoint } => {
+            RaftRequest::EndEpoch { epoch, successors, endpoint } => {
                 let code = self.handle_leader_epoch(*epoch, request.key, endpoint.clone(), now, effects);
                 if code == ErrorCode::NONE {
                     self.on_leader_resigned(successors, now);
                 }
                 (code, Payload::Nothing)
             }
-            Question::Fetch { .. } | Question::Snapshot { .. } => {
+            RaftRequest::Fetch { .. } | RaftRequest::Snapshot { .. } => {
                 unreachable!("the caller serves fetches from its log")
             }
-            Question::Versions
-            | Question::AddVoter(_)
-            | Question::RemoveVoter(_)
-            | Question::UpdateVoter { .. } => unreachable!("the caller routes voter changes and ApiVersions"),
+            RaftRequest::Versions
+            | RaftRequest::AddVoter(_)
+            | RaftRequest::RemoveVoter(_)
+            | RaftRequest::UpdateVoter { .. } => {
+                unreachable!("the caller routes voter changes and ApiVersions")
+            }
         };
-        Answer { leadership: self.leadership(code), content }
+        RaftResponse { leadership: self.leadership(code), content }
     }
 
     /// Returns whether adopting a request's epoch could use up the epochs, after which no leader can be
@@ -92,7 +98,7 @@ impl Quorum {
     fn handle_vote_request(
         &mut self,
         candidate: ReplicaKey,
-        vote: &Ballot,
+        vote: &VoteRequest,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> (ErrorCode, Payload) {

@@ -12,7 +12,7 @@ use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::update_raft_voter_request::{self as update, UpdateRaftVoterRequest};
 use protocol::messages::update_raft_voter_response::UpdateRaftVoterResponse;
 
-use crate::fetch_messages::{Answer, Asker, Leadership, Payload};
+use crate::fetch_messages::{Leadership, Payload, RaftResponse, RequestSender};
 use crate::voter_changes::Change;
 use crate::voters::{Endpoint, ReplicaKey, Voter};
 
@@ -30,14 +30,14 @@ pub(crate) fn versions_request() -> ApiVersionsRequest {
 }
 
 /// Converts an ApiVersions response. A node that omits `kraft.version` supports only level 0.
-pub(crate) fn read_versions(response: &ApiVersionsResponse) -> Answer {
+pub(crate) fn read_versions(response: &ApiVersionsResponse) -> RaftResponse {
     let mut features = response.supported_features.iter();
     let levels = features.find(|feature| feature.name == KRAFT_VERSION);
     let levels = levels.map_or((0, 0), |feature| (feature.min_version, feature.max_version));
-    Answer { content: Payload::Versions(levels), ..Answer::refusal(response.error_code) }
+    RaftResponse { content: Payload::Versions(levels), ..RaftResponse::refusal(response.error_code) }
 }
 
-pub(crate) fn add_request(voter: Voter, sender: &Asker) -> AddRaftVoterRequest {
+pub(crate) fn add_request(voter: Voter, sender: &RequestSender) -> AddRaftVoterRequest {
     let listener = |Endpoint { name, host, port }| add::Listener { name, host, port };
     AddRaftVoterRequest {
         cluster_id: Some(sender.cluster_id.clone()),
@@ -50,7 +50,7 @@ pub(crate) fn add_request(voter: Voter, sender: &Asker) -> AddRaftVoterRequest {
     }
 }
 
-pub(crate) fn remove_request(key: ReplicaKey, sender: &Asker) -> RemoveRaftVoterRequest {
+pub(crate) fn remove_request(key: ReplicaKey, sender: &RequestSender) -> RemoveRaftVoterRequest {
     RemoveRaftVoterRequest {
         cluster_id: Some(sender.cluster_id.clone()),
         voter_id: key.id.0,
@@ -58,7 +58,11 @@ pub(crate) fn remove_request(key: ReplicaKey, sender: &Asker) -> RemoveRaftVoter
     }
 }
 
-pub(crate) fn update_request(epoch: LeaderEpoch, voter: Voter, sender: &Asker) -> UpdateRaftVoterRequest {
+pub(crate) fn update_request(
+    epoch: LeaderEpoch,
+    voter: Voter,
+    sender: &RequestSender,
+) -> UpdateRaftVoterRequest {
     let listener = |Endpoint { name, host, port }| update::Listener { name, host, port };
     UpdateRaftVoterRequest {
         cluster_id: Some(sender.cluster_id.clone()),
@@ -73,11 +77,11 @@ pub(crate) fn update_request(epoch: LeaderEpoch, voter: Voter, sender: &Asker) -
     }
 }
 
-pub(crate) fn read_update_response(response: UpdateRaftVoterResponse) -> Answer {
+pub(crate) fn read_update_response(response: UpdateRaftVoterResponse) -> RaftResponse {
     let leader = response.current_leader;
     let port = u16::try_from(leader.port).ok().filter(|port| *port > 0);
     let endpoint = port.map(|port| Endpoint { name: String::new(), host: leader.host, port });
-    Answer {
+    RaftResponse {
         leadership: Leadership::new(response.error_code, leader.leader_id, leader.leader_epoch, endpoint),
         content: Payload::Nothing,
     }

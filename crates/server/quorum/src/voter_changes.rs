@@ -22,7 +22,7 @@ use base::time::{MonoTime, Now};
 use protocol::records::kraft_version_record::KRaftVersionRecord;
 
 use crate::control_records::{ControlRecord, control_batch};
-use crate::fetch_messages::Question;
+use crate::fetch_messages::RaftRequest;
 use crate::node::{Effect, Quorum};
 use crate::role::Role;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterSet};
@@ -237,7 +237,7 @@ impl Quorum {
     }
 
     /// Returns the ApiVersions request for a voter being added, if it has not been sent yet.
-    pub(crate) fn next_api_versions_request(&mut self, number: u64) -> Option<(Endpoint, Question)> {
+    pub(crate) fn next_api_versions_request(&mut self, number: u64) -> Option<(Endpoint, RaftRequest)> {
         let Role::Leader(leader) = &mut self.role else { return None };
         let Some(PendingChange { stage: Stage::AwaitingApiVersions { voter, in_flight, .. }, .. }) =
             &mut leader.pending
@@ -248,7 +248,7 @@ impl Quorum {
             return None;
         }
         *in_flight = Some(number);
-        Some((voter.endpoints.first()?.clone(), Question::Versions))
+        Some((voter.endpoints.first()?.clone(), RaftRequest::Versions))
     }
 
     /// Continues an AddRaftVoter with the new voter's `kraft.version` range. `levels` is `None` if the
@@ -432,7 +432,11 @@ fn check_level(level: i16, what: &str) -> Result<(), Refusal> {
 impl Quorum {
     /// Returns the membership request that is due: UpdateRaftVoter from a voter, or AddRaftVoter or
     /// RemoveRaftVoter from an observer with `controller.quorum.auto.join.enable`.
-    pub(crate) fn next_membership_request(&mut self, number: u64, now: Now) -> Option<(Endpoint, Question)> {
+    pub(crate) fn next_membership_request(
+        &mut self,
+        number: u64,
+        now: Now,
+    ) -> Option<(Endpoint, RaftRequest)> {
         let request = self.needed_membership_request()?;
         let fetch_ms = self.timing.fetch_ms;
         let Role::Follower(follower) = &mut self.role else { return None };
@@ -450,7 +454,7 @@ impl Quorum {
         self.needed_membership_request().map(|_| follower.membership_request_at)
     }
 
-    fn needed_membership_request(&self) -> Option<Question> {
+    fn needed_membership_request(&self) -> Option<RaftRequest> {
         let Role::Follower(follower) = &self.role else { return None };
         if !self.is_controller || self.is_stopping || !follower.has_live_leader {
             return None;
@@ -461,11 +465,12 @@ impl Quorum {
             Some(voter) if voter.key.is_same(self.local.key) => {
                 let needs_update =
                     if level == 0 { !follower.is_update_acknowledged } else { *voter != self.local };
-                needs_update.then(|| Question::UpdateVoter { epoch: self.epoch(), voter: self.local.clone() })
+                needs_update
+                    .then(|| RaftRequest::UpdateVoter { epoch: self.epoch(), voter: self.local.clone() })
             }
             // Same node id but another directory id: the disk was replaced. Remove the old voter first.
-            Some(voter) => may_auto_join.then_some(Question::RemoveVoter(voter.key)),
-            None => may_auto_join.then(|| Question::AddVoter(self.local.clone())),
+            Some(voter) => may_auto_join.then_some(RaftRequest::RemoveVoter(voter.key)),
+            None => may_auto_join.then(|| RaftRequest::AddVoter(self.local.clone())),
         }
     }
 

@@ -7,7 +7,7 @@
 //! costs time in proportion to the changes, not to the size of the session. `fetch_session` has the
 //! exception.
 //!
-//! Invariant: a partition passed to [`News::add`] is returned by the next [`News::take`], once, however often
+//! Invariant: a partition passed to [`ChangedPartitions::add`] is returned by the next [`ChangedPartitions::take`], once, however often
 //! it was added. That holds even if the change is not urgent, and so does not wake the delayed fetch. Tested
 //! by `changes_are_returned_once_and_urgent_ones_wake`.
 
@@ -19,18 +19,17 @@ use base::sync::{Mutex, MutexGuard};
 
 /// The changed partitions of one fetch session.
 #[derive(Debug, Default)]
-#[doc(alias = "ChangedPartitions")]
-pub struct News {
-    state: Mutex<ChangedPartitions>,
+pub struct ChangedPartitions {
+    state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
-struct ChangedPartitions {
+struct State {
     changed: BTreeSet<(TopicId, PartitionIndex)>,
     waker: Option<Waker>,
 }
 
-impl News {
+impl ChangedPartitions {
     /// Marks a partition as changed. An urgent change wakes the delayed fetch; others go with the next
     /// response.
     pub fn add(&self, topic: TopicId, index: PartitionIndex, is_urgent: bool) {
@@ -70,7 +69,7 @@ impl News {
         self.state().waker = None;
     }
 
-    fn state(&self) -> MutexGuard<'_, ChangedPartitions> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 }
@@ -81,7 +80,7 @@ mod tests {
 
     #[test]
     fn changes_are_returned_once_and_urgent_ones_wake() {
-        let changes = News::default();
+        let changes = ChangedPartitions::default();
         let id = |index| (TopicId::ZERO, PartitionIndex(index));
         changes.wait(Waker::noop().clone());
         changes.add(TopicId::ZERO, PartitionIndex(2), false);

@@ -18,7 +18,7 @@
 //! watermark.
 //!
 //! An incremental fetch normally reads every partition of its session. For a follower that uses topic ids, it
-//! reads only those that the request lists or that the session's [`News`] reports as changed. If that
+//! reads only those that the request lists or that the session's [`ChangedPartitions`] reports as changed. If that
 //! follower's broker epoch has changed, it reads all of them once.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -28,7 +28,7 @@ use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use base::time::MonoTime;
 
-use crate::changed_partitions::News;
+use crate::changed_partitions::ChangedPartitions;
 
 /// A session may be evicted once it has been idle this long, in ms. A larger or privileged session may evict
 /// it once it is this old.
@@ -119,7 +119,7 @@ pub struct OpenFetch {
     pub partitions: Vec<FetchPartition>,
     /// For a follower's session, the set in which its partitions report changes. Unchanged partitions need
     /// not be read.
-    pub news: Option<Arc<News>>,
+    pub changes: Option<Arc<ChangedPartitions>>,
 }
 
 /// The fetch session cache of a broker.
@@ -142,7 +142,7 @@ struct FetchSession {
     partitions: HashMap<PartitionKey, CachedPartition>,
     next_position: u64,
     /// The changed partitions; only for a follower that uses topic ids.
-    news: Option<Arc<News>>,
+    changes: Option<Arc<ChangedPartitions>>,
 }
 
 #[derive(Debug)]
@@ -170,8 +170,8 @@ impl FetchSessions {
     }
 
     /// Returns the changed partitions of each follower's session, ordered by session id.
-    pub fn follower_sessions(&self) -> Vec<Arc<News>> {
-        let all = self.sessions.iter().filter_map(|(id, session)| Some((*id, session.news.clone()?)));
+    pub fn follower_sessions(&self) -> Vec<Arc<ChangedPartitions>> {
+        let all = self.sessions.iter().filter_map(|(id, session)| Some((*id, session.changes.clone()?)));
         all.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
@@ -192,7 +192,7 @@ impl FetchSessions {
         }
         self.sessions.remove(&request.id);
         let full =
-            |session_id, partitions| OpenFetch { session_id, incremental: false, partitions, news: None };
+            |session_id, partitions| OpenFetch { session_id, incremental: false, partitions, changes: None };
         if request.epoch < 0 || request.partitions.is_empty() {
             return Ok(full(0, request.partitions));
         }
@@ -209,9 +209,9 @@ impl FetchSessions {
         for partition in &request.partitions {
             session.put(partition.clone());
         }
-        let news = session.news.clone();
+        let changes = session.changes.clone();
         self.sessions.insert(id, session);
-        Ok(OpenFetch { news, ..full(id, request.partitions) })
+        Ok(OpenFetch { changes, ..full(id, request.partitions) })
     }
 
     fn open_incremental(&mut self, request: SessionRequest, now: MonoTime) -> Result<OpenFetch, ErrorCode> {
@@ -224,7 +224,7 @@ impl FetchSessions {
         }
         let mut listed = BTreeSet::new();
         for partition in request.partitions {
-            if session.news.is_some() {
+            if session.changes.is_some() {
                 listed.insert(partition.key.clone());
             }
             session.put(partition);
@@ -235,26 +235,31 @@ impl FetchSessions {
         if session.partitions.is_empty() {
             self.sessions.remove(&request.id);
             let partitions = Vec::new();
-            return Ok(OpenFetch { session_id: 0, incremental: false, partitions, news: None });
+            return Ok(OpenFetch { session_id: 0, incremental: false, partitions, changes: None });
         }
         session.next_epoch = if session.next_epoch == i32::MAX { 1 } else { session.next_epoch + 1 };
         session.last_used = now;
         // If the follower's broker epoch changed, read all partitions, so that each records the new epoch.
         let is_same_broker_epoch =
             std::mem::replace(&mut session.replica_epoch, request.replica_epoch) == request.replica_epoch;
-        let partitions = match session.news.as_ref().filter(|_| is_same_broker_epoch) {
-            Some(news) => {
-                listed.extend(news.take().into_iter().map(PartitionKey::from));
+        let partitions = match session.changes.as_ref().filter(|_| is_same_broker_epoch) {
+            Some(changes) => {
+                listed.extend(changes.take().into_iter().map(PartitionKey::from));
                 session.in_order(&listed)
             }
             None => session.order.values().map(|key| session.partitions[key].request.clone()).collect(),
         };
-        Ok(OpenFetch { session_id: request.id, incremental: true, partitions, news: session.news.clone() })
+        Ok(OpenFetch {
+            session_id: request.id,
+            incremental: true,
+            partitions,
+            changes: session.changes.clone(),
+        })
     }
 
     /// Adds to a follower's delayed fetch the partitions that changed since it was opened or last updated.
     pub fn look_again(&self, fetch: &mut OpenFetch) {
-        let changed = fetch.news.as_ref().map(|changes| changes.take()).unwrap_or_default();
+        let changed = fetch.changes.as_ref().map(|changes| changes.take()).unwrap_or_default();
         let session = self.sessions.get(&fetch.session_id);
         let Some(session) = session.filter(|_| !changed.is_empty()) else { return };
         let known: BTreeSet<_> = fetch.partitions.iter().map(|partition| partition.key.clone()).collect();
@@ -315,7 +320,7 @@ impl FetchSession {
             order: BTreeMap::new(),
             partitions: HashMap::new(),
             next_position: 0,
-            news: (by_id && privileged).then(Arc::default),
+            changes: (by_id && privileged).then(Arc::default),
         }
     }
 

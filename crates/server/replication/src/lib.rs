@@ -10,5 +10,4 @@ pub mod follower_progress;
 pub mod throttle;
 
 // Earlier names of public modules.
-pub use self::changed_partitions as news;
 pub use self::follower_progress as leader;

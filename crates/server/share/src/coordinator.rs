@@ -25,7 +25,7 @@ use base::error_code::ErrorCode;
 use base::ids::Offset;
 use base::refusal::Refusal;
 use base::time::Now;
-use machine::{Soft, Ticket, TimerChange, View};
+use machine::{LeaderState, Ticket, TimerChange, View};
 use metadata::image::Image;
 use protocol::share_record::ShareRecord;
 
@@ -66,8 +66,7 @@ pub type Outcome = Result<State, Refusal>;
 /// A request to the coordinator.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-#[doc(alias = "ShareCoordinatorRequest")]
-pub enum Verb {
+pub enum ShareCoordinatorRequest {
     /// Runs an operation.
     Run(Key, Operation),
     /// Replaces the metadata and the broker's configs.
@@ -250,19 +249,25 @@ fn fence(is_fenced: bool, code: ErrorCode) -> Result<(), Refusal> {
     if is_fenced { Err(Refusal::of(code)) } else { Ok(()) }
 }
 
-impl Soft for ShareCoordinator {
-    type Hard = Store;
-    type Verb = Verb;
+impl LeaderState for ShareCoordinator {
+    type Replicated = Store;
+    type Request = ShareCoordinatorRequest;
     type Reply = Outcome;
     type Effect = Offset;
     type Timer = Timer;
 
-    fn decide(&mut self, view: View<'_, Store>, now: Now, _: Ticket, verb: Verb) -> Decision {
-        match verb {
-            Verb::Run(key, operation) => self
-                .run(view.hard, &key, operation, now)
+    fn decide(
+        &mut self,
+        view: View<'_, Store>,
+        now: Now,
+        _: Ticket,
+        request: ShareCoordinatorRequest,
+    ) -> Decision {
+        match request {
+            ShareCoordinatorRequest::Run(key, operation) => self
+                .run(view.replicated, &key, operation, now)
                 .unwrap_or_else(|refusal| Decision::reply(Err(refusal))),
-            Verb::Configure(image, config) => {
+            ShareCoordinatorRequest::Configure(image, config) => {
                 let mut decision = Decision::reply(Ok(State::default()));
                 if image.topic_count() < self.image.topic_count() {
                     decision.timers.push(TimerChange::Arm(Timer::RemoveDeleted, now.mono));
@@ -294,17 +299,17 @@ impl Soft for ShareCoordinator {
                 let needed = view
                     .committed
                     .entries()
-                    .chain(view.hard.entries())
+                    .chain(view.replicated.entries())
                     .map(|(_, stored)| stored.snapshot_offset);
                 let due =
                     std::mem::replace(&mut self.prunable, needed.fold(view.high_watermark, Offset::min));
                 let effects = Vec::from_iter((due > Offset::ZERO).then_some(due));
                 Decision { effects, timers: vec![self.arm(timer, now)], ..Decision::nothing() }
             }
-            Timer::SnapshotCold => self.snapshot_cold(view.hard, now),
+            Timer::SnapshotCold => self.snapshot_cold(view.replicated, now),
             Timer::RemoveDeleted => {
                 let deleted =
-                    view.hard.entries().filter(|(key, _)| self.image.topic_by_id(key.topic).is_none());
+                    view.replicated.entries().filter(|(key, _)| self.image.topic_by_id(key.topic).is_none());
                 self.write_batch(timer, deleted.map(|(key, _)| store::tombstone(key)), now).0
             }
         }

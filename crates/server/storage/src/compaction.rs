@@ -34,7 +34,7 @@ mod plan;
 mod swap;
 mod transactions;
 
-pub use self::job::{CleanError, CleanJob, CleanMemory, CleanRound, CleanStats, Pace};
+pub use self::job::{CleanError, CleanJob, CleanMemory, CleanRound, CleanStats, Throttler};
 pub use self::output::{CleanedSegment, UnsyncedSegment};
 pub use self::plan::{Cleanable, dirtiest};
 

@@ -16,7 +16,6 @@ pub mod os;
 pub mod resource_exhaustion;
 
 // Earlier names of public modules.
-pub use self::backup as keeping;
 pub use self::crash_recorder as recorder;
 pub use self::resource_exhaustion as budgeted;
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use base::ids::{LeaderEpoch, Offset};
 
 use crate::error::Error;
-use crate::leader_epochs::{self, Epochs};
+use crate::leader_epochs::{self, LeaderEpochCache};
 use crate::location::LogLocation;
 use crate::log::Log;
 
@@ -36,7 +36,7 @@ pub(crate) struct EpochCheckpoint {
 /// A pending write of the file. It may run on any thread.
 pub(crate) struct EpochWrite {
     version: u64,
-    epochs: Epochs,
+    epochs: LeaderEpochCache,
 }
 
 impl EpochCheckpoint {

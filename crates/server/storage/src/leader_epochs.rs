@@ -4,7 +4,7 @@
 //! epoch      3            5                 6
 //! offset     0 ........   17 ............   42 ... log end
 //! ```
-//! Invariant: both epochs and offsets strictly increase. Asserted in [`Epochs::assign`], which also drops the
+//! Invariant: both epochs and offsets strictly increase. Asserted in [`LeaderEpochCache::assign`], which also drops the
 //! conflicting entries of a damaged file.
 
 use std::fmt::Write as _;
@@ -21,8 +21,7 @@ pub const FILE_NAME: &str = "leader-epoch-checkpoint";
 
 /// The start offset of each leader epoch in a log (Kafka's `LeaderEpochFileCache`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(alias = "LeaderEpochCache")]
-pub struct Epochs {
+pub struct LeaderEpochCache {
     entries: Vec<EpochStart>,
 }
 
@@ -35,7 +34,7 @@ pub struct EpochStart {
     pub start: Offset,
 }
 
-impl Epochs {
+impl LeaderEpochCache {
     /// Reads the checkpoint. A missing file yields an empty cache.
     ///
     /// # Errors
@@ -193,15 +192,15 @@ mod tests {
     use crate::disk::memory::MemoryDisk;
     use crate::disk::read_file;
 
-    fn epochs(entries: &[(i32, i64)]) -> Epochs {
-        let mut epochs = Epochs::default();
+    fn epochs(entries: &[(i32, i64)]) -> LeaderEpochCache {
+        let mut epochs = LeaderEpochCache::default();
         for &(epoch, start) in entries {
             epochs.assign(LeaderEpoch(epoch), Offset(start));
         }
         epochs
     }
 
-    fn listed(epochs: &Epochs) -> Vec<(i32, i64)> {
+    fn listed(epochs: &LeaderEpochCache) -> Vec<(i32, i64)> {
         epochs.entries.iter().map(|entry| (entry.epoch.0, entry.start.0)).collect()
     }
 
@@ -272,8 +271,8 @@ mod tests {
         let written = epochs(&[(2, 10), (4, 20)]);
         written.write(&disk, &path).unwrap();
         assert_eq!(read_file(&disk, &path).unwrap().unwrap(), b"0\n2\n2 10\n4 20\n");
-        assert_eq!(Epochs::read(&disk, &path).unwrap(), written);
+        assert_eq!(LeaderEpochCache::read(&disk, &path).unwrap(), written);
         disk.set_content(&path, b"0\n1\n2 x\n");
-        assert!(Epochs::read(&disk, &path).is_err());
+        assert!(LeaderEpochCache::read(&disk, &path).is_err());
     }
 }

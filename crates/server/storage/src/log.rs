@@ -40,9 +40,9 @@ use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::Error;
 use crate::file_names::TopicPartition;
 use crate::flush::Durability;
-use crate::leader_epochs::Epochs;
+use crate::leader_epochs::LeaderEpochCache;
 use crate::location::LogLocation;
-use crate::producers::Producers;
+use crate::producers::ProducerStateManager;
 use crate::read::LogReader;
 use crate::retention::PendingDeletion;
 use crate::segment::Segment;
@@ -88,7 +88,7 @@ pub struct Log {
     pub(crate) topic_id: Option<TopicId>,
     pub(crate) config: Arc<LogConfig>,
     pub(crate) reader: Arc<LogReader>,
-    pub(crate) producers: Producers,
+    pub(crate) producers: ProducerStateManager,
     /// The offsets as published to readers.
     pub(crate) ends: Ends,
     /// The log end offset including staged batches.
@@ -110,7 +110,7 @@ pub struct Log {
     pub(crate) cleaning: CleanerHandle,
     /// The checkpointed log start offset and its leader epochs, if it is below the first segment. They apply
     /// only if the log turns out to be tiered.
-    pub(crate) remote_prefix: Option<(Offset, Epochs)>,
+    pub(crate) remote_prefix: Option<(Offset, LeaderEpochCache)>,
     /// The offset in the `tiered-log-start` file; zero if there is none.
     pub(crate) stored_log_start: Offset,
     /// The offset in the `log-start-offset` file; zero if there is none.
@@ -236,7 +236,7 @@ impl Log {
     }
 
     /// Returns the producer state.
-    pub fn producers(&self) -> &Producers {
+    pub fn producers(&self) -> &ProducerStateManager {
         &self.producers
     }
 
@@ -353,8 +353,8 @@ pub(crate) struct LogParts {
     pub(crate) active: ActiveSegment,
     pub(crate) ends: Ends,
     pub(crate) recovery_point: Offset,
-    pub(crate) producers: Producers,
-    pub(crate) epochs: Epochs,
+    pub(crate) producers: ProducerStateManager,
+    pub(crate) epochs: LeaderEpochCache,
     pub(crate) epochs_changed: bool,
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) durability: Durability,

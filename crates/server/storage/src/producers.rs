@@ -45,8 +45,7 @@ pub mod snapshot;
 
 /// The state of all producers of one log.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[doc(alias = "ProducerStateManager")]
-pub struct Producers {
+pub struct ProducerStateManager {
     entries: BTreeMap<ProducerId, ProducerEntry>,
     /// First offsets of transactions that are open.
     ongoing: BTreeMap<Offset, ProducerId>,
@@ -147,7 +146,7 @@ impl ProducerBatch {
     }
 }
 
-impl Producers {
+impl ProducerStateManager {
     /// Returns the state of an empty log that starts at `end`.
     pub fn starting_at(end: Offset) -> Self {
         Self { end, ..Self::default() }

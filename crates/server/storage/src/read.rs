@@ -15,7 +15,7 @@ use wire::piece::Piece;
 
 use crate::error::Error;
 use crate::file_names::TopicPartition;
-use crate::leader_epochs::Epochs;
+use crate::leader_epochs::LeaderEpochCache;
 use crate::location::LogLocation;
 use crate::log::Checkpoint;
 use crate::segment::Segment;
@@ -34,7 +34,7 @@ const CRC_SAMPLE_INTERVAL: u32 = 64;
 pub struct LogReader {
     location: Mutex<Arc<LogLocation>>,
     view: Mutex<View>,
-    epochs: Mutex<Epochs>,
+    epochs: Mutex<LeaderEpochCache>,
     /// The number of reads that missed the cache of recent batches.
     uncached_reads: AtomicU32,
 }
@@ -85,7 +85,7 @@ struct ReadPlan {
 }
 
 impl LogReader {
-    pub(crate) fn new(location: Arc<LogLocation>, view: View, epochs: Epochs) -> Arc<Self> {
+    pub(crate) fn new(location: Arc<LogLocation>, view: View, epochs: LeaderEpochCache) -> Arc<Self> {
         let (view, epochs) = (Mutex::new(view), Mutex::new(epochs));
         Arc::new(Self { location: Mutex::new(location), view, epochs, uncached_reads: AtomicU32::new(0) })
     }
@@ -202,7 +202,7 @@ impl LogReader {
         self.view.lock()
     }
 
-    pub(crate) fn epochs(&self) -> MutexGuard<'_, Epochs> {
+    pub(crate) fn epochs(&self) -> MutexGuard<'_, LeaderEpochCache> {
         self.epochs.lock()
     }
 

@@ -45,12 +45,12 @@ use crate::disk::remove_if_there;
 use crate::error::{Error, IoContext};
 use crate::file_names::{FileKind, TopicPartition};
 use crate::flush::Durability;
-use crate::leader_epochs::{self, Epochs};
+use crate::leader_epochs::{self, LeaderEpochCache};
 use crate::location::LogLocation;
 use crate::log::{ActiveSegment, Log, LogParts, LogSpec, Recovery};
 use crate::log_start_file::OffsetFile;
 use crate::partition_metadata;
-use crate::producers::Producers;
+use crate::producers::ProducerStateManager;
 use crate::quarantine;
 use crate::segment::Segment;
 use crate::view::Ends;
@@ -131,7 +131,7 @@ impl Log {
             now,
             segments: Vec::new(),
             snapshots: found.snapshots,
-            epochs: Epochs::default(),
+            epochs: LeaderEpochCache::default(),
             epochs_changed: false,
             trailing_epochs_from: None,
             producers: None,
@@ -162,12 +162,12 @@ struct LogLoader {
     now: Now,
     segments: Vec<Arc<Segment>>,
     snapshots: Vec<Offset>,
-    epochs: Epochs,
+    epochs: LeaderEpochCache,
     epochs_changed: bool,
     /// The start offset of the first epoch that was added after those of the checkpoint.
     trailing_epochs_from: Option<Offset>,
     /// The producer state at the end of the previous segment, if that was recovered.
-    producers: Option<Producers>,
+    producers: Option<ProducerStateManager>,
     durability: Durability,
 }
 
@@ -175,7 +175,7 @@ impl LogLoader {
     /// Reads the leader epoch checkpoint. A corrupt one forces full recovery, which rebuilds it.
     fn read_epochs(&mut self) -> Result<(), Error> {
         let path = self.location.dir().join(leader_epochs::FILE_NAME);
-        match Epochs::read(self.location.disk(), &path) {
+        match LeaderEpochCache::read(self.location.disk(), &path) {
             Ok(epochs) => self.epochs = epochs,
             Err(Error::Corrupt { path, reason, .. }) => {
                 tracing::warn!(path = %path.display(), reason, "rebuilding the leader epoch checkpoint");
@@ -395,7 +395,7 @@ impl LogLoader {
         }
     }
 
-    fn producers(&mut self, log_start: Offset, log_end: Offset) -> Result<Producers, Error> {
+    fn producers(&mut self, log_start: Offset, log_end: Offset) -> Result<ProducerStateManager, Error> {
         if !self.recovery.clean {
             self.drop_unwritten_snapshot()?;
         }
@@ -405,7 +405,7 @@ impl LogLoader {
         }
         if self.recovery.clean && self.snapshots.is_empty() {
             // A clean shutdown writes a snapshot, so without one there were no producers.
-            return Ok(Producers::starting_at(log_end));
+            return Ok(ProducerStateManager::starting_at(log_end));
         }
         let last = self.segments.last().expect("a log has a segment").clone();
         let mut aborted = Vec::new();
@@ -465,7 +465,7 @@ impl LogLoader {
         mut self,
         spec: LogSpec,
         active: ActiveSegment,
-        producers: Producers,
+        producers: ProducerStateManager,
         log_start: Offset,
         log_end: Offset,
     ) -> Log {

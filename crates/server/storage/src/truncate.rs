@@ -7,7 +7,7 @@ use crate::error::{Error, IoContext};
 use crate::future_replica::first_offset;
 use crate::leader_epochs;
 use crate::log::{ActiveSegment, Log};
-use crate::producers::Producers;
+use crate::producers::ProducerStateManager;
 use crate::recover::{load_producers, resume};
 use crate::scan::Step;
 use crate::segment::Segment;
@@ -111,7 +111,7 @@ impl Log {
             epochs.clear();
             true
         })?;
-        self.producers = Producers::starting_at(offset);
+        self.producers = ProducerStateManager::starting_at(offset);
         self.begin_at(offset, offset, offset, now)
     }
 
@@ -176,7 +176,7 @@ impl Log {
 
     pub(crate) fn change_epochs(
         &mut self,
-        update: impl FnOnce(&mut leader_epochs::Epochs) -> bool,
+        update: impl FnOnce(&mut leader_epochs::LeaderEpochCache) -> bool,
     ) -> Result<(), Error> {
         let changed = update(&mut self.reader.epochs());
         self.epoch_checkpoint.mark_changed(changed);

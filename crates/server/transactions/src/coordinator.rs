@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, HashMap};
 use base::error_code::ErrorCode;
 use base::ids::Offset;
 use base::time::Now;
-use machine::{Soft, Ticket, TimerChange, View};
+use machine::{LeaderState, Ticket, TimerChange, View};
 
-use crate::request::{Ending, Reply, Settings, Verb, WriteMarkers};
+use crate::request::{Ending, Reply, Settings, TransactionRequest, WriteMarkers};
 use crate::state::{Transaction, Transactions};
 use crate::{Record, TransactionalId};
 
@@ -66,7 +66,7 @@ struct Context<'a> {
 
 impl<'a> Context<'a> {
     fn new(view: &View<'a, Transactions>, now: Now) -> Self {
-        Self { transactions: view.hard, epoch: view.epoch.0, log_end: view.next_offset, now }
+        Self { transactions: view.replicated, epoch: view.epoch.0, log_end: view.next_offset, now }
     }
 }
 
@@ -101,38 +101,46 @@ fn refuse(code: ErrorCode) -> Decision {
     Decision::reply(Reply::Producer(Err(code)))
 }
 
-impl Soft for TransactionCoordinator {
-    type Hard = Transactions;
-    type Verb = Verb;
+impl LeaderState for TransactionCoordinator {
+    type Replicated = Transactions;
+    type Request = TransactionRequest;
     type Reply = Reply;
     type Effect = WriteMarkers;
     type Timer = Timer;
 
-    fn decide(&mut self, view: View<'_, Transactions>, now: Now, ticket: Ticket, verb: Verb) -> Decision {
+    fn decide(
+        &mut self,
+        view: View<'_, Transactions>,
+        now: Now,
+        ticket: Ticket,
+        operation: TransactionRequest,
+    ) -> Decision {
         let context = Context::new(&view, now);
-        match verb {
-            Verb::InitProducerId { id, timeout_ms, had, fresh } => {
+        match operation {
+            TransactionRequest::InitProducerId { id, timeout_ms, had, fresh } => {
                 self.init_producer_id(context, &id, timeout_ms, had, fresh)
             }
-            Verb::AddPartitions { id, producer, partitions, version, may_wait } => {
+            TransactionRequest::AddPartitions { id, producer, partitions, version, may_wait } => {
                 let request = AddPartitionsRequest { ticket, producer, partitions, version };
                 self.add_partitions(context, &id, request, may_wait)
             }
-            Verb::VerifyPartitions { id, producer, partitions } => {
+            TransactionRequest::VerifyPartitions { id, producer, partitions } => {
                 let code = add_partitions::verify(context.transactions.get(&id), producer, &partitions);
                 Decision::reply(Reply::Verified(code))
             }
-            Verb::EndTxn { id, producer, committed, version, fresh } => {
+            TransactionRequest::EndTxn { id, producer, committed, version, fresh } => {
                 self.end_txn(context, &id, producer, committed, version, fresh)
             }
-            Verb::MarkersWritten { coordinator_epoch, .. } if coordinator_epoch != context.epoch => {
+            TransactionRequest::MarkersWritten { coordinator_epoch, .. }
+                if coordinator_epoch != context.epoch =>
+            {
                 Decision::nothing()
             }
-            Verb::MarkersWritten { id, producer, done, fenced, .. } => {
+            TransactionRequest::MarkersWritten { id, producer, done, fenced, .. } => {
                 let decision = self.markers_written(context, &id, producer, &done, fenced);
                 Decision { reply: Some(Reply::Done), ..decision }
             }
-            Verb::Settings(settings) => {
+            TransactionRequest::Settings(settings) => {
                 self.settings = settings;
                 Decision::reply(Reply::Done)
             }

@@ -39,7 +39,7 @@ use std::sync::Arc;
 
 pub use coordinator::{Timer, TransactionCoordinator};
 pub use record::Record;
-pub use request::{Ending, Reply, Settings, Verb, WriteMarkers};
+pub use request::{Ending, Reply, Settings, TransactionRequest, WriteMarkers};
 pub use state::{State, Transaction, Transactions};
 
 /// The internal topic that stores the transaction log.

@@ -11,8 +11,7 @@ use crate::{TopicPartition, TransactionalId};
 
 /// A request to the transaction coordinator.
 #[derive(Clone, Debug)]
-#[doc(alias = "TransactionRequest")]
-pub enum Verb {
+pub enum TransactionRequest {
     /// InitProducerId: a producer starts, or bumps its epoch to recover from an error.
     InitProducerId {
         /// The transactional id.
@@ -58,7 +57,7 @@ pub enum Verb {
         committed: bool,
         /// The client's transaction version: 0 or 2.
         version: i16,
-        /// As in [`Verb::InitProducerId`].
+        /// As in [`TransactionRequest::InitProducerId`].
         fresh: Option<ProducerId>,
     },
     /// The result of a [`WriteMarkers`].
@@ -90,11 +89,11 @@ pub struct Settings {
     pub expiration_ms: i32,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
     pub expiry_interval_ms: i32,
-    /// `add.partitions.to.txn.retry.backoff.max.ms`: the longest that a [`Verb::AddPartitions`] stays parked.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: the longest that a [`TransactionRequest::AddPartitions`] stays parked.
     pub patience_ms: i32,
 }
 
-/// The coordinator's reply to a [`Verb`].
+/// The coordinator's reply to a [`TransactionRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// For InitProducerId and EndTxn: the producer id and epoch to use from now on.
@@ -109,7 +108,7 @@ pub enum Reply {
     Done,
 }
 
-/// Asks the caller to send WriteTxnMarkers, and to report the result with [`Verb::MarkersWritten`].
+/// Asks the caller to send WriteTxnMarkers, and to report the result with [`TransactionRequest::MarkersWritten`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteMarkers {
     /// The transactional id.

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use base::ids::{ProducerEpoch, ProducerId};
 use base::time::WallTime;
 use imbl::{OrdMap, OrdSet};
-use machine::{Hard, Producer, Stamp};
+use machine::{Producer, ReplicatedState, Stamp};
 use protocol::records::transaction_log_value::{PartitionsSchema, TransactionLogValue};
 
 use crate::{EPOCH_A_TRANSACTION, Record, TopicPartition, TransactionalId};
@@ -144,7 +144,7 @@ impl Transactions {
     }
 }
 
-impl Hard for Transactions {
+impl ReplicatedState for Transactions {
     type Record = Record;
     type Error = Infallible;
 

@@ -54,7 +54,7 @@ impl Harness {
         let words: Vec<&str> = step.split(' ').collect();
         let id = TransactionalId::from(ID);
         match words[..] {
-            ["another", "id", "inits"] => self.submit(Verb::InitProducerId {
+            ["another", "id", "inits"] => self.submit(TransactionRequest::InitProducerId {
                 id: "other".into(),
                 timeout_ms: 60_000,
                 had: None,
@@ -62,16 +62,16 @@ impl Harness {
             }),
             ["init", ref had @ ..] => {
                 let had = had.first().map(|had| producer(had));
-                self.submit(Verb::InitProducerId { id, timeout_ms: 60_000, had, fresh: None });
+                self.submit(TransactionRequest::InitProducerId { id, timeout_ms: 60_000, had, fresh: None });
             }
-            ["add", sender, version, ref partitions @ ..] => self.submit(Verb::AddPartitions {
+            ["add", sender, version, ref partitions @ ..] => self.submit(TransactionRequest::AddPartitions {
                 id,
                 producer: producer(sender),
                 partitions: partitions.iter().map(|index| (TOPIC.into(), index.parse().unwrap())).collect(),
                 version: version.parse().unwrap(),
                 may_wait: true,
             }),
-            ["end", sender, version, result] => self.submit(Verb::EndTxn {
+            ["end", sender, version, result] => self.submit(TransactionRequest::EndTxn {
                 id,
                 producer: producer(sender),
                 committed: result == "commit",
@@ -81,7 +81,7 @@ impl Harness {
             ["markers", "written"] => {
                 for WriteMarkers { id, ending } in std::mem::take(&mut self.markers_in_flight) {
                     let done = ending.untold.into_iter().collect();
-                    self.submit(Verb::MarkersWritten {
+                    self.submit(TransactionRequest::MarkersWritten {
                         id,
                         producer: ending.producer,
                         coordinator_epoch: ending.coordinator_epoch,
@@ -92,14 +92,14 @@ impl Harness {
             }
             ["markers", "lost"] => {
                 for WriteMarkers { id, ending } in std::mem::take(&mut self.markers_in_flight) {
-                    let verb = Verb::MarkersWritten {
+                    let operation = TransactionRequest::MarkersWritten {
                         id,
                         producer: ending.producer,
                         coordinator_epoch: ending.coordinator_epoch,
                         done: vec![],
                         fenced: false,
                     };
-                    self.submit(verb);
+                    self.submit(operation);
                 }
             }
             ["wait", ms] => {
@@ -119,7 +119,7 @@ impl Harness {
             ["oldest", "markers", "fenced"] => {
                 let WriteMarkers { id, ending } = self.markers_in_flight.remove(0);
                 let (producer, coordinator_epoch) = (ending.producer, ending.coordinator_epoch);
-                self.submit(Verb::MarkersWritten {
+                self.submit(TransactionRequest::MarkersWritten {
                     id,
                     producer,
                     coordinator_epoch,
@@ -136,7 +136,7 @@ impl Harness {
                 self.step(|shard, now, out| shard.elected(epoch, shard.next_offset(), now, out));
             }
             ["state"] => {
-                let transaction = self.shard.hard().get(ID);
+                let transaction = self.shard.replicated_state().get(ID);
                 self.observed.push(transaction.map_or_else(
                     || "none".to_owned(),
                     |transaction| format!("{} {}", transaction.state.name(), show(transaction.producer)),
@@ -146,21 +146,21 @@ impl Harness {
         }
     }
 
-    fn submit(&mut self, verb: Verb) {
+    fn submit(&mut self, operation: TransactionRequest) {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        let retry = verb.clone();
+        let retry = operation.clone();
         let mut wants_id = false;
-        self.act(|shard, now, out| shard.submit(ticket, verb, now, out), &mut wants_id);
+        self.act(|shard, now, out| shard.submit(ticket, operation, now, out), &mut wants_id);
         if wants_id {
             let given = Some(ProducerId(self.next_id));
             self.next_id += 1;
             self.submit(match retry {
-                Verb::InitProducerId { id, timeout_ms, had, .. } => {
-                    Verb::InitProducerId { id, timeout_ms, had, fresh: given }
+                TransactionRequest::InitProducerId { id, timeout_ms, had, .. } => {
+                    TransactionRequest::InitProducerId { id, timeout_ms, had, fresh: given }
                 }
-                Verb::EndTxn { id, producer, committed, version, .. } => {
-                    Verb::EndTxn { id, producer, committed, version, fresh: given }
+                TransactionRequest::EndTxn { id, producer, committed, version, .. } => {
+                    TransactionRequest::EndTxn { id, producer, committed, version, fresh: given }
                 }
                 other => panic!("{other:?} wants no id"),
             });
@@ -384,7 +384,8 @@ fn a_record_survives_encoding_and_replay() {
         let read = Record::decode(bytes.slice(..begin), Some(bytes.slice(begin..))).unwrap().unwrap();
         assert_eq!(read, record);
         let mut state = Transactions::default();
-        machine::Hard::replay(&mut state, machine::Stamp::new(Offset(0), LeaderEpoch(0)), &read).unwrap();
+        machine::ReplicatedState::replay(&mut state, machine::Stamp::new(Offset(0), LeaderEpoch(0)), &read)
+            .unwrap();
         assert_eq!(state.get(ID).is_some_and(|read| *read == transaction), version > 0);
         assert_eq!(state.ending().count(), 1);
     };

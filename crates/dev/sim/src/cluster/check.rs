@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
-use machine::{Hard, Stamp};
+use machine::{ReplicatedState, Stamp};
 use metadata::image::{Image, Partition};
 use metadata::state::State;
 use protocol::metadata_record::MetadataRecord;

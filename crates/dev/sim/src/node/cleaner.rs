@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use base::time::{MonoTime, Now};
 use broker::cleaning::{Cleaning, memory};
 use broker::partition::PartitionHandle;
-use storage::clean::{CleanError, CleanRound, Cleanable, Pace, dirtiest};
+use storage::clean::{CleanError, CleanRound, Cleanable, Throttler, dirtiest};
 
 use super::Node;
 
@@ -20,8 +20,8 @@ pub(super) struct Cleaner {
 
 struct Unhurried;
 
-impl Pace for Unhurried {
-    fn go_on(&mut self, _: usize) -> bool {
+impl Throttler for Unhurried {
+    fn throttle(&mut self, _: usize) -> bool {
         true
     }
 }

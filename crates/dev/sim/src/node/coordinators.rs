@@ -5,7 +5,9 @@ use std::sync::mpsc::channel;
 
 use base::ids::{Offset, PartitionIndex};
 use base::time::{MonoTime, Now};
-use broker::coordinator::{CoordinatorQueue, CoordinatorSettings, Coordinators, Event, Logged, Look};
+use broker::coordinator::{
+    CoordinatorQueue, CoordinatorSettings, Coordinators, Event, Logged, ReadOperation,
+};
 use broker::queue::Queue;
 
 use super::Flag;
@@ -17,7 +19,7 @@ pub(super) struct Coordinating<M: Logged> {
     /// The number of log loads.
     pub(super) loads: u64,
     /// The committed end offset and state of the coordinator of partition 0, as of the last run.
-    pub(super) committed: Option<(Offset, M::Hard)>,
+    pub(super) committed: Option<(Offset, M::Replicated)>,
 }
 
 impl<M: Logged> Coordinating<M> {
@@ -51,10 +53,10 @@ impl<M: Logged> Coordinating<M> {
         let (mut events, mut loads) = (Vec::new(), Vec::new());
         self.queue.drain(&mut events);
         let (tell, told) = channel();
-        let look: Look<M> = Box::new(move |shard| {
+        let read: ReadOperation<M> = Box::new(move |shard| {
             _ = tell.send(shard.ok().map(|shard| (shard.committed_end(), shard.committed().clone())));
         });
-        events.push(Event::Look(PartitionIndex(0), look));
+        events.push(Event::Read(PartitionIndex(0), read));
         self.coordinators.run(&mut events, now, &mut loads);
         self.committed = told.try_recv().expect("the callback runs in the same step");
         self.loads += loads.len() as u64;

@@ -24,8 +24,8 @@ impl Node {
         drop(connections);
         let epoch = metadata.broker_epoch();
         let handles = broker.partitions();
-        let (hosting, closed) = metadata.close(now);
-        let released = hosting.map(broker::hosting::Hosting::release_all);
+        let (replica_manager, closed) = metadata.close(now);
+        let released = replica_manager.map(broker::replica_manager::ReplicaManager::release_all);
         shards.finish(now);
         let mut released: Vec<_> = released.into_iter().flatten().collect();
         released.sort_by(|a, b| a.topic_partition().cmp(b.topic_partition()));

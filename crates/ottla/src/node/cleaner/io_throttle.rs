@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use storage::clean::Pace;
+use storage::clean::Throttler;
 
 use super::Cleaner;
 
@@ -12,8 +12,8 @@ const WAIT_MIN: Duration = Duration::from_millis(20);
 /// Throttles the I/O of one cleaner thread.
 pub(super) struct Throttled<'a>(pub(super) &'a Cleaner);
 
-impl Pace for Throttled<'_> {
-    fn go_on(&mut self, mut bytes: usize) -> bool {
+impl Throttler for Throttled<'_> {
+    fn throttle(&mut self, mut bytes: usize) -> bool {
         let Cleaner { broker, bell, clock, throttle, .. } = self.0;
         loop {
             let rate = broker.config().log_cleaner_io_max_bytes_per_second.ceil() as i64;

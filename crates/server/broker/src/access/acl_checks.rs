@@ -8,7 +8,7 @@ use base::error_code::ErrorCode;
 use base::ids::TopicId;
 use base::refusal::Refusal;
 use base::time::MonoTime;
-use metadata::controller::{Access, ControllerVerb};
+use metadata::controller::{Access, ControllerRequestBody};
 use metadata::image::ResourceType as ConfigType;
 use protocol::request::RequestHeader;
 use security::acl::{CLUSTER, Operation, ResourceType};
@@ -185,13 +185,13 @@ impl ControllerAccess {
         broker: &Arc<Broker>,
         caller: &Arc<Caller>,
         header: &RequestHeader,
-        verb: &ControllerVerb,
+        body: &ControllerRequestBody,
         now: MonoTime,
     ) -> Self {
-        let strict_from = match verb {
-            ControllerVerb::CreateTopics(request) if !request.validate_only => Some(6),
-            ControllerVerb::CreatePartitions(request) if !request.validate_only => Some(3),
-            ControllerVerb::DeleteTopics(_) => Some(5),
+        let strict_from = match body {
+            ControllerRequestBody::CreateTopics(request) if !request.validate_only => Some(6),
+            ControllerRequestBody::CreatePartitions(request) if !request.validate_only => Some(3),
+            ControllerRequestBody::DeleteTopics(_) => Some(5),
             _ => None,
         };
         Self {

@@ -9,7 +9,7 @@ use net::session::Close;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
 use security::acl::Operation;
-use transactions::{Reply, Verb};
+use transactions::{Reply, TransactionRequest};
 
 use crate::groups::GroupCoordinators;
 use crate::handler_context::Call;
@@ -33,7 +33,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         // The client's FindCoordinator creates the topic next.
         None => groups::partition_of(&request.group_id, call.broker.config().offsets_topic_num_partitions),
     };
-    let verb = Verb::AddPartitions {
+    let operation = TransactionRequest::AddPartitions {
         id: request.transactional_id.as_str().into(),
         producer: Producer {
             id: ProducerId(request.producer_id),
@@ -45,7 +45,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     };
     let downgrade = call.told();
     let on_reply = call.answer_later(move |reply| respond(downgrade(error_code_of(reply))));
-    call.broker.transactions().submit(&image, &request.transactional_id, verb, on_reply);
+    call.broker.transactions().submit(&image, &request.transactional_id, operation, on_reply);
     Ok(())
 }
 

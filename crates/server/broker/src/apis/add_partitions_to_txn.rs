@@ -16,7 +16,7 @@ use protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnTopicResult,
 };
 use security::acl::Operation;
-use transactions::{EPOCH_A_TRANSACTION, Reply, TopicPartition, Verb};
+use transactions::{EPOCH_A_TRANSACTION, Reply, TopicPartition, TransactionRequest};
 
 use crate::access::Rights;
 use crate::broker::Broker;
@@ -35,7 +35,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             return call.answer(&AddPartitionsToTxnResponse { error_code, ..Default::default() });
         }
         rights = Rights::UNRESTRICTED;
-        call.gathered.exempt_from_quotas();
+        call.connection_state.exempt_from_quotas();
     }
     let authorize = |topic: &str| match !is_batch && Broker::is_internal(topic) {
         true => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
@@ -63,7 +63,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
         let (id, version) =
             (transaction.transactional_id.clone(), if is_batch { EPOCH_A_TRANSACTION } else { 0 });
-        let verb = verb_of(&transaction, partitions, version);
+        let operation = operation_of(&transaction, partitions, version);
         let on_reply = Box::new(move |reply| {
             part.complete(match reply {
                 Ok(Reply::Added(code)) | Err(code) => result(&transaction, |_| downgrade(code)),
@@ -71,7 +71,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 Ok(_) => result(&transaction, |_| ErrorCode::UNKNOWN_SERVER_ERROR),
             });
         });
-        call.broker.transactions().submit(&image, &id, verb, on_reply);
+        call.broker.transactions().submit(&image, &id, operation, on_reply);
     }
     Ok(())
 }
@@ -86,19 +86,19 @@ fn only_transaction(request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnTra
     }
 }
 
-fn verb_of(
+fn operation_of(
     transaction: &AddPartitionsToTxnTransaction,
     partitions: Vec<TopicPartition>,
     version: i16,
-) -> Verb {
+) -> TransactionRequest {
     let id = transaction.transactional_id.as_str().into();
     let producer = Producer {
         id: ProducerId(transaction.producer_id),
         epoch: ProducerEpoch(transaction.producer_epoch),
     };
     match transaction.verify_only {
-        true => Verb::VerifyPartitions { id, producer, partitions },
-        false => Verb::AddPartitions { id, producer, partitions, version, may_wait: true },
+        true => TransactionRequest::VerifyPartitions { id, producer, partitions },
+        false => TransactionRequest::AddPartitions { id, producer, partitions, version, may_wait: true },
     }
 }
 

@@ -3,7 +3,7 @@
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use metadata::controller::reassignments::refusal;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequestBody};
 use net::session::Close;
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 
@@ -16,7 +16,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         let late = Refusal { code: ErrorCode::REQUEST_TIMED_OUT, message: None };
         return call.answer(&refusal(&request, &late));
     }
-    call.decide(ControllerVerb::AlterReassignments(request.clone()), move |result| match result {
+    call.decide(ControllerRequestBody::AlterReassignments(request.clone()), move |result| match result {
         Ok(ControllerReply::AlterReassignments(response)) => Ok(response),
         Ok(other) => Err(other),
         Err(code) => Ok(refusal(&request, &Refusal { code, message: None })),

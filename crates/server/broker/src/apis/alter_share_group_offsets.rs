@@ -6,7 +6,7 @@ use base::error_code::ErrorCode;
 use base::ids::{PartitionIndex, TopicId};
 use base::refusal::{Refusal, told};
 use groups::Client;
-use groups::share::ShareVerb;
+use groups::share::ShareGroupRequest;
 use net::session::Close;
 use protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 use protocol::messages::alter_share_group_offsets_response::{
@@ -53,7 +53,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     });
     group.clone().submit(
         Client::default(),
-        ShareVerb::BeginReset(start_offsets.keys().copied().collect()),
+        ShareGroupRequest::BeginReset(start_offsets.keys().copied().collect()),
         move |reply| match reply.map(|reply| reply.initialize) {
             Ok(Some(initialization)) => {
                 group.initialize(initialization, &start_offsets, ADMIN_TIMEOUT_MS, respond)

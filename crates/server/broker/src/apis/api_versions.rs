@@ -23,7 +23,7 @@ use crate::handler_context::{self, Call};
 use crate::response_queue::Reply;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
-    if call.gathered.login.as_ref().is_some_and(|login| login.exchange().is_some()) {
+    if call.connection_state.login.as_ref().is_some_and(|login| login.exchange().is_some()) {
         let response =
             ApiVersionsResponse { error_code: ErrorCode::ILLEGAL_SASL_STATE, ..Default::default() };
         let output = handler_context::frame(&call.context, &response).ok();
@@ -64,13 +64,13 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() });
     }
     let mut response = response(call.broker, is_controller, version);
-    if request.client_software_name == NODE_SOFTWARE && call.gathered.is_logged_in() {
+    if request.client_software_name == NODE_SOFTWARE && call.connection_state.is_logged_in() {
         let broker = call.broker;
         Identity::new(broker.image().cluster_id(), broker.node(), broker.producer_ids().epoch())
             .write(&mut response);
     }
     let software = (request.client_software_name, request.client_software_version);
-    call.gathered.software = (software.0.len() + software.1.len() <= 256).then(|| Box::new(software));
+    call.connection_state.software = (software.0.len() + software.1.len() <= 256).then(|| Box::new(software));
     call.answer(&response)
 }
 

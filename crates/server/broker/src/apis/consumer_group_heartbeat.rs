@@ -2,7 +2,7 @@
 //! (KIP-848).
 
 use base::error_code::ErrorCode;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use net::session::Close;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
@@ -20,11 +20,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     {
         return call.answer(&error_response(code));
     }
-    let verb = match rights.is_restricted() {
-        true => Verb::RestrictedHeartbeat(request, std::sync::Arc::new(rights)),
-        false => Verb::ConsumerGroupHeartbeat(request),
+    let body = match rights.is_restricted() {
+        true => GroupRequest::RestrictedHeartbeat(request, std::sync::Arc::new(rights)),
+        false => GroupRequest::ConsumerGroupHeartbeat(request),
     };
-    call.coordinate(&group, verb, |result| match result {
+    call.coordinate(&group, body, |result| match result {
         Ok(Reply::ConsumerGroupHeartbeat(response)) => Some(response),
         Ok(_) => None,
         Err(code) => Some(error_response(code)),

@@ -2,7 +2,7 @@
 //! change and created its logs.
 
 use base::error_code::ErrorCode;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequestBody};
 use net::session::Close;
 use protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use protocol::messages::create_partitions_response::{CreatePartitionsResponse, CreatePartitionsTopicResult};
@@ -15,7 +15,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if request.timeout_ms <= 0 && !request.topics.is_empty() {
         return call.answer(&error_response(request, ErrorCode::REQUEST_TIMED_OUT));
     }
-    call.decide(ControllerVerb::CreatePartitions(request.clone()), move |result| match result {
+    call.decide(ControllerRequestBody::CreatePartitions(request.clone()), move |result| match result {
         Ok(ControllerReply::CreatePartitions(response)) => Ok(response),
         Ok(other) => Err(other),
         Err(code) => Ok(error_response(request, code)),

@@ -2,7 +2,7 @@
 //! and created its logs.
 
 use base::error_code::ErrorCode;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequestBody};
 use net::session::Close;
 use protocol::messages::create_topics_request::CreateTopicsRequest;
 use protocol::messages::create_topics_response::{CreatableTopicResult, CreateTopicsResponse};
@@ -11,7 +11,7 @@ use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: CreateTopicsRequest = call.decode()?;
-    call.decide(ControllerVerb::CreateTopics(request.clone()), move |result| match result {
+    call.decide(ControllerRequestBody::CreateTopics(request.clone()), move |result| match result {
         Ok(ControllerReply::CreateTopics(response)) => Ok(response),
         Ok(other) => Err(other),
         Err(code) => Ok(error_response(request, code)),

@@ -2,7 +2,7 @@
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
-use groups::{Client, Reply, Verb};
+use groups::{Client, GroupRequest, Reply};
 use net::session::Close;
 use protocol::messages::current::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
@@ -47,7 +47,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 }
 
 fn delete(broker: &Broker, id: String, part: Part<DeletableGroupResult>) {
-    let (verb, group_id) = (Verb::DeleteGroups(vec![id.clone()]), id.clone());
+    let (body, group_id) = (GroupRequest::DeleteGroups(vec![id.clone()]), id.clone());
     let on_reply = Box::new(move |result| {
         part.complete(match result {
             Ok(Reply::DeleteGroups(mut results)) if results.len() == 1 => results.remove(0),
@@ -55,7 +55,7 @@ fn delete(broker: &Broker, id: String, part: Part<DeletableGroupResult>) {
             Err(code) => error_result(&group_id, code),
         });
     });
-    broker.groups().submit(&broker.surroundings(), &id, Client::default(), verb, on_reply);
+    broker.groups().submit(&broker.coordinator_context(), &id, Client::default(), body, on_reply);
 }
 
 fn error_result(group: &str, error_code: ErrorCode) -> DeletableGroupResult {

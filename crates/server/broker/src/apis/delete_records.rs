@@ -45,7 +45,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             Ok(handle) => {
                 let (offset, deadline) = (Offset(*offset), call.now.mono.plus_ms(request.timeout_ms.into()));
                 let (shard, slot, broker) = (handle.shard.clone(), handle.slot, call.broker.clone());
-                let visit = Box::new(move |log: &mut Log, _| {
+                let operation = Box::new(move |log: &mut Log, _| {
                     let before = log.ends().log_start;
                     advance_log_start(log, offset, &handle, deadline, part)?;
                     if log.ends().log_start > before {
@@ -53,7 +53,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                     }
                     Ok(())
                 });
-                call.gathered.push(&shard, Op::Visit(slot, visit));
+                call.connection_state.push(&shard, Op::WithLog(slot, operation));
             }
             Err(code) => part.complete(Err(code)),
         }

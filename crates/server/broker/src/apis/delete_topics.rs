@@ -2,7 +2,7 @@
 //! lists the topics.
 
 use base::error_code::ErrorCode;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequestBody};
 use net::session::Close;
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
@@ -11,7 +11,7 @@ use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteTopicsRequest = call.decode()?;
-    call.decide(ControllerVerb::DeleteTopics(request.clone()), move |result| match result {
+    call.decide(ControllerRequestBody::DeleteTopics(request.clone()), move |result| match result {
         Ok(ControllerReply::DeleteTopics(response)) => Ok(response),
         Ok(other) => Err(other),
         Err(code) => Ok(error_response(request, code)),

@@ -34,7 +34,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         let group = id.clone();
         call.broker.groups().read(&image, &group, move |shard| {
             part.complete(match shard {
-                Ok(shard) => describe(shard.soft(), shard.committed(), &id, version),
+                Ok(shard) => describe(shard.leader_state(), shard.committed(), &id, version),
                 Err(code) => error_result(&id, code),
             });
         });

@@ -47,11 +47,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             .and_then(|()| find(call.broker, topic, index))
         {
             Ok(handle) => {
-                let visit = Box::new(move |log: &mut Log, _| {
+                let operation = Box::new(move |log: &mut Log, _| {
                     part.complete(describe(log, index));
                     Ok(())
                 });
-                call.gathered.push(&handle.shard, Op::Visit(handle.slot, visit));
+                call.connection_state.push(&handle.shard, Op::WithLog(handle.slot, operation));
             }
             Err((code, message)) => part.complete(error_result(index, code, message)),
         }

@@ -1,7 +1,7 @@
 //! DescribeQuorum: the leader, voters and observers of the metadata quorum, as its leader reports them.
 
 use base::error_code::ErrorCode;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequestBody};
 use net::session::Close;
 use protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use protocol::messages::describe_quorum_response::DescribeQuorumResponse;
@@ -11,7 +11,7 @@ use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeQuorumRequest = call.decode()?;
-    call.decide(ControllerVerb::DescribeQuorum(request.clone()), move |result| match result {
+    call.decide(ControllerRequestBody::DescribeQuorum(request.clone()), move |result| match result {
         Ok(ControllerReply::DescribeQuorum(response)) => Ok(response),
         Ok(other) => Err(other),
         // On this error, a client that talks to controllers directly tries the other ones.

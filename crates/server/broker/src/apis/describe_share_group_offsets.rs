@@ -24,7 +24,7 @@ use crate::access::Rights;
 use crate::broker::Broker;
 use crate::gather::{Part, gather};
 use crate::handler_context::Call;
-use crate::inter_broker_requests::Question;
+use crate::inter_broker_requests::InterBrokerRequest;
 use crate::partition::TopicIdPartition;
 use crate::share::group_state::{ADMIN_TIMEOUT_MS, ShareGroup};
 use crate::share::request::by_topic;
@@ -206,7 +206,7 @@ fn high_watermarks(
             ..Default::default()
         });
         let image = image.clone();
-        let on_answer = Box::new(move |response| {
+        let on_response = Box::new(move |response| {
             let Ok(Response::ListOffsets(response)) = response else { return };
             let topics = response
                 .topics
@@ -222,6 +222,6 @@ fn high_watermarks(
             });
             part.complete(ends.collect());
         });
-        broker.others().submit_one(Question { node, request, on_answer });
+        broker.inter_broker_requests().submit_one(InterBrokerRequest { node, request, on_response });
     }
 }

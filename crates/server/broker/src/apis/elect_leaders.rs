@@ -3,7 +3,7 @@
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use metadata::controller::elect_leaders::refusal;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequestBody};
 use net::session::Close;
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 
@@ -16,7 +16,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if request.timeout_ms <= 0 && request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty()) {
         return call.answer(&refused(ErrorCode::REQUEST_TIMED_OUT));
     }
-    call.decide(ControllerVerb::ElectLeaders(request.clone()), move |result| match result {
+    call.decide(ControllerRequestBody::ElectLeaders(request.clone()), move |result| match result {
         Ok(ControllerReply::ElectLeaders(response)) => Ok(response),
         Ok(other) => Err(other),
         Err(code) => Ok(refusal(&request, &Refusal { code, message: None })),

@@ -10,7 +10,7 @@ use net::session::Close;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::end_txn_response::EndTxnResponse;
 use security::acl::Operation;
-use transactions::{EPOCH_A_TRANSACTION, TransactionalId, Verb};
+use transactions::{EPOCH_A_TRANSACTION, TransactionRequest, TransactionalId};
 
 use super::init_producer_id::producer_of_reply;
 use crate::handler_context::Call;
@@ -32,10 +32,16 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
     let version = if call.context.header.api_version >= EPOCHS_FROM { EPOCH_A_TRANSACTION } else { 0 };
     let committed = request.committed;
-    let verb = move |fresh| Verb::EndTxn { id: id.clone(), producer, committed, version, fresh };
+    let operation =
+        move |fresh| TransactionRequest::EndTxn { id: id.clone(), producer, committed, version, fresh };
     let downgrade = call.told();
     let on_reply = call.answer_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));
-    TransactionCoordinators::submit_with_producer_id(call.broker, &request.transactional_id, verb, on_reply);
+    TransactionCoordinators::submit_with_producer_id(
+        call.broker,
+        &request.transactional_id,
+        operation,
+        on_reply,
+    );
     Ok(())
 }
 

@@ -7,7 +7,7 @@
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
-use metadata::controller::ControllerVerb;
+use metadata::controller::ControllerRequestBody;
 use net::session::Close;
 use protocol::Message;
 use protocol::messages::default_principal_data::DefaultPrincipalData;
@@ -47,8 +47,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return refuse(&call, ErrorCode::INVALID_REQUEST);
     };
     let read = Request::decode(header.api_key, header.api_version, &mut inner).ok();
-    let Some((verb, request)) =
-        read.and_then(|request| Some((ControllerVerb::from_request(request.clone()).ok()?, request)))
+    let Some((body, request)) =
+        read.and_then(|request| Some((ControllerRequestBody::from_request(request.clone()).ok()?, request)))
     else {
         return refuse(&call, ErrorCode::INVALID_REQUEST);
     };
@@ -63,7 +63,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if let Err(code) = allowed {
         return call.answer(&enclose(&header, Ok(error_response::to(request, code)?)));
     }
-    call.submit_to_controller_as(&caller, &header.clone(), verb, move |context, result| {
+    call.submit_to_controller_as(&caller, &header.clone(), body, move |context, result| {
         handler_context::reply(context, &enclose(&header, result.map(Response::from)))
     });
     Ok(())

@@ -32,10 +32,14 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             return call.answer(&denied_follower(&request, version));
         }
         rights = Rights::UNRESTRICTED;
-        call.gathered.exempt_from_quotas();
+        call.connection_state.exempt_from_quotas();
     }
-    let quota =
-        call.gathered.throttle.as_ref().filter(|_| replica < 0).and_then(|throttle| throttle.fetch.clone());
+    let quota = call
+        .connection_state
+        .throttle
+        .as_ref()
+        .filter(|_| replica < 0)
+        .and_then(|throttle| throttle.fetch.clone());
     let opened = call.broker.open_fetch_session(session_request(&request, version, replica >= 0), call.now);
     let open = match opened {
         Ok(open) => open,
@@ -65,9 +69,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         min_bytes: request.min_bytes.min(max_bytes).into(),
         max_bytes: max_bytes as usize,
     };
-    assert!(call.gathered.parked.is_none(), "a Fetch starts only after the previous one has completed");
-    call.gathered.parked =
-        fetch.start(call.broker, call.replies, request.max_wait_ms, &call.gathered.waker, call.now);
+    assert!(
+        call.connection_state.parked.is_none(),
+        "a Fetch starts only after the previous one has completed"
+    );
+    call.connection_state.parked =
+        fetch.start(call.broker, call.replies, request.max_wait_ms, &call.connection_state.waker, call.now);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use net::session::Close;
 use protocol::Message;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::FetchResponse;
-use quorum::{Answer, Asked};
+use quorum::{InboundRequest, RaftResponse};
 
 use crate::controller_channel::Submission;
 use crate::handler_context::{self, Call};
@@ -13,8 +13,8 @@ use crate::handler_context::{self, Call};
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchRequest = call.decode()?;
     let image = call.broker.image();
-    match Asked::from_fetch(&request, image.cluster_id()) {
-        Ok(raft_request) => submit_raft_request(&call, raft_request, Answer::to_fetch),
+    match InboundRequest::from_fetch(&request, image.cluster_id()) {
+        Ok(raft_request) => submit_raft_request(&call, raft_request, RaftResponse::to_fetch),
         Err(error_code) => return call.answer(&FetchResponse { error_code, ..Default::default() }),
     }
     Ok(())
@@ -23,12 +23,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 /// Submits a KRaft request to this node's replica of the metadata log.
 pub(super) fn submit_raft_request<M: Message + 'static>(
     call: &Call<'_>,
-    raft_request: Asked,
-    respond: fn(Answer) -> M,
+    raft_request: InboundRequest,
+    respond: fn(RaftResponse) -> M,
 ) {
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let on_answer = Box::new(move |response| {
+    let on_response = Box::new(move |response| {
         replies.answer(ticket, handler_context::reply(&context, &respond(response)))
     });
-    call.broker.controller().push(Submission::Replica(raft_request, on_answer));
+    call.broker.controller().push(Submission::Replica(raft_request, on_response));
 }

@@ -4,7 +4,7 @@
 //! one.
 
 use base::error_code::ErrorCode;
-use metadata::controller::ControllerVerb;
+use metadata::controller::ControllerRequestBody;
 use net::session::Close;
 use protocol::request::{Request, Response};
 
@@ -23,9 +23,9 @@ pub(super) fn submit(
     map_error: fn(ErrorCode) -> ErrorCode,
 ) -> Result<(), Close> {
     let key = call.context.header.api_key;
-    let verb = ControllerVerb::from_request(request.clone())
+    let body = ControllerRequestBody::from_request(request.clone())
         .map_err(|_| Close(format!("{key} is not for the controller")))?;
-    call.ask_controller(verb, move |context, result| {
+    call.ask_controller(body, move |context, result| {
         match result.map(Response::from).or_else(|code| error_response::to(request, map_error(code))) {
             Ok(response) => reply_any(context, &response),
             Err(Close(reason)) => Reply::Close(reason),

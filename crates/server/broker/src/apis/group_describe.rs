@@ -81,7 +81,7 @@ described!(streams, StreamsGroupDescribeResponse, "The described group uses topi
 
 pub(crate) fn consumer_groups(mut call: Call<'_>) -> Result<(), Close> {
     let request: ConsumerGroupDescribeRequest = call.decode()?;
-    let is_enabled = groups::consumer::is_enabled(&call.broker.surroundings());
+    let is_enabled = groups::consumer::is_enabled(&call.broker.coordinator_context());
     describe(
         &call,
         is_enabled,
@@ -105,7 +105,7 @@ pub(crate) fn share_groups(mut call: Call<'_>) -> Result<(), Close> {
 
 pub(crate) fn streams_groups(mut call: Call<'_>) -> Result<(), Close> {
     let request: StreamsGroupDescribeRequest = call.decode()?;
-    let is_enabled = groups::streams::is_enabled(&call.broker.surroundings());
+    let is_enabled = groups::streams::is_enabled(&call.broker.coordinator_context());
     describe(
         &call,
         is_enabled,
@@ -162,7 +162,7 @@ fn describe<G: GroupDescription>(
             Ok(()) => call.broker.groups().read(&image, &id.clone(), move |shard| {
                 part.complete(shard.map_or_else(
                     |code| G::error(&id, code, None),
-                    |shard| describe(shard.soft(), shard.committed(), &id),
+                    |shard| describe(shard.leader_state(), shard.committed(), &id),
                 ));
             }),
         }

@@ -1,7 +1,7 @@
 //! Heartbeat: keeps the session of a classic group member alive.
 
 use base::error_code::ErrorCode;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use net::session::Close;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;
@@ -15,7 +15,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if let Err(code) = call.rights().group(Operation::Read, &group) {
         return call.answer(&error_response(code));
     }
-    call.coordinate(&group, Verb::Heartbeat(request), |result| match result {
+    call.coordinate(&group, GroupRequest::Heartbeat(request), |result| match result {
         Ok(Reply::Heartbeat(response)) => Some(response),
         Ok(_) => None,
         // As in Kafka, a loading coordinator reports success, so that the member keeps consuming.

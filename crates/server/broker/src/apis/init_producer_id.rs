@@ -12,7 +12,7 @@ use net::session::Close;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
 use security::acl::Operation;
-use transactions::{Reply, TransactionalId, Verb};
+use transactions::{Reply, TransactionRequest, TransactionalId};
 
 use crate::handler_context::Call;
 use crate::transactions::TransactionCoordinators;
@@ -53,10 +53,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&respond(Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)));
     }
     let transactional_id = TransactionalId::from(id);
-    let verb = move |fresh| Verb::InitProducerId { id: transactional_id.clone(), timeout_ms, had, fresh };
+    let operation = move |fresh| TransactionRequest::InitProducerId {
+        id: transactional_id.clone(),
+        timeout_ms,
+        had,
+        fresh,
+    };
     let downgrade = call.told();
     let on_reply = call.answer_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));
-    TransactionCoordinators::submit_with_producer_id(call.broker, id, verb, on_reply);
+    TransactionCoordinators::submit_with_producer_id(call.broker, id, operation, on_reply);
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! JoinGroup: a member joins a classic group, or rejoins it for a rebalance.
 
 use base::error_code::ErrorCode;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use net::session::Close;
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::JoinGroupResponse;
@@ -19,7 +19,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if let Err(code) = call.rights().group(Operation::Read, &group) {
         return call.answer(&error_response(code, version));
     }
-    call.coordinate(&group, Verb::JoinGroup(request), move |result| match result {
+    call.coordinate(&group, GroupRequest::JoinGroup(request), move |result| match result {
         Ok(Reply::JoinGroup(response)) => Some(response),
         Ok(_) => None,
         Err(code) => Some(error_response(code, version)),

@@ -1,7 +1,7 @@
 //! LeaveGroup: members leave a classic group, or an admin client removes them.
 
 use base::error_code::ErrorCode;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use net::session::Close;
 use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::leave_group_response::LeaveGroupResponse;
@@ -15,7 +15,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if let Err(code) = call.rights().group(Operation::Read, &group) {
         return call.answer(&error_response(code));
     }
-    call.coordinate(&group, Verb::LeaveGroup(request), |result| match result {
+    call.coordinate(&group, GroupRequest::LeaveGroup(request), |result| match result {
         Ok(Reply::LeaveGroup(response)) => Some(response),
         Ok(_) => None,
         Err(code) => Some(error_response(code)),

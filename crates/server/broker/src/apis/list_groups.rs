@@ -37,7 +37,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     for (partition, part) in partitions.into_iter().zip(parts) {
         let request = request.clone();
         call.broker.groups().read_partition(partition, move |shard| {
-            part.complete(shard.map(|shard| list(shard.soft(), shard.committed(), &request)));
+            part.complete(shard.map(|shard| list(shard.leader_state(), shard.committed(), &request)));
         });
     }
     Ok(())

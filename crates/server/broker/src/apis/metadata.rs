@@ -48,7 +48,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&topic_ids_unsupported(&request));
     }
     let rights = call.rights();
-    let is_librdkafka = call.gathered.software.as_deref().is_some_and(is_librdkafka);
+    let is_librdkafka = call.connection_state.software.as_deref().is_some_and(is_librdkafka);
     let (response, missing) =
         describe(call.broker, &call.context, &rights, &request, is_librdkafka, call.now);
     let awaits_topics = call.broker.auto_creation().is_awaited(&missing);

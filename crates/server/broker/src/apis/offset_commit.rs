@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::error_code::ErrorCode;
 use base::ids::{PartitionIndex, TopicId};
 use groups::offsets::commit::refusal;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use metadata::image::{Image, Topic};
 use net::session::Close;
 use protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
@@ -39,11 +39,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request = Arc::new(request);
     // Kept to build an error response if the coordinator fails the request as a whole.
     let original = request.clone();
-    call.coordinate(&request.group_id, Verb::OffsetCommit(request.clone()), move |result| match result {
-        Ok(Reply::OffsetCommit(response)) => Some(merge(rejected, response)),
-        Ok(_) => None,
-        Err(code) => Some(merge(rejected, refusal(&original, code))),
-    });
+    call.coordinate(
+        &request.group_id,
+        GroupRequest::OffsetCommit(request.clone()),
+        move |result| match result {
+            Ok(Reply::OffsetCommit(response)) => Some(merge(rejected, response)),
+            Ok(_) => None,
+            Err(code) => Some(merge(rejected, refusal(&original, code))),
+        },
+    );
     Ok(())
 }
 

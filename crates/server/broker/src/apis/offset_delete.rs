@@ -2,7 +2,7 @@
 
 use base::error_code::ErrorCode;
 use base::ids::PartitionIndex;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use metadata::image::Image;
 use net::session::Close;
 use protocol::messages::offset_delete_request::{OffsetDeleteRequest, OffsetDeleteRequestTopic};
@@ -21,7 +21,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let unknown = remove_rejected(&call.broker.image(), &rights, &mut request);
     let group = request.group_id.clone();
-    call.coordinate(&group, Verb::OffsetDelete(request), move |result| match result {
+    call.coordinate(&group, GroupRequest::OffsetDelete(request), move |result| match result {
         Ok(Reply::OffsetDelete(response)) if !response.error_code.is_none() => Some(response),
         Ok(Reply::OffsetDelete(response)) => Some(merge(unknown, response)),
         Ok(_) => None,

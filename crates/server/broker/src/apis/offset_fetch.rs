@@ -5,7 +5,7 @@
 use base::error_code::ErrorCode;
 use base::ids::TopicId;
 use groups::offsets::fetch::fetch;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use metadata::image::Image;
 use net::session::Close;
 use protocol::messages::offset_fetch_request::{
@@ -77,8 +77,14 @@ fn submit(
             Err(code) => Err(code),
         }));
     });
-    let verb = Verb::OffsetFetch(request);
-    call.broker.groups().submit(&call.broker.surroundings(), &group, call.client(&verb), verb, on_reply);
+    let body = GroupRequest::OffsetFetch(request);
+    call.broker.groups().submit(
+        &call.broker.coordinator_context(),
+        &group,
+        call.client(&body),
+        body,
+        on_reply,
+    );
 }
 
 /// One group's request with topic ids resolved to names, and the topics that were already rejected.

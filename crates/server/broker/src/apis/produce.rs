@@ -22,7 +22,7 @@ use crate::delayed_produce::ProduceState;
 pub use crate::delayed_produce::{PendingProduce, ProducePart};
 use crate::handler_context::Call;
 use crate::partition::PartitionHandle;
-use crate::shard::{Append, Appender, Effects, Op, Verdict, Verification};
+use crate::shard::{Append, Appender, Effects, Op, Verification, VerificationResult};
 use crate::transactions::add_partition::AddPartitionRequest;
 
 /// The first version whose clients know TRANSACTION_ABORTABLE (KIP-890).
@@ -45,7 +45,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ProduceRequest = call.decode()?;
     let rights = call.rights();
     let transaction = authorize_transaction(&rights, &request);
-    let Call { broker, context, permit, ticket, tickets, replies, gathered, now, .. } = call;
+    let Call { broker, context, permit, ticket, tickets, replies, connection_state, now, .. } = call;
     let acks = Acks::from_wire(request.acks);
     let version = context.header.api_version;
     let request_error = request_level_error(&request, version);
@@ -100,7 +100,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                     ));
                     let append =
                         Append { slot: handle.slot, batch, acks, appender: Appender::Producer(part) };
-                    gathered.push(
+                    connection_state.push(
                         &handle.shard,
                         match verification {
                             Some(verification) => Op::AppendInTransaction(append, verification),
@@ -134,7 +134,7 @@ fn sequenced(data: &PartitionProduceData) -> Option<(Producer, Sequence)> {
 }
 
 /// Maps the transaction coordinator's verification result to the error that the producer gets.
-fn verification_result(code: ErrorCode, version: i16) -> Verdict {
+fn verification_result(code: ErrorCode, version: i16) -> VerificationResult {
     let unverified = || {
         let name = code.name().unwrap_or_default();
         let message = format!(
@@ -216,10 +216,10 @@ fn new_verification(
     let request = AddPartitionRequest { id, producer, partition, adds };
     let (broker, shard, slot) = (pending.broker.clone(), handle.shard.clone(), handle.slot);
     let ask = Box::new(move || {
-        let on_answer = Box::new(move |code| {
+        let on_response = Box::new(move |code| {
             shard.submit_one(Op::Verified(slot, producer, verification_result(code, version)));
         });
-        request.send(&broker, on_answer);
+        request.send(&broker, on_response);
     });
     Some(Verification { producer, base_sequence, begins_at_zero: adds, ask })
 }

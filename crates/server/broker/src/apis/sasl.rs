@@ -17,7 +17,8 @@ use crate::response_queue::{Expire, Replies, Reply, Ticket};
 
 pub(crate) fn handshake(mut call: Call<'_>) -> Result<(), Close> {
     let request: SaslHandshakeRequest = call.decode()?;
-    let Some(login) = call.gathered.login.as_mut().filter(|login| login.expects_handshake(call.now)) else {
+    let Some(login) = call.connection_state.login.as_mut().filter(|login| login.expects_handshake(call.now))
+    else {
         return call.answer(&SaslHandshakeResponse {
             error_code: ErrorCode::ILLEGAL_SASL_STATE,
             mechanisms: Vec::new(),
@@ -49,13 +50,13 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
         error_message: Some(message),
         ..Default::default()
     };
-    let is_raw = call.gathered.login.as_ref().is_some_and(|login| login.is_raw());
+    let is_raw = call.connection_state.login.as_ref().is_some_and(|login| login.is_raw());
     let message = if is_raw {
         call.body.rest().to_vec().into()
     } else {
         call.decode::<SaslAuthenticateRequest>()?.auth_bytes
     };
-    let in_progress = call.gathered.login.as_mut().and_then(|login| {
+    let in_progress = call.connection_state.login.as_mut().and_then(|login| {
         Some((
             login.exchange().map(|exchange| (exchange.mechanism().name(), exchange.failure_message()))?,
             login,
@@ -77,7 +78,7 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
         }
     };
     if let Some(login) = &login {
-        call.gathered.log_in(call.broker, &call.context.connection, login, mechanism);
+        call.connection_state.log_in(call.broker, &call.context.connection, login, mechanism);
     }
     if !is_raw {
         return call.answer(&SaslAuthenticateResponse {

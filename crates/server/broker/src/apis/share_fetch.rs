@@ -27,7 +27,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Ok(member) => member,
         Err(refusal) => return call.answer(&error_response(refusal)),
     };
-    let quota = call.gathered.throttle.as_ref().and_then(|throttle| throttle.fetch.clone());
+    let quota = call.connection_state.throttle.as_ref().and_then(|throttle| throttle.fetch.clone());
     let max_bytes = request
         .max_bytes
         .clamp(0, call.broker.config().fetch_max_bytes)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::refusal::Refusal;
-use groups::share::{ShareVerb, validate};
+use groups::share::{ShareGroupRequest, validate};
 use net::session::Close;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
@@ -21,7 +21,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let (group, respond) =
         (ShareGroup::new(call.broker, &request.group_id), call.answer_later(|response| response));
-    group.clone().submit(call.group_client(), ShareVerb::Heartbeat(request), move |reply| match reply {
+    group.clone().submit(call.group_client(), ShareGroupRequest::Heartbeat(request), move |reply| match reply {
         Ok(reply) => {
             respond(reply.response);
             let Some(initialization) = reply.initialize else { return };

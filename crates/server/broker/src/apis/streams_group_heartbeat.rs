@@ -9,7 +9,7 @@ use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use base::time::MonoTime;
 use groups::streams::{MISSING_INTERNAL_TOPICS, StreamsReply, is_enabled, validate};
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use metadata::controller::topic_names;
 use net::session::Close;
 use protocol::api::ApiKey;
@@ -46,7 +46,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     };
     call.coordinate(
         &request.group_id.clone(),
-        Verb::StreamsGroupHeartbeat(Box::new(request)),
+        GroupRequest::StreamsGroupHeartbeat(Box::new(request)),
         move |reply| match reply {
             Ok(Reply::Streams(Ok(reply))) => Some(creator.create_missing_topics(*reply)),
             Ok(Reply::Streams(Err(refusal))) => Some(error_response(refusal)),
@@ -59,7 +59,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 
 fn admit(call: &Call<'_>, request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
     let (rights, bare) = (call.rights(), |code| Refusal { code, message: None });
-    if !is_enabled(&call.broker.surroundings()) {
+    if !is_enabled(&call.broker.coordinator_context()) {
         return Err(bare(ErrorCode::UNSUPPORTED_VERSION));
     }
     rights.group(Operation::Read, &request.group_id).map_err(bare)?;
@@ -123,8 +123,8 @@ impl TopicCreator {
             let more = if more == 0 { String::new() } else { format!(" and {more} more") };
             status.status_detail += &format!("; Creation failed: {}{more}.", errors.join(", "));
         }
-        creation.create(&self.broker, missing_topics, |verb| {
-            controller_request(&self.broker, &self.caller, &self.header, verb, self.now)
+        creation.create(&self.broker, missing_topics, |body| {
+            controller_request(&self.broker, &self.caller, &self.header, body, self.now)
         });
         response
     }

@@ -1,7 +1,7 @@
 //! SyncGroup: distributes the group leader's assignment to the members of a classic group's generation.
 
 use base::error_code::ErrorCode;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use net::session::Close;
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
@@ -15,7 +15,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if let Err(code) = call.rights().group(Operation::Read, &group) {
         return call.answer(&error_response(code));
     }
-    call.coordinate(&group, Verb::SyncGroup(request), |result| match result {
+    call.coordinate(&group, GroupRequest::SyncGroup(request), |result| match result {
         Ok(Reply::SyncGroup(response)) => Some(response),
         Ok(_) => None,
         Err(code) => Some(error_response(code)),

@@ -60,7 +60,7 @@ fn client<'a>(call: &'a Call<'_>, instance: Uuid) -> Client<'a> {
         id: call.context.header.client_id.as_deref().unwrap_or_default(),
         principal: &subject.principal,
         software: call
-            .gathered
+            .connection_state
             .software
             .as_ref()
             .map_or(("unknown", "unknown"), |software| (&software.0, &software.1)),

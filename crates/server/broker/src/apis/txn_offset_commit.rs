@@ -11,7 +11,7 @@ use std::sync::Arc;
 use base::error_code::ErrorCode;
 use base::ids::{PartitionIndex, ProducerEpoch, ProducerId};
 use groups::offsets::commit::refusal;
-use groups::{OFFSETS_TOPIC, Reply, Verb};
+use groups::{GroupRequest, OFFSETS_TOPIC, Reply};
 use machine::Producer;
 use net::session::Close;
 use protocol::messages::current::txn_offset_commit_request::{
@@ -68,8 +68,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&respond(merge(rejected, refusal(&commit, code))));
     }
     let commit = Arc::new(commit);
-    let verb = Verb::TxnOffsetCommit(producer, commit.clone());
-    let (client, broker, downgrade) = (call.client(&verb), call.broker.clone(), call.told());
+    let body = GroupRequest::TxnOffsetCommit(producer, commit.clone());
+    let (client, broker, downgrade) = (call.client(&body), call.broker.clone(), call.told());
     let on_reply = call.answer_later(move |result: Result<Reply, ErrorCode>| {
         respond(match result {
             Ok(Reply::OffsetCommit(response)) => merge(rejected, response),
@@ -81,11 +81,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let add_partition = AddPartitionRequest { id, producer, partition: (OFFSETS_TOPIC.into(), index), adds };
     let on_verified = Box::new(move |code: ErrorCode| match code {
         ErrorCode::NONE => {
-            let group = match &verb {
-                Verb::TxnOffsetCommit(_, commit) => commit.group_id.clone(),
+            let group = match &body {
+                GroupRequest::TxnOffsetCommit(_, commit) => commit.group_id.clone(),
                 _ => String::new(),
             };
-            broker.groups().submit(&broker.surroundings(), &group, client, verb, on_reply);
+            broker.groups().submit(&broker.coordinator_context(), &group, client, body, on_reply);
         }
         code => on_reply(Err(client_error(code))),
     });

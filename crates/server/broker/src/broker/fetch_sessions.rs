@@ -87,7 +87,7 @@ impl Broker {
 
     /// Adds the partitions that changed meanwhile to a follower's fetch; see [`FetchSessions::look_again`].
     pub fn look_again(&self, fetch: &mut OpenFetch) {
-        if fetch.news.is_some() {
+        if fetch.changes.is_some() {
             self.fetch_sessions.shard(fetch.session_id).look_again(fetch);
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: `insert_partition` is called only for a topic id and partition index that the table does not
 //! have. Replacing an entry would leave the old log open in its shard, with no handle to release it.
-//! `Hosting::host` checks the table before a log is created or adopted, and `insert_partition` asserts it in
+//! `ReplicaManager::host` checks the table before a log is created or adopted, and `insert_partition` asserts it in
 //! debug builds only.
 
 use std::collections::{BTreeMap, HashMap};

@@ -10,7 +10,7 @@ use base::sync::Mutex;
 use machine::Shard;
 use metadata::image::Image;
 
-use super::{CoordinatorQueue, Event, Lead, Logged, OnEffect};
+use super::{CoordinatorQueue, Election, Event, Logged, OnEffect};
 use crate::broker::Broker;
 
 /// The handle to one internal topic's coordinators. Each metadata update elects and resigns them, so that
@@ -48,7 +48,7 @@ impl<M: Logged> Leading<M> {
         partition: PartitionIndex,
         operation: impl FnOnce(Result<&Shard<M>, ErrorCode>) + Send + 'static,
     ) {
-        self.queue.submit_one(Event::Look(partition, Box::new(operation)));
+        self.queue.submit_one(Event::Read(partition, Box::new(operation)));
     }
 
     /// Returns the partitions that this broker coordinates.
@@ -81,7 +81,7 @@ impl<M: Logged> Leading<M> {
             // An offline partition is retried on the next metadata update.
             let Ok(handle) = broker.led(topic, partition) else { continue };
             let (machine, on_effect) = (make(), on_effect.clone());
-            events.push(Event::Lead(Box::new(Lead { partition, epoch, handle, machine, on_effect })));
+            events.push(Event::Elected(Box::new(Election { partition, epoch, handle, machine, on_effect })));
             led.insert(partition, (topic, epoch));
         }
         events

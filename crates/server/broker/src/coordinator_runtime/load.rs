@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use base::ids::{LeaderEpoch, Offset, PartitionIndex};
 use bytes::Bytes;
-use machine::{Hard, Producer, Stamp};
+use machine::{Producer, ReplicatedState, Stamp};
 use wire::batch::Batch;
 use wire::compress::Decompressors;
 use wire::control::ControlRecordType;
 use wire::record::{Record, Records};
 
-use super::{CoordinatorQueue, Event, Lead, Logged};
+use super::{CoordinatorQueue, Election, Event, Logged};
 use crate::partition::PartitionShared;
 
 /// The maximum decompressed size of a batch.
@@ -22,7 +22,7 @@ pub struct Loaded<H> {
     pub(super) committed: H,
     pub(super) high_watermark: Offset,
     /// The state at the log end offset.
-    pub(super) hard: H,
+    pub(super) replicated: H,
     pub(super) log_end: Offset,
 }
 
@@ -36,11 +36,11 @@ pub struct LoadJob<M: Logged> {
 }
 
 impl<M: Logged> LoadJob<M> {
-    pub(super) fn new(lead: &Lead<M>, queue: &Arc<CoordinatorQueue<M>>, buffer_bytes: usize) -> Self {
+    pub(super) fn new(election: &Election<M>, queue: &Arc<CoordinatorQueue<M>>, buffer_bytes: usize) -> Self {
         Self {
-            partition: lead.partition,
-            epoch: lead.epoch,
-            shared: lead.handle.shared.clone(),
+            partition: election.partition,
+            epoch: election.epoch,
+            shared: election.handle.shared.clone(),
             queue: queue.clone(),
             buffer_bytes,
         }
@@ -52,11 +52,11 @@ impl<M: Logged> LoadJob<M> {
         self.queue.submit_one(Event::Loaded(self.partition, self.epoch, loaded));
     }
 
-    fn load(&self) -> Result<Loaded<M::Hard>, String> {
+    fn load(&self) -> Result<Loaded<M::Replicated>, String> {
         let reader = self.shared.reader();
         let ends = reader.ends();
         let mut replay = LogReplay::<M> {
-            hard: M::Hard::default(),
+            replicated: M::Replicated::default(),
             committed: None,
             high_watermark: ends.high_watermark,
             decompressors: Decompressors::new(),
@@ -73,20 +73,20 @@ impl<M: Logged> LoadJob<M> {
             }
             from = next.unwrap_or(from);
         }
-        let hard = replay.hard;
+        let replicated = replay.replicated;
         Ok(Loaded {
-            committed: replay.committed.unwrap_or_else(|| hard.clone()),
+            committed: replay.committed.unwrap_or_else(|| replicated.clone()),
             high_watermark: ends.high_watermark.min(ends.log_end),
-            hard,
+            replicated,
             log_end: ends.log_end,
         })
     }
 }
 
 struct LogReplay<M: Logged> {
-    hard: M::Hard,
+    replicated: M::Replicated,
     /// The state at the high watermark, saved when replay passes it.
-    committed: Option<M::Hard>,
+    committed: Option<M::Replicated>,
     high_watermark: Offset,
     decompressors: Decompressors,
 }
@@ -108,7 +108,7 @@ impl<M: Logged> LogReplay<M> {
                 return Err(format!("the batch at offset {} has a CRC mismatch", batch.base_offset()));
             }
             if batch.base_offset() >= self.high_watermark && self.committed.is_none() {
-                self.committed = Some(self.hard.clone());
+                self.committed = Some(self.replicated.clone());
             }
             self.replay(&rest, &batch)
                 .map_err(|error| format!("the batch at offset {}: {error}", batch.base_offset()))?;
@@ -133,7 +133,7 @@ impl<M: Logged> LogReplay<M> {
             }
             let key = record.key.ok_or("a record without a key")?;
             if let Some(record) = M::decode(key, record.value).map_err(|error| error.to_string())? {
-                self.hard.replay(stamp, &record).map_err(|error| format!("{error:?}"))?;
+                self.replicated.replay(stamp, &record).map_err(|error| format!("{error:?}"))?;
             }
         }
         Ok(())
@@ -148,7 +148,7 @@ impl<M: Logged> LogReplay<M> {
         };
         let stamp = Stamp::new(record.offset, batch.partition_leader_epoch());
         let producer = Producer { id: batch.producer_id(), epoch: batch.producer_epoch() };
-        self.hard.end_transaction(stamp.of_producer(producer), committed);
+        self.replicated.end_transaction(stamp.of_producer(producer), committed);
         Ok(())
     }
 }

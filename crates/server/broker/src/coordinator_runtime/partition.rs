@@ -18,7 +18,7 @@ use wire::compress::Compression;
 
 use super::batches::{Batches, EncodedBatch, StagedWrite};
 use super::load::Loaded;
-use super::{CoordinatorQueue, Lead, Logged, OnEffect, OnReply};
+use super::{CoordinatorQueue, Election, Logged, OnEffect, OnReply};
 use crate::partition::PartitionHandle;
 use crate::shard::{Append, Appender, CoordinatorPart, MISPLACED, Op, Outcome};
 
@@ -55,8 +55,8 @@ struct ActiveCoordinator<M: Logged> {
 }
 
 impl<M: Logged> CoordinatorPartition<M> {
-    pub(super) fn new(lead: Lead<M>) -> Self {
-        let Lead { partition, epoch, handle, machine, on_effect } = lead;
+    pub(super) fn new(election: Election<M>) -> Self {
+        let Election { partition, epoch, handle, machine, on_effect } = election;
         Self { partition, epoch, handle, on_effect, state: LoadState::Loading(machine), next_timeout: None }
     }
 
@@ -83,7 +83,7 @@ impl<M: Logged> CoordinatorPartition<M> {
     /// Activates the partition with its loaded state, or marks it as failed.
     pub(super) fn loaded(
         &mut self,
-        loaded: Result<Loaded<M::Hard>, String>,
+        loaded: Result<Loaded<M::Replicated>, String>,
         write_timeout_ms: i64,
         now: Now,
     ) {
@@ -100,8 +100,8 @@ impl<M: Logged> CoordinatorPartition<M> {
             return;
         };
         tracing::debug!(%topic, %partition, epoch = %self.epoch, end = %loaded.log_end, "coordinator loaded");
-        let mut shard = Shard::new(M::Hard::default(), machine).with_write_timeout_ms(write_timeout_ms);
-        shard.load(loaded.committed, loaded.high_watermark, loaded.hard, loaded.log_end);
+        let mut shard = Shard::new(M::Replicated::default(), machine).with_write_timeout_ms(write_timeout_ms);
+        shard.load(loaded.committed, loaded.high_watermark, loaded.replicated, loaded.log_end);
         let mut active = ActiveCoordinator {
             shard,
             loaded_end: loaded.log_end,
@@ -128,13 +128,13 @@ impl<M: Logged> CoordinatorPartition<M> {
         }
     }
 
-    pub(super) fn submit(&mut self, verb: M::Verb, on_reply: OnReply<M::Reply>, now: Now) {
+    pub(super) fn submit(&mut self, request: M::Request, on_reply: OnReply<M::Reply>, now: Now) {
         match &mut self.state {
             LoadState::Active(active) => {
                 let ticket = active.next_ticket;
                 active.next_ticket += 1;
                 active.waiting.insert(ticket, on_reply);
-                active.shard.submit(ticket, verb, now, &mut active.outputs);
+                active.shard.submit(ticket, request, now, &mut active.outputs);
                 active.process_outputs(ErrorCode::NOT_COORDINATOR);
             }
             LoadState::Loading(_) => on_reply(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
@@ -182,7 +182,7 @@ impl<M: Logged> CoordinatorPartition<M> {
 
     /// Handles an append result. Returns the partition, to be reloaded, if the log end offset differs from
     /// what the state machine expected.
-    pub(super) fn on_append_result(&mut self, outcome: Outcome, now: Now) -> Option<Lead<M>> {
+    pub(super) fn on_append_result(&mut self, outcome: Outcome, now: Now) -> Option<Election<M>> {
         let LoadState::Active(active) = &mut self.state else { return None };
         let epoch = self.epoch;
         match outcome {
@@ -204,13 +204,13 @@ impl<M: Logged> CoordinatorPartition<M> {
         None
     }
 
-    fn reload(&mut self) -> Option<Lead<M>> {
+    fn reload(&mut self) -> Option<Election<M>> {
         let LoadState::Active(active) = std::mem::replace(&mut self.state, LoadState::Failed) else {
             return None;
         };
         let (handle, on_effect) = (self.handle.clone(), self.on_effect.clone());
         let machine = active.resign();
-        Some(Lead { partition: self.partition, epoch: self.epoch, handle, machine, on_effect })
+        Some(Election { partition: self.partition, epoch: self.epoch, handle, machine, on_effect })
     }
 
     /// Fails the pending replies with NOT_COORDINATOR.
@@ -226,8 +226,8 @@ impl<M: Logged> CoordinatorPartition<M> {
         base: Option<Offset>,
         origin: Origin,
     ) -> CoordinatorPart {
-        let told = queue.clone();
-        CoordinatorPart { told, partition: self.partition, epoch: self.epoch, base, origin }
+        let listener = queue.clone();
+        CoordinatorPart { listener, partition: self.partition, epoch: self.epoch, base, origin }
     }
 }
 
@@ -257,7 +257,7 @@ impl<M: Logged> ActiveCoordinator<M> {
     fn resign(mut self) -> M {
         self.shard.resigned(&mut self.outputs);
         self.process_outputs(ErrorCode::NOT_COORDINATOR);
-        self.shard.into_soft()
+        self.shard.into_leader_state()
     }
 }
 

@@ -26,7 +26,7 @@ pub struct LogDirState {
     pub(crate) has_suspects: AtomicBool,
     /// Records were quarantined since the size limit was last enforced.
     pub(crate) has_quarantined: AtomicBool,
-    /// Wakes the thread that runs [`crate::replica_manager::Hosting::run`].
+    /// Wakes the thread that runs [`crate::replica_manager::ReplicaManager::run`].
     waker: Waker,
 }
 
@@ -103,7 +103,7 @@ impl LogDirState {
         measured
     }
 
-    /// Asks [`crate::replica_manager::Hosting`] to review the directory assignments and repair states of the
+    /// Asks [`crate::replica_manager::ReplicaManager`] to review the directory assignments and repair states of the
     /// replicas.
     pub(crate) fn request_review(&self) {
         self.needs_review.store(true, Ordering::Release);

@@ -180,7 +180,7 @@ impl Context {
             tracing::warn!(partition = %log.topic_partition(), from = %ends.log_end, to = %log.ends().log_end, "the log continues after its stored segments");
             Ok(true)
         };
-        let is_restarted = replica.visit(restart).await?;
+        let is_restarted = replica.with_log(restart).await?;
         replica.shared().wake_all();
         is_restarted.then_some(()).ok_or(Failure::Obsolete)
     }
@@ -191,7 +191,7 @@ impl Context {
         let open = || {
             let leader = replica.clone();
             let broker = self.broker.clone();
-            replica.visit(move |log, _| {
+            replica.with_log(move |log, _| {
                 let open = log
                     .producers()
                     .entries()

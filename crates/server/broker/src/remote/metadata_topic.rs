@@ -24,7 +24,7 @@ use wire::record::Records;
 
 use super::metadata_cache::{self, SegmentState, metadata_partition};
 use super::{Context, Failure};
-use crate::inter_broker_requests::{self, Question};
+use crate::inter_broker_requests::{self, InterBrokerRequest};
 use crate::offset_lookup::{self, EARLIEST, LATEST};
 use crate::partition::TopicIdPartition;
 
@@ -151,10 +151,10 @@ impl Context {
     /// Sends a request to another broker.
     pub(super) async fn send_request(&self, node: NodeId, request: Request) -> Result<Response, ErrorCode> {
         let (sender, receiver) = oneshot::channel();
-        self.broker.others().submit_one(Question {
+        self.broker.inter_broker_requests().submit_one(InterBrokerRequest {
             node,
             request,
-            on_answer: Box::new(|response| _ = sender.send(response)),
+            on_response: Box::new(|response| _ = sender.send(response)),
         });
         receiver.await.ok().and_then(Result::ok).ok_or(ErrorCode::NETWORK_EXCEPTION)
     }

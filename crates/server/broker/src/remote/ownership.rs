@@ -64,7 +64,7 @@ pub(super) struct Lease {
     began: MonoTime,
     /// The cluster's identifying topics at that time. A new one must reach the marker before an old one is deleted.
     topics: BTreeSet<Uuid>,
-    verdict: Result<(), NotOwner>,
+    result: Result<(), NotOwner>,
 }
 
 /// Returns the ids by which a marker recognizes this cluster.
@@ -117,23 +117,23 @@ impl Context {
         let topics = identity(&self.broker.image()).topics;
         let is_valid = |lease: &Lease| asked < lease.began.plus_ms(LEASE_MS) && lease.topics == topics;
         if let Some(lease) = self.limits.lease.lock().clone().filter(is_valid) {
-            return Ok(lease.verdict?);
+            return Ok(lease.result?);
         }
         let began = self.now().mono;
-        let verdict = match self.establish_ownership().await {
+        let result = match self.establish_ownership().await {
             Ok(()) => Ok(()),
             // The marker is about to appear.
             Err(Failure::NotOwner(NotOwner::Unclaimed)) => return Err(NotOwner::Unclaimed.into()),
             Err(Failure::NotOwner(reason)) => Err(reason),
             Err(failure) => return Err(failure),
         };
-        *self.limits.lease.lock() = Some(Lease { began, topics, verdict: verdict.clone() });
-        Ok(verdict?)
+        *self.limits.lease.lock() = Some(Lease { began, topics, result: result.clone() });
+        Ok(result?)
     }
 
     /// Makes the next check read the marker, if the last one has failed.
     pub(super) fn forget_failed_owner_check(&self) {
-        self.limits.lease.lock().take_if(|lease| lease.verdict.is_err());
+        self.limits.lease.lock().take_if(|lease| lease.result.is_err());
     }
 
     async fn establish_ownership(&self) -> Result<(), Failure> {

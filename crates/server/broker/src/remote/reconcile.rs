@@ -92,7 +92,9 @@ impl Context {
         replica.check_leads(&self.broker)?;
         if first > log_start {
             tracing::info!(partition = %shared.name(), from = %log_start, to = %first, "advancing the log start past deleted segments");
-            replica.visit(move |log, _| log.advance_log_start(first.min(log.ends().high_watermark))).await?;
+            replica
+                .with_log(move |log, _| log.advance_log_start(first.min(log.ends().high_watermark)))
+                .await?;
             shared.wake_all();
         }
         for lost in shared.lost_offsets() {

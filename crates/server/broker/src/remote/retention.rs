@@ -87,7 +87,7 @@ impl Context {
         }
         let log_start = shared.reader().ends().log_start;
         replica
-            .visit(move |log, now| {
+            .with_log(move |log, now| {
                 log.apply_tiered_retention_below(&remote, shared.leads(), confirmed_end, now)
             })
             .await?;

@@ -55,7 +55,7 @@ impl Context {
         let is_behind = || replica.shared().store_check().comparison() == Comparison::Behind;
         let later = if is_behind() {
             // Appends that were admitted before the partition closed come first.
-            replica.visit(|_, _| Ok(())).await?;
+            replica.with_log(|_, _| Ok(())).await?;
             self.compare(replica).await?
         } else {
             let retried = async {
@@ -170,7 +170,7 @@ impl Context {
             tracing::error!(partition = %log.topic_partition(), %from, to = %end, "the log has lost the records at these offsets, which were not uploaded");
             Ok(true)
         };
-        let is_skipped = replica.visit(skip).await?;
+        let is_skipped = replica.with_log(skip).await?;
         replica.shared().wake_all();
         is_skipped.then_some(()).ok_or(Failure::Obsolete)
     }

@@ -221,7 +221,7 @@ impl Context {
             }
             Ok(())
         };
-        replica.visit(patch).await
+        replica.with_log(patch).await
     }
 }
 

@@ -12,13 +12,13 @@ use metadata::image::{Image, LeaderRecoveryState, Partition, Topic};
 use mirror_api::State;
 use storage::remote::{Tiering, TopicFolder};
 
-use super::{Hosting, PartitionConfig};
+use super::{PartitionConfig, ReplicaManager};
 use crate::dynamic_configs::to_properties;
-use crate::partition::{PartitionShared, Role, Standing, Writer};
+use crate::partition::{LeaderAndIsr, PartitionShared, Role, Writer};
 use crate::shard::{CheckEvent, Op};
 use crate::topic_config::log_config;
 
-impl Hosting {
+impl ReplicaManager {
     /// Applies dynamic broker configs, and reconfigures all topics if their defaults changed.
     pub(super) fn apply_broker_configs(&self, image: &Image, delta: &Delta) {
         let of_topics = |layers: Arc<Layers>, config: Arc<BrokerConfig>| {
@@ -36,7 +36,7 @@ impl Hosting {
         let config = self.partition_config(image, topic);
         for (index, partition) in &topic.partitions {
             if let Some(handle) = self.broker.hosted(topic.id, *index) {
-                let standing = self.publish_leader_state(&handle.shared, partition, &config);
+                let leader_and_isr = self.publish_leader_state(&handle.shared, partition, &config);
                 match (handle.shared.reader().set_tiering(config.tiering), config.tiering) {
                     (None, Some(_)) => {
                         // The cluster may have been rolled back to a time before the topic was tiered.
@@ -47,12 +47,12 @@ impl Hosting {
                         handle.shared.advance_store_check(CheckEvent::Waived);
                         handle
                             .shard
-                            .submit_one(Op::Visit(handle.slot, Box::new(|log, _| log.forget_remote())));
+                            .submit_one(Op::WithLog(handle.slot, Box::new(|log, _| log.forget_remote())));
                     }
                     _ => {}
                 }
                 let configure = Op::Configure(handle.slot, config.log.clone());
-                handle.shard.submit(&mut vec![configure, Op::Stand(handle.slot, standing)]);
+                handle.shard.submit(&mut vec![configure, Op::LeaderAndIsr(handle.slot, leader_and_isr)]);
             }
         }
     }
@@ -73,10 +73,10 @@ impl Hosting {
         shared: &PartitionShared,
         partition: &Partition,
         config: &PartitionConfig,
-    ) -> Standing {
-        let standing = self.leader_state_of(partition, config);
+    ) -> LeaderAndIsr {
+        let leader_and_isr = self.leader_state_of(partition, config);
         let node = self.broker.node();
-        let is_elected = standing.leads() && !shared.leads();
+        let is_elected = leader_and_isr.leads() && !shared.leads();
         let tiers = self.broker.tiered_storage().filter(|_| shared.reader().tiering().is_some());
         let is_unclean = is_elected && partition.leader_recovery_state == LeaderRecoveryState::Recovering;
         if tiers.is_none() {
@@ -86,8 +86,8 @@ impl Hosting {
         } else if self.is_registered && ![node, NodeId::NONE].contains(&partition.leader) {
             shared.advance_store_check(CheckEvent::Waived);
         }
-        shared.set_standing(&standing);
-        if is_elected || (standing.leads() && !partition.adding_replicas.is_empty()) {
+        shared.set_leader_and_isr(&leader_and_isr);
+        if is_elected || (leader_and_isr.leads() && !partition.adding_replicas.is_empty()) {
             self.broker.expedite_follower_fetches();
         }
         if let Some(tiers) = tiers
@@ -96,7 +96,7 @@ impl Hosting {
         {
             tiers.trigger_round();
         }
-        standing
+        leader_and_isr
     }
 
     /// Has the deletion of a topic that may have objects recorded in the store.
@@ -113,10 +113,10 @@ impl Hosting {
         }
     }
 
-    pub(super) fn leader_state_of(&self, partition: &Partition, config: &PartitionConfig) -> Standing {
-        let standing = Standing::of(partition, self.broker.node(), config.min_in_sync);
-        let role = if self.is_registered { standing.role } else { Role::Follower };
-        Standing { role, writer: config.writer, ..standing }
+    pub(super) fn leader_state_of(&self, partition: &Partition, config: &PartitionConfig) -> LeaderAndIsr {
+        let leader_and_isr = LeaderAndIsr::of(partition, self.broker.node(), config.min_in_sync);
+        let role = if self.is_registered { leader_and_isr.role } else { Role::Follower };
+        LeaderAndIsr { role, writer: config.writer, ..leader_and_isr }
     }
 
     pub(super) fn partition_config(&self, image: &Image, topic: &Topic) -> PartitionConfig {

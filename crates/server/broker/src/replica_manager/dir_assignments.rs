@@ -14,13 +14,13 @@ use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, DirectoryId, TopicId};
 use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
-use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
 use protocol::messages::assign_replicas_to_dirs_request::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
 
 use crate::broker::Broker;
-use crate::controller_channel::Answer;
+use crate::controller_channel::ControllerResponse;
 use crate::partition::TopicIdPartition;
 
 /// The maximum number of replicas per request, as in Apache Kafka.
@@ -86,7 +86,7 @@ impl Assignments {
             request(&self.broker, &state.in_flight)
         };
         let state = self.state.clone();
-        let on_reply = Box::new(move |result: Answer| {
+        let on_reply = Box::new(move |result: ControllerResponse| {
             let mut state = state.lock();
             let in_flight = std::mem::take(&mut state.in_flight);
             match result {
@@ -101,8 +101,8 @@ impl Assignments {
                 }
             }
         });
-        let verb = ControllerVerb::AssignReplicasToDirs(request);
-        self.broker.controller().submit(ControllerRequest::internal(verb), on_reply);
+        let body = ControllerRequestBody::AssignReplicasToDirs(request);
+        self.broker.controller().submit(ControllerRequest::internal(body), on_reply);
     }
 
     fn state(&self) -> MutexGuard<'_, AssignmentState> {

@@ -14,7 +14,7 @@ use storage::log::{Log, LogSpec, Recovery};
 use storage::log_dir::PartitionDir;
 use storage::partition_metadata;
 
-use super::Hosting;
+use super::ReplicaManager;
 use crate::log_dir_moves::{MoveRequest, Outcome, ReplicaMove};
 use crate::log_dirs::LogDirState;
 use crate::partition::PartitionHandle;
@@ -22,7 +22,7 @@ use crate::partition::PartitionHandle;
 /// The maximum length of a directory name, in Linux and in Kafka.
 const NAME_MAX: usize = 255;
 
-impl Hosting {
+impl ReplicaManager {
     /// Adds the future replicas that a previous process left unfinished.
     pub fn found_futures(&mut self, futures: Vec<PartitionDir>) {
         self.futures.extend(futures);

@@ -9,9 +9,9 @@
 use base::ids::{DirectoryId, PartitionIndex, TopicId};
 use storage::file_names::TopicPartition;
 
-use super::Hosting;
+use super::ReplicaManager;
 
-impl Hosting {
+impl ReplicaManager {
     /// Returns whether a partition was assigned to this broker while it was running, and so has no log here,
     /// except one that an earlier assignment left in an offline directory. For any other partition the
     /// metadata cannot rule out a current log there, because directory assignments are reported after the log

@@ -7,7 +7,7 @@
 //! | [`DirectoryId::FULL`] | cannot append, and enough other replicas are in sync |
 //!
 //! The broker stays fenced until the metadata marks every replica that was incomplete at startup; see
-//! [`Hosting::has_unreported_losses`]. Checked by the `ottla` test
+//! [`ReplicaManager::has_unreported_losses`]. Checked by the `ottla` test
 //! `a_killed_leader_without_its_folder_is_not_elected`.
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use storage::checkpoint::Offsets;
 use storage::file_names::TopicPartition;
 use storage::inventory::Extent;
 
-use super::Hosting;
+use super::ReplicaManager;
 use crate::log_dirs::{Audit, LogDirs};
 use crate::partition::{PartitionHandle, PartitionShared};
 use crate::repair_state::{LOG_END, Repair};
@@ -97,7 +97,7 @@ impl Repairs {
     }
 }
 
-impl Hosting {
+impl ReplicaManager {
     /// Takes over the result of [`LogDirs::audit`].
     pub fn follow_audit(&mut self, dirs: &LogDirs) {
         self.repairs.incomplete =

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::Hosting;
+use super::ReplicaManager;
 use crate::log_dirs::{LogDirState, check_online_dirs};
 use crate::shard::Op;
 
-impl Hosting {
+impl ReplicaManager {
     /// Takes the partitions of newly failed directories offline. Returns an error if the node must shut down.
     pub(super) fn take_failed_dirs_offline(&mut self) -> Result<(), String> {
         let mut failed = Vec::new();

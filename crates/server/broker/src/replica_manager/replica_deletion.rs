@@ -8,7 +8,7 @@
 //!
 //! In the first update, the rewrite waits until every log found at startup is claimed. Future replicas are
 //! promoted before it. A crash between a rename and the rewrite leaves the old entries: `LogDirs::audit`
-//! treats that log as lost if its checkpointed offset is above 0, and `Hosting::follow_audit` then makes the
+//! treats that log as lost if its checkpointed offset is above 0, and `ReplicaManager::follow_audit` then makes the
 //! rewrite due.
 
 use std::path::PathBuf;
@@ -21,11 +21,11 @@ use storage::disk::remove_dir_with_files;
 use storage::file_names::{DirKind, TopicPartition};
 use storage::read::LogReader;
 
-use super::Hosting;
+use super::ReplicaManager;
 use crate::broker::Broker;
 use crate::shard::Op;
 
-impl Hosting {
+impl ReplicaManager {
     pub(super) fn remove_topic(&mut self, topic: &Topic, now: Now) {
         topic.partitions.keys().for_each(|index| self.remove_replica(topic, *index, now));
     }

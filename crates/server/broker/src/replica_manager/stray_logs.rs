@@ -1,9 +1,9 @@
 //! Matches the logs found at startup to the topics in the first metadata update.
 //!
-//! Invariant: after that update, each log that was passed to [`Hosting::found`] is either in use as a replica
+//! Invariant: after that update, each log that was passed to [`ReplicaManager::found`] is either in use as a replica
 //! of this broker, or its directory has been renamed with a `-stray` or `-delete` suffix. If its log
 //! directory is offline or the rename fails, an unused log keeps its name until the next startup.
-//! [`Hosting::publish`] asserts only that every log was handled.
+//! [`ReplicaManager::publish`] asserts only that every log was handled.
 //!
 //! A `-delete` directory is removed later. A `-stray` directory is kept for an operator.
 
@@ -15,9 +15,9 @@ use metadata::image::{Image, Topic};
 use storage::file_names::{DirKind, TopicPartition};
 use storage::log::Log;
 
-use super::{Hosting, NewPartition};
+use super::{NewPartition, ReplicaManager};
 
-impl Hosting {
+impl ReplicaManager {
     /// Adds a log that was found at startup. The first metadata update decides which topic it belongs to.
     pub fn found(&mut self, log: Box<Log>) {
         self.found.entry(log.topic_partition().clone()).or_default().push(log);

@@ -1,4 +1,4 @@
-//! Tests of `Hosting` on an in-memory disk, one metadata update at a time.
+//! Tests of `ReplicaManager` on an in-memory disk, one metadata update at a time.
 
 use std::cell::RefCell;
 use std::task::Waker;
@@ -37,7 +37,7 @@ const NOW: Now = Now { mono: MonoTime(0), wall: WallTime(0) };
 struct Node {
     disk: MemoryDisk,
     broker: Arc<Broker>,
-    hosting: Hosting,
+    replica_manager: ReplicaManager,
     image: Image,
     dirs: [Arc<LogDirState>; 2],
     /// The contents of the first directory each time that checkpoints were written.
@@ -84,10 +84,14 @@ impl Node {
         let broker = broker(&dirs);
         let hosted =
             |dir: &Arc<LogDirState>| HostedDir::new(dir.clone(), vec![Arc::new(ShardQueue::new(waker()))]);
-        let hosting =
-            Hosting::new(broker.clone(), disk.shared(), dirs.iter().map(hosted).collect(), Arc::new(|| 9));
+        let replica_manager = ReplicaManager::new(
+            broker.clone(),
+            disk.shared(),
+            dirs.iter().map(hosted).collect(),
+            Arc::new(|| 9),
+        );
         let image = Image::empty("cluster");
-        Self { disk, broker, hosting, image, dirs, checkpoints: RefCell::default() }
+        Self { disk, broker, replica_manager, image, dirs, checkpoints: RefCell::default() }
     }
 
     /// Replays these records and publishes the resulting image.
@@ -99,7 +103,7 @@ impl Node {
             self.image.replay(stamp, &record).expect("the record is valid");
         }
         let (disk, checkpoints) = (&self.disk, &self.checkpoints);
-        self.hosting.publish(Arc::new(self.image.clone()), &delta, NOW, |_| {
+        self.replica_manager.publish(Arc::new(self.image.clone()), &delta, NOW, |_| {
             checkpoints.borrow_mut().push(partitions_in(disk, "/a"));
         });
     }
@@ -162,7 +166,7 @@ fn missing_file_of_a_deleted_topic_does_not_fail_the_directory() {
         // Like an fsync in flight: the shard sees its failure before it sees the topic's deletion.
         let source = std::io::ErrorKind::NotFound.into();
         let gone = storage::Error::Io { action: "sync", path: "/a/t-0".into(), source };
-        handle.shard.submit_one(Op::Visit(handle.slot, Box::new(|_, _| Err(gone))));
+        handle.shard.submit_one(Op::WithLog(handle.slot, Box::new(|_, _| Err(gone))));
         if is_deleted {
             node.publish([removal(1)]);
         }
@@ -195,7 +199,7 @@ fn replicated(node: &mut Node, isr: &[i32], min_in_sync: i32) -> (PartitionHandl
         log.stage(now, LeaderEpoch(0), batch.finish(), Origin::Client).expect("a good batch");
         log.write_staged(now)
     };
-    handle.shard.submit_one(Op::Visit(handle.slot, Box::new(append)));
+    handle.shard.submit_one(Op::WithLog(handle.slot, Box::new(append)));
     let mut shard = Shard::default();
     run(&mut shard, &handle);
     (handle, shard)
@@ -293,7 +297,7 @@ fn missing_future_replica_of_a_deleted_topic_does_not_fail_the_target() {
         node.publish(topic("t", 1));
         let on_done = Box::new(|codes: Vec<_>| assert_eq!(codes, [ErrorCode::NONE]));
         node.broker.moves().submit(MoveRequest { replicas: vec![("t".into(), 0, "/b".into())], on_done });
-        node.hosting.start_requested_moves(NOW);
+        node.replica_manager.start_requested_moves(NOW);
         let moved = node.broker.moves().all().remove(0);
         let (path, source) = (moved.future.dir().to_path_buf(), std::io::ErrorKind::NotFound.into());
         node.publish(is_deleted.then(|| removal(1)));
@@ -306,7 +310,7 @@ fn missing_future_replica_of_a_deleted_topic_does_not_fail_the_target() {
 fn a_requested_directory_does_not_hide_a_log_in_an_offline_one() {
     let mut node = Node::new();
     node.dirs[1].fail("a test");
-    node.hosting.preferred.insert(TopicPartition::new("t", 0), node.dirs[0].clone());
+    node.replica_manager.preferred.insert(TopicPartition::new("t", 0), node.dirs[0].clone());
     node.publish(topic("t", 1));
     assert!(!node.hosts(1));
 }
@@ -335,7 +339,7 @@ impl Node {
         }
         log.set_high_watermark(Offset(deleted));
         log.advance_log_start(Offset(deleted)).expect("the offset is committed");
-        self.hosting.found(Box::new(log));
+        self.replica_manager.found(Box::new(log));
     }
 }
 
@@ -390,7 +394,7 @@ fn a_log_whose_creation_was_interrupted_is_deleted_only_with_its_topic() {
     for (deleted, suffix) in [(1, "-delete of 1"), (2, "-stray of 1")] {
         let mut node = Node::new();
         node.find_at_startup(1);
-        node.hosting.delete_obsolete(&node.image, || [TopicId(id(deleted))].into(), NOW);
+        node.replica_manager.delete_obsolete(&node.image, || [TopicId(id(deleted))].into(), NOW);
         node.publish([]);
         assert!(partitions_in(&node.disk, "/a")[0].ends_with(suffix));
     }
@@ -405,8 +409,13 @@ fn a_future_replica_is_deleted_only_with_its_topic() {
         node.disk.create_dir_all(&path).expect("the disk has no faults");
         partition_metadata::write(&node.disk, &path.join(partition_metadata::FILE_NAME), TopicId(id(1)))
             .expect("the disk has no faults");
-        node.hosting.found_futures(vec![PartitionDir { topic_partition, path, kind, is_link: false }]);
-        node.hosting.delete_obsolete(&node.image, || [TopicId(id(deleted))].into(), NOW);
+        node.replica_manager.found_futures(vec![PartitionDir {
+            topic_partition,
+            path,
+            kind,
+            is_link: false,
+        }]);
+        node.replica_manager.delete_obsolete(&node.image, || [TopicId(id(deleted))].into(), NOW);
         node.publish([]);
         let left = partitions_in(&node.disk, "/a");
         assert!(left.len() == kept && left.iter().all(|one| one.ends_with("-stray of 1")), "{left:?}");
@@ -429,9 +438,9 @@ fn follower_joins_the_isr_whether_it_is_unfenced_before_or_after_its_only_fetch(
         node.publish(registration(is_fenced));
         handle.shard.submit_one(Op::Fetched(handle.slot, handle.shared.leader_epoch(), fetched(1)));
         run(&mut shard, &handle);
-        assert_eq!(node.hosting.in_sync.next_timeout().is_none(), is_fenced);
+        assert_eq!(node.replica_manager.in_sync.next_timeout().is_none(), is_fenced);
         node.publish(registration(false));
         run(&mut shard, &handle);
-        assert!(node.hosting.in_sync.next_timeout().is_some());
+        assert!(node.replica_manager.in_sync.next_timeout().is_some());
     }
 }

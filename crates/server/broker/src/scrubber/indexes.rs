@@ -18,8 +18,8 @@ pub(super) fn check(handle: &PartitionHandle, offset: Offset, now: Now) {
     match shared.reader().has_intact_indexes(offset, now) {
         Ok(true) => {}
         Ok(false) => {
-            let visit = Box::new(move |log: &mut Log, now| rebuild_indexes(log, offset, now));
-            handle.shard.submit_one(Op::Visit(handle.slot, visit));
+            let operation = Box::new(move |log: &mut Log, now| rebuild_indexes(log, offset, now));
+            handle.shard.submit_one(Op::WithLog(handle.slot, operation));
         }
         Err(error) => shared.observe_read(&error),
     }

@@ -15,7 +15,7 @@ use storage::log::Log;
 use storage::scrub::Patched;
 
 use crate::broker::Broker;
-use crate::inter_broker_requests::Question;
+use crate::inter_broker_requests::InterBrokerRequest;
 use crate::partition::{DEBUGGING_REPLICA_ID, PartitionHandle};
 use crate::repair_state::Repair;
 use crate::shard::Op;
@@ -51,7 +51,7 @@ pub(super) fn begin(broker: &Arc<Broker>, handle: &PartitionHandle, offset: Offs
 impl Attempt {
     fn on_shard(self, step: impl FnOnce(Self, &mut Log) -> Result<(), storage::Error> + Send + 'static) {
         let (shard, slot) = (self.handle.shard.clone(), self.handle.slot);
-        shard.submit_one(Op::Visit(slot, Box::new(move |log, _| step(self, log))));
+        shard.submit_one(Op::WithLog(slot, Box::new(move |log, _| step(self, log))));
     }
 
     fn confirm(self, log: &mut Log) -> Result<(), storage::Error> {
@@ -77,12 +77,12 @@ impl Attempt {
             return;
         };
         let (broker, request) = (self.broker.clone(), Request::Fetch(self.request()));
-        let on_answer =
+        let on_response =
             Box::new(move |response: Result<Response, _>| match response.ok().and_then(records) {
                 Some(copy) => self.on_shard(move |this, log| this.patch(log, &copy, node, is_in_sync)),
                 None => self.fetch_from_next(),
             });
-        broker.others().submit_one(Question { node, request, on_answer });
+        broker.inter_broker_requests().submit_one(InterBrokerRequest { node, request, on_response });
     }
 
     fn patch(

@@ -37,7 +37,7 @@ pub type OnWritten = Box<dyn FnOnce(ErrorCode) + Send>;
 /// A coordinator's batch, whose offsets the coordinator has already assigned.
 pub struct CoordinatorPart {
     /// The recipient of the result.
-    pub told: Arc<dyn Told>,
+    pub listener: Arc<dyn AppendListener>,
     /// The coordinator's partition.
     pub partition: PartitionIndex,
     /// The leader epoch in which the coordinator was elected.
@@ -58,10 +58,9 @@ pub enum Outcome {
 }
 
 /// The listener for the results of coordinators' appends.
-#[doc(alias = "AppendListener")]
-pub trait Told: Send + Sync {
-    /// Enqueues a result without processing it. Returns true if the caller must then call [`Told::wake`].
-    fn tell(&self, partition: PartitionIndex, epoch: LeaderEpoch, outcome: Outcome) -> bool;
+pub trait AppendListener: Send + Sync {
+    /// Enqueues a result without processing it. Returns true if the caller must then call [`AppendListener::wake`].
+    fn on_append_result(&self, partition: PartitionIndex, epoch: LeaderEpoch, outcome: Outcome) -> bool;
 
     /// Wakes the worker that processes the results.
     fn wake(&self);
@@ -72,7 +71,7 @@ pub enum Woken {
     /// Wakes a connection that has replies to send.
     Connection(Arc<Replies>),
     /// Wakes a coordinator runtime.
-    Coordinators(Arc<dyn Told>),
+    Coordinators(Arc<dyn AppendListener>),
     /// Runs a callback.
     Then(Box<dyn FnOnce() + Send>),
 }
@@ -140,8 +139,8 @@ impl Appender {
 
 impl CoordinatorPart {
     fn report(self, outcome: Outcome, effects: &mut Effects) {
-        if self.told.tell(self.partition, self.epoch, outcome) {
-            effects.wakes.push(Woken::Coordinators(self.told));
+        if self.listener.on_append_result(self.partition, self.epoch, outcome) {
+            effects.wakes.push(Woken::Coordinators(self.listener));
         }
     }
 }
@@ -160,7 +159,7 @@ impl Woken {
     pub fn wake(self) {
         match self {
             Self::Connection(replies) => replies.wake(),
-            Self::Coordinators(told) => told.wake(),
+            Self::Coordinators(listener) => listener.wake(),
             Self::Then(callback) => callback(),
         }
     }

@@ -42,11 +42,11 @@ use storage::flush::Synced;
 use storage::log::Log;
 
 use super::write_state::{BatchKind, Closed, WriteState};
-use super::{Adopt, Append, Appender, Effects, OnLogStart, Visit};
-use crate::alter_partition_sender::InSync;
+use super::{Adopt, Append, Appender, Effects, LogOperation, OnLogStart};
+use crate::alter_partition_sender::AlterPartitionManager;
 use crate::broker::Broker;
 use crate::log_dirs::LogDirState;
-use crate::partition::{PartitionShared, Role, Slot, Standing, Writer};
+use crate::partition::{LeaderAndIsr, PartitionShared, Role, Slot, Writer};
 use crate::repair_state::LOG_END;
 use inventory::RecordedExtent;
 use isr::RepeatedFetch;
@@ -59,7 +59,7 @@ pub(super) struct HostedReplica {
     slot: Slot,
     log: Log,
     shared: Arc<PartitionShared>,
-    standing: Standing,
+    leader_and_isr: LeaderAndIsr,
     durability: Durability,
     staged: bool,
     /// The replica is in its shard's list of partitions to settle.
@@ -78,7 +78,7 @@ pub(super) struct HostedReplica {
     /// The members of the ISRs in rejected AlterPartition requests. Cleared by the next follower fetch or ISR
     /// check.
     rejected_members: Vec<NodeId>,
-    in_sync: Arc<InSync>,
+    alter_partition_manager: Arc<AlterPartitionManager>,
     /// The result of applying the last fetch response, and the replica fetcher's callback for it.
     followed: Option<(Followed, OnFollowed)>,
     recorded: RecordedExtent,
@@ -111,7 +111,7 @@ impl HostedReplica {
             is_restoring: adopt.shared.write_state().is(Closed::Restoring),
             repeated_fetches: Vec::new(),
             slot: adopt.slot,
-            standing: adopt.standing,
+            leader_and_isr: adopt.leader_and_isr,
             log: adopt.log,
             shared: adopt.shared,
             durability,
@@ -124,7 +124,7 @@ impl HostedReplica {
             leader_since: now.mono,
             proposed_isr: None,
             rejected_members: Vec::new(),
-            in_sync: adopt.in_sync,
+            alter_partition_manager: adopt.alter_partition_manager,
             followed: None,
         };
         hosted.become_leader(now);
@@ -154,8 +154,8 @@ impl HostedReplica {
     /// Returns what closes the partition at this point in the shard's queue.
     fn write_state(&self) -> WriteState {
         WriteState {
-            leads: self.standing.leads(),
-            writer: self.standing.writer,
+            leads: self.leader_and_isr.leads(),
+            writer: self.leader_and_isr.writer,
             is_restoring: self.is_restoring,
             store_check: self.shared.store_check(),
         }
@@ -187,7 +187,7 @@ impl HostedReplica {
             appender.refuse(AppendRefusal::of(code), effects);
             return false;
         }
-        let epoch = self.standing.epoch;
+        let epoch = self.leader_and_isr.epoch;
         let staged = appender
             .check(epoch, self.log.staged_end())
             .and_then(|()| self.log.stage(now, epoch, batch, appender.origin()));
@@ -227,8 +227,8 @@ impl HostedReplica {
 
     /// Returns whether this node leads and the ISR meets `min.insync.replicas`.
     fn meets_min_isr(&self) -> bool {
-        let Role::Leader { in_sync, .. } = &self.standing.role else { return false };
-        in_sync.len() + 1 >= self.standing.min_in_sync
+        let Role::Leader { in_sync, .. } = &self.leader_and_isr.role else { return false };
+        in_sync.len() + 1 >= self.leader_and_isr.min_in_sync
     }
 
     /// Writes the staged batches, advances the high watermark, completes waiters, and starts an fsync if one
@@ -281,18 +281,23 @@ impl HostedReplica {
 
     /// Applies a new leader and ISR state. If this node is not the leader, pending appends fail with
     /// NOT_LEADER_OR_FOLLOWER, because the new leader may lack their records.
-    pub(super) fn apply_leader_state(&mut self, standing: Standing, now: Now, effects: &mut Effects) {
-        assert!(self.standing.epoch <= standing.epoch, "the leader epoch never decreases");
-        if standing.partition_epoch > self.standing.partition_epoch {
+    pub(super) fn apply_leader_state(
+        &mut self,
+        leader_and_isr: LeaderAndIsr,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        assert!(self.leader_and_isr.epoch <= leader_and_isr.epoch, "the leader epoch never decreases");
+        if leader_and_isr.partition_epoch > self.leader_and_isr.partition_epoch {
             self.proposed_isr = None;
         }
-        let is_new_epoch = standing.epoch > self.standing.epoch || !self.standing.leads();
-        self.standing = standing;
-        if self.standing.writer == Writer::Mirror {
+        let is_new_epoch = leader_and_isr.epoch > self.leader_and_isr.epoch || !self.leader_and_isr.leads();
+        self.leader_and_isr = leader_and_isr;
+        if self.leader_and_isr.writer == Writer::Mirror {
             // After a reversal, the records that they wait for are truncated.
             self.fail_waiters(effects);
         }
-        if !self.standing.leads() {
+        if !self.leader_and_isr.leads() {
             self.shared.elected_at.store(i64::MAX, Ordering::Release);
             self.fail_waiters(effects);
         } else if is_new_epoch {
@@ -306,10 +311,10 @@ impl HostedReplica {
     /// Starts a leader epoch. The followers' fetch offsets are reset, because followers may have truncated
     /// since an earlier epoch.
     fn become_leader(&mut self, now: Now) {
-        let Role::Leader { replicas, .. } = &self.standing.role else { return };
+        let Role::Leader { replicas, .. } = &self.leader_and_isr.role else { return };
         self.shared.elected_at.store(self.log.staged_end().0, Ordering::Release);
-        if !replicas.is_empty() && self.standing.writer != Writer::Mirror {
-            self.log.begin_epoch(self.standing.epoch);
+        if !replicas.is_empty() && self.leader_and_isr.writer != Writer::Mirror {
+            self.log.begin_epoch(self.leader_and_isr.epoch);
         }
         self.followers = Followers::new(self.log.staged_end());
         self.leader_since = now.mono;
@@ -323,8 +328,8 @@ impl HostedReplica {
             .for_each(|(.., callback)| callback(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
     }
 
-    pub(super) fn visit(&mut self, visit: Visit, now: Now, effects: &mut Effects) {
-        if let Err(error) = self.with_lowered_extent(LOG_END, now, |this| visit(&mut this.log, now)) {
+    pub(super) fn with_log(&mut self, operation: LogOperation, now: Now, effects: &mut Effects) {
+        if let Err(error) = self.with_lowered_extent(LOG_END, now, |this| operation(&mut this.log, now)) {
             self.fail(&error, effects);
         }
         self.dir = self.shared.log_dir();

@@ -31,8 +31,7 @@ use super::{Append, Effects, Shard};
 use crate::partition::Slot;
 
 /// The result of a verification.
-#[doc(alias = "VerificationResult")]
-pub type Verdict = Result<(), AppendRefusal>;
+pub type VerificationResult = Result<(), AppendRefusal>;
 
 /// An AddPartitionsToTxn call to the coordinator, whose result comes back as [`super::Op::Verified`].
 pub struct Verification {
@@ -108,19 +107,19 @@ impl Shard {
         &mut self,
         slot: Slot,
         producer: Producer,
-        verdict: Verdict,
+        result: VerificationResult,
         now: Now,
         effects: &mut Effects,
     ) {
         let Some(mut waiting) = self.verifications.0.remove(&(slot, producer.id)) else { return };
-        let verdict = match waiting.has_ended {
+        let result = match waiting.has_ended {
             true => Err(AppendRefusal::of(ErrorCode::INVALID_TXN_STATE)),
-            false => verdict,
+            false => result,
         };
         while let Some((append, verification)) =
             waiting.batches.pop_front_if(|(_, verification)| verification.producer == producer)
         {
-            match &verdict {
+            match &result {
                 Ok(()) if self.has_sequence_gap(slot, &verification) => {
                     let refusal = AppendRefusal::of(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
                     let log_start =

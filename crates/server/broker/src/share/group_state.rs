@@ -10,8 +10,8 @@ use ::share::state::NO_START_OFFSET;
 use base::error_code::ErrorCode;
 use base::ids::TopicId;
 use base::refusal::Refusal;
-use groups::share::{Initialization, Partitions, ShareReply, ShareVerb};
-use groups::{Client, Reply, Verb};
+use groups::share::{Initialization, Partitions, ShareGroupRequest, ShareReply};
+use groups::{Client, GroupRequest, Reply};
 
 use super::{OnOutcome, Shares};
 use crate::broker::Broker;
@@ -55,7 +55,7 @@ impl ShareGroup {
     pub(crate) fn submit(
         &self,
         client: Client,
-        verb: ShareVerb,
+        operation: ShareGroupRequest,
         then: impl FnOnce(Result<ShareReply, Refusal>) + Send + 'static,
     ) {
         let on_reply = Box::new(|reply| match reply {
@@ -64,10 +64,10 @@ impl ShareGroup {
             Err(code) => then(Err(Refusal::of(code))),
         });
         self.broker.groups().submit(
-            &self.broker.surroundings(),
+            &self.broker.coordinator_context(),
             &self.id,
             client,
-            Verb::Share(self.id.clone(), verb),
+            GroupRequest::Share(self.id.clone(), operation),
             on_reply,
         );
     }
@@ -137,7 +137,7 @@ impl ShareGroup {
         let is_fenced = outcomes.values().any(|outcome| {
             outcome.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::FENCED_STATE_EPOCH)
         });
-        self.submit(Client::default(), ShareVerb::Initialized { done, is_fenced }, |reply| {
+        self.submit(Client::default(), ShareGroupRequest::Initialized { done, is_fenced }, |reply| {
             then(reply.map(|_| outcomes))
         });
     }
@@ -150,7 +150,7 @@ impl ShareGroup {
         then: impl FnOnce(Result<BTreeMap<TopicId, Option<Refusal>>, Refusal>) + Send + 'static,
     ) {
         let group = self.clone();
-        self.submit(Client::default(), ShareVerb::BeginDelete(topics), move |reply| {
+        self.submit(Client::default(), ShareGroupRequest::BeginDelete(topics), move |reply| {
             let partitions = match reply {
                 Ok(reply) => reply.delete,
                 Err(refusal) => return then(Err(refusal)),
@@ -167,7 +167,7 @@ impl ShareGroup {
                     }
                     let deleted =
                         topics.iter().filter(|(_, error)| error.is_none()).map(|(topic, _)| *topic).collect();
-                    group.submit(Client::default(), ShareVerb::Deleted(deleted), |reply| {
+                    group.submit(Client::default(), ShareGroupRequest::Deleted(deleted), |reply| {
                         then(reply.map(|_| topics))
                     });
                 },

@@ -82,7 +82,8 @@ impl Member {
         let id = id
             .filter(|id| is_member_id(id))
             .ok_or_else(|| Refusal::invalid_request("Invalid member id in the request."))?;
-        let connection = *call.gathered.share_connection.get_or_insert_with(|| shares.connection_id());
+        let connection =
+            *call.connection_state.share_connection.get_or_insert_with(|| shares.connection_id());
         Ok(Self { group: group.into(), id: id.into(), connection, rights })
     }
 }

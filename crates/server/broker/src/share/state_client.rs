@@ -15,7 +15,7 @@ use protocol::api::ApiKey;
 use super::worker::{Event, Message};
 use super::{OnOutcome, ShareQueue, Shares, is_state_stored, state_rpc};
 use crate::broker::Broker;
-use crate::inter_broker_requests::Question;
+use crate::inter_broker_requests::InterBrokerRequest;
 
 const BACKOFF_MS: i64 = 10;
 const BACKOFF_MAX_MS: i64 = 200;
@@ -148,7 +148,7 @@ impl StateClient {
                 calls.iter().map(|call| (&call.key, &call.operation)),
             );
             let queue = shares.worker.clone();
-            let on_answer = Box::new(move |response: Result<_, _>| {
+            let on_response = Box::new(move |response: Result<_, _>| {
                 let mut outcomes =
                     response.map(|response| state_rpc::decode_response(&response)).unwrap_or_default();
                 for call in calls {
@@ -157,7 +157,7 @@ impl StateClient {
                     call.finish(outcome, &queue);
                 }
             });
-            broker.others().submit_one(Question { node, request, on_answer });
+            broker.inter_broker_requests().submit_one(InterBrokerRequest { node, request, on_response });
         }
     }
 }

@@ -281,6 +281,6 @@ impl ShareWorker {
 }
 
 pub(super) fn settings(broker: &Broker, group: &str) -> Arc<Settings> {
-    let surroundings = broker.surroundings();
-    Arc::new(Settings::new(&surroundings.group_config(group), &surroundings.config))
+    let coordinator_context = broker.coordinator_context();
+    Arc::new(Settings::new(&coordinator_context.group_config(group), &coordinator_context.config))
 }

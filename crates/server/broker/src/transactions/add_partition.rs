@@ -10,11 +10,11 @@ use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use protocol::request::{Request, Response};
-use transactions::{EPOCH_A_TRANSACTION, Reply, TRANSACTIONS_TOPIC, TopicPartition, Verb};
+use transactions::{EPOCH_A_TRANSACTION, Reply, TRANSACTIONS_TOPIC, TopicPartition, TransactionRequest};
 
 use super::TransactionCoordinators;
 use crate::broker::Broker;
-use crate::inter_broker_requests::Question;
+use crate::inter_broker_requests::InterBrokerRequest;
 use crate::shard::OnWritten;
 
 /// A request to add or verify one partition of a transaction.
@@ -32,9 +32,9 @@ pub(crate) struct AddPartitionRequest {
 
 impl AddPartitionRequest {
     /// Sends the request to the transaction's coordinator, local or remote.
-    pub(crate) fn send(self, broker: &Broker, on_answer: OnWritten) {
+    pub(crate) fn send(self, broker: &Broker, on_response: OnWritten) {
         if self.id.is_empty() {
-            return on_answer(ErrorCode::INVALID_REQUEST);
+            return on_response(ErrorCode::INVALID_REQUEST);
         }
         let image = broker.image();
         let coordinator = image
@@ -42,33 +42,40 @@ impl AddPartitionRequest {
             .and_then(|topic| topic.partition(TransactionCoordinators::partition_of(&image, &self.id)))
             .map_or(NodeId::NONE, |partition| partition.leader);
         if coordinator == NodeId::NONE {
-            return on_answer(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+            return on_response(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
         if coordinator != broker.node() {
             let request = Request::AddPartitionsToTxn(self.request());
-            let on_answer = Box::new(|response: Result<Response, _>| on_answer(error_code_of(response.ok())));
-            return broker.others().submit_one(Question { node: coordinator, request, on_answer });
+            let on_response =
+                Box::new(|response: Result<Response, _>| on_response(error_code_of(response.ok())));
+            return broker.inter_broker_requests().submit_one(InterBrokerRequest {
+                node: coordinator,
+                request,
+                on_response,
+            });
         }
         let Self { id, producer, partition, adds } = self;
-        let verb = match adds {
-            true => Verb::AddPartitions {
+        let operation = match adds {
+            true => TransactionRequest::AddPartitions {
                 id: id.clone(),
                 producer,
                 partitions: vec![partition],
                 version: EPOCH_A_TRANSACTION,
                 may_wait: true,
             },
-            false => Verb::VerifyPartitions { id: id.clone(), producer, partitions: vec![partition] },
+            false => {
+                TransactionRequest::VerifyPartitions { id: id.clone(), producer, partitions: vec![partition] }
+            }
         };
         let on_reply = Box::new(|reply| {
-            on_answer(match reply {
+            on_response(match reply {
                 Ok(Reply::Added(code)) => code,
                 Ok(Reply::Verified(codes)) => codes.first().copied().unwrap_or(ErrorCode::NONE),
                 Ok(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
                 Err(code) => code,
             });
         });
-        broker.transactions().submit(&image, &id, verb, on_reply);
+        broker.transactions().submit(&image, &id, operation, on_reply);
     }
 
     fn request(&self) -> AddPartitionsToTxnRequest {

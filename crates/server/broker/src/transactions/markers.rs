@@ -20,12 +20,12 @@ use protocol::messages::write_txn_markers_request::{
 };
 use protocol::request::{Request, Response};
 use replication::acks::Acks;
-use transactions::{EPOCH_A_TRANSACTION, Ending, TopicPartition, Verb, WriteMarkers};
+use transactions::{EPOCH_A_TRANSACTION, Ending, TopicPartition, TransactionRequest, WriteMarkers};
 
 use crate::broker::Broker;
 use crate::coordinator_runtime::{Event, marker_batch};
 use crate::gather::{Part, gather};
-use crate::inter_broker_requests::Question;
+use crate::inter_broker_requests::InterBrokerRequest;
 use crate::shard::{Append, Appender, MarkerPart, OnWritten, Op, ShardOps};
 
 /// Writes markers to the partitions that still lack one, and then reports the successful ones to the
@@ -46,8 +46,8 @@ pub(super) fn write(
         let fenced = codes.iter().any(|code| is_fenced(*code));
         let written = partitions.into_iter().zip(codes).filter(|(_, code)| is_done(*code));
         let done = written.map(|(partition, _)| partition).collect();
-        let verb = Verb::MarkersWritten { id, producer, coordinator_epoch, done, fenced };
-        owner.transactions().queue.submit_one(Event::Decide(coordinator, verb, Box::new(|_| {})));
+        let operation = TransactionRequest::MarkersWritten { id, producer, coordinator_epoch, done, fenced };
+        owner.transactions().queue.submit_one(Event::Decide(coordinator, operation, Box::new(|_| {})));
     });
     let image = broker.image();
     let mut by_leader: BTreeMap<NodeId, Vec<(TopicPartition, Part<ErrorCode>)>> = BTreeMap::new();
@@ -130,7 +130,7 @@ fn send_markers(
         transaction_version: ending.version as i8,
     };
     let request = Request::WriteTxnMarkers(WriteTxnMarkersRequest { markers: vec![marker] });
-    let on_answer = Box::new(move |result: Result<Response, _>| {
+    let on_response = Box::new(move |result: Result<Response, _>| {
         let Ok(Response::WriteTxnMarkers(response)) = result else { return };
         let topics = response.markers.iter().flat_map(|marker| &marker.topics);
         let codes: BTreeMap<(&str, i32), ErrorCode> = topics
@@ -145,7 +145,7 @@ fn send_markers(
             }
         }
     });
-    broker.others().submit_one(Question { node, request, on_answer });
+    broker.inter_broker_requests().submit_one(InterBrokerRequest { node, request, on_response });
 }
 
 /// Returns whether the partition needs no retry. Logs in an old message format cannot hold markers, and need

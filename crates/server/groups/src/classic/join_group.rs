@@ -53,7 +53,7 @@ impl GroupUpdate<'_> {
     /// Whether `group.max.size` admits this member. `id` is empty for a new member.
     fn has_room_for(&self, id: &str) -> bool {
         let group = &*self.group;
-        let max_size = usize::try_from(self.context.surroundings.config.group_max_size).unwrap_or(0);
+        let max_size = usize::try_from(self.context.coordinator.config.group_max_size).unwrap_or(0);
         let member = group.members.get(id);
         match group.state {
             State::Empty => true,

@@ -39,7 +39,7 @@ impl GroupUpdate<'_> {
         let rebalance_timeout_ms = self.group.members.rebalance_timeout_ms();
         tracing::info!(group = %self.group.id, generation = self.group.generation, "a classic group prepares a rebalance");
         if was_empty {
-            let delay_ms = self.context.surroundings.config.group_initial_rebalance_delay_ms;
+            let delay_ms = self.context.coordinator.config.group_initial_rebalance_delay_ms;
             let remaining_ms = rebalance_timeout_ms.saturating_sub(delay_ms).max(0);
             let delay = InitialDelay { delay_ms, remaining_ms, has_new_member: false };
             self.group.state = State::Preparing { initial_delay: Some(delay) };
@@ -75,7 +75,7 @@ impl GroupUpdate<'_> {
             let passed_ms = delay.delay_ms;
             delay.has_new_member = false;
             delay.delay_ms =
-                self.context.surroundings.config.group_initial_rebalance_delay_ms.min(delay.remaining_ms);
+                self.context.coordinator.config.group_initial_rebalance_delay_ms.min(delay.remaining_ms);
             delay.remaining_ms = delay.remaining_ms.saturating_sub(passed_ms).max(0);
             let delay_ms = delay.delay_ms;
             return self.out.arm(ClassicTimer::Join, delay_ms);

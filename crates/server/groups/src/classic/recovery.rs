@@ -41,11 +41,11 @@ impl ClassicGroups {
             return self.adopt(context, group, !record.members.is_empty(), decision);
         }
         // The limit may have been lowered. The rebalance removes the members that rejoin last.
-        let is_too_large = i64::from(context.surroundings.config.group_max_size) < group.members.len() as i64;
+        let is_too_large = i64::from(context.coordinator.config.group_max_size) < group.members.len() as i64;
         // A rebalance in progress is not persisted. Normally it restarts when the departed member's session
         // expires. The record of a downgraded consumer group omits that member, so look for its unassigned
         // partitions.
-        let rebalance = is_too_large || group.has_unassigned_partitions(&context.surroundings.image);
+        let rebalance = is_too_large || group.has_unassigned_partitions(&context.coordinator.image);
         self.adopt(context, group, rebalance, decision);
     }
 
@@ -182,9 +182,13 @@ mod tests {
     fn releasing_a_group_fails_its_pending_requests() {
         let harness = Harness::new(Image::empty("cluster"), &[]);
         let client = Client { id: "one".to_owned(), ..Client::default() };
-        let surroundings = harness.shard.soft().surroundings();
-        let context =
-            Context { groups: harness.shard.hard(), surroundings, client: &client, now: Now::default() };
+        let coordinator_context = harness.shard.leader_state().coordinator_context();
+        let context = Context {
+            groups: harness.shard.replicated_state(),
+            coordinator: coordinator_context,
+            client: &client,
+            now: Now::default(),
+        };
         let mut classic = ClassicGroups::default();
         assert!(classic.join(&context, 7, join()).reply.is_none(), "the group waits for more members");
 
@@ -212,9 +216,13 @@ mod tests {
     fn a_consumer_group_becomes_a_classic_one_with_its_assignment() {
         let harness = Harness::new(Image::empty("cluster"), &[]);
         let client = Client::default();
-        let surroundings = harness.shard.soft().surroundings();
-        let context =
-            Context { groups: harness.shard.hard(), surroundings, client: &client, now: Now::default() };
+        let coordinator_context = harness.shard.leader_state().coordinator_context();
+        let context = Context {
+            groups: harness.shard.replicated_state(),
+            coordinator: coordinator_context,
+            client: &client,
+            now: Now::default(),
+        };
         let members = ["a", "b"].map(|id| Member::new(id.into(), &client, &join()));
         let mut group = ClassicGroup::from_consumer_group("g".into(), 5, members.into(), context.now.wall);
         group.assign(|member| Bytes::copy_from_slice(member.id.as_bytes()));

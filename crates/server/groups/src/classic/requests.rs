@@ -12,7 +12,7 @@ use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 
 use super::members::PendingRequest;
-use crate::request::{Client, Reply, Verb};
+use crate::request::{Client, GroupRequest, Reply};
 
 /// The first LeaveGroup version with a list of members.
 const BATCHED_LEAVE_FROM: i16 = 3;
@@ -21,28 +21,28 @@ const BATCHED_LEAVE_FROM: i16 = 3;
 ///
 /// # Errors
 /// The error response, if the request is invalid.
-pub fn check(client: &Client, config: &BrokerConfig, verb: Verb) -> Result<Verb, Box<Reply>> {
+pub fn check(client: &Client, config: &BrokerConfig, body: GroupRequest) -> Result<GroupRequest, Box<Reply>> {
     let no_group = |group_id: &str| {
         if group_id.is_empty() { Err(ErrorCode::INVALID_GROUP_ID) } else { Ok(()) }
     };
-    match verb {
-        Verb::JoinGroup(request) => no_group(&request.group_id)
+    match body {
+        GroupRequest::JoinGroup(request) => no_group(&request.group_id)
             .and_then(|()| check_session(&request, config))
             .map_err(|code| join_error(client.api_version, &request.member_id, code).into())
-            .map(|()| Verb::JoinGroup(with_rebalance_timeout(request, client.api_version))),
-        Verb::SyncGroup(request) => check_protocol(&request, client.api_version)
+            .map(|()| GroupRequest::JoinGroup(with_rebalance_timeout(request, client.api_version))),
+        GroupRequest::SyncGroup(request) => check_protocol(&request, client.api_version)
             .and_then(|()| no_group(&request.group_id))
             .map_err(|code| sync_error(code).into())
-            .map(|()| Verb::SyncGroup(request)),
-        Verb::Heartbeat(request) => {
+            .map(|()| GroupRequest::SyncGroup(request)),
+        GroupRequest::Heartbeat(request) => {
             let checked = no_group(&request.group_id);
-            checked.map_err(|code| heartbeat_response(code).into()).map(|()| Verb::Heartbeat(request))
+            checked.map_err(|code| heartbeat_response(code).into()).map(|()| GroupRequest::Heartbeat(request))
         }
-        Verb::LeaveGroup(request) => no_group(&request.group_id)
+        GroupRequest::LeaveGroup(request) => no_group(&request.group_id)
             .map_err(|error_code| {
                 Reply::LeaveGroup(LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() }).into()
             })
-            .map(|()| Verb::LeaveGroup(with_members(request, client.api_version))),
+            .map(|()| GroupRequest::LeaveGroup(with_members(request, client.api_version))),
         other => Ok(other),
     }
 }

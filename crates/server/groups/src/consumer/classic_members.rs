@@ -21,7 +21,7 @@ use protocol::messages::sync_group_response::SyncGroupResponse;
 use super::member::{Member, MemberMetadata, MemberState, find};
 use super::partitions::sorted;
 use super::regex_subscription::RegexChange;
-use super::transient_state::Upkeep;
+use super::transient_state::TransientState;
 use super::update::GroupUpdate;
 use super::{ConsumerTimer, embedded_protocol, migration};
 use crate::MemberId;
@@ -37,12 +37,12 @@ const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 /// Handles a JoinGroup for a group that is not classic.
 pub(crate) fn join(
     classic: &mut ClassicGroups,
-    upkeep: &mut Upkeep,
+    transient_state: &mut TransientState,
     context: &Context<'_>,
     ticket: Ticket,
     request: JoinGroupRequest,
 ) -> Decision {
-    let Some(mut update) = GroupUpdate::find(context, upkeep, &request.group_id)
+    let Some(mut update) = GroupUpdate::find(context, transient_state, &request.group_id)
         .filter(|update| !update.group.members.is_empty())
     else {
         return join_empty(classic, context, ticket, request);
@@ -81,8 +81,12 @@ fn join_empty(
 }
 
 /// Handles a SyncGroup.
-pub(crate) fn sync(upkeep: &mut Upkeep, context: &Context<'_>, request: SyncGroupRequest) -> Decision {
-    let Some(mut update) = GroupUpdate::find(context, upkeep, &request.group_id) else {
+pub(crate) fn sync(
+    transient_state: &mut TransientState,
+    context: &Context<'_>,
+    request: SyncGroupRequest,
+) -> Decision {
+    let Some(mut update) = GroupUpdate::find(context, transient_state, &request.group_id) else {
         return Decision::reply(sync_error(ErrorCode::UNKNOWN_MEMBER_ID));
     };
     match update.sync(&request) {
@@ -97,8 +101,12 @@ pub(crate) fn sync(upkeep: &mut Upkeep, context: &Context<'_>, request: SyncGrou
 }
 
 /// Handles a Heartbeat.
-pub(crate) fn heartbeat(upkeep: &mut Upkeep, context: &Context<'_>, request: HeartbeatRequest) -> Decision {
-    let Some(mut update) = GroupUpdate::find(context, upkeep, &request.group_id) else {
+pub(crate) fn heartbeat(
+    transient_state: &mut TransientState,
+    context: &Context<'_>,
+    request: HeartbeatRequest,
+) -> Decision {
+    let Some(mut update) = GroupUpdate::find(context, transient_state, &request.group_id) else {
         return Decision::reply(heartbeat_response(ErrorCode::UNKNOWN_MEMBER_ID));
     };
     let code = update.classic_heartbeat(&request).err().unwrap_or(ErrorCode::NONE);
@@ -108,11 +116,11 @@ pub(crate) fn heartbeat(upkeep: &mut Upkeep, context: &Context<'_>, request: Hea
 /// Handles a LeaveGroup.
 pub(crate) fn leave(
     classic: &mut ClassicGroups,
-    upkeep: &mut Upkeep,
+    transient_state: &mut TransientState,
     context: &Context<'_>,
     request: LeaveGroupRequest,
 ) -> Decision {
-    let Some(mut update) = GroupUpdate::find(context, upkeep, &request.group_id) else {
+    let Some(mut update) = GroupUpdate::find(context, transient_state, &request.group_id) else {
         return classic.leave(context, request);
     };
     let mut leaving = Vec::new();
@@ -182,7 +190,7 @@ impl GroupUpdate<'_> {
             embedded_protocol::subscription(embedded).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
         let owned = subscription.owned_partitions.iter().map(|of| (of.topic.as_str(), &of.partitions[..]));
         let owned =
-            migration::owned(embedded_protocol::partition_ids(owned, &self.context.surroundings.image));
+            migration::owned(embedded_protocol::partition_ids(owned, &self.context.coordinator.image));
         let metadata = MemberMetadata {
             instance_id: request.group_instance_id.clone().or_else(|| before.metadata.instance_id.clone()),
             rack_id: subscription
@@ -281,7 +289,7 @@ impl GroupUpdate<'_> {
         Ok(embedded_protocol::encode_assignment(
             partition_ids,
             &first.metadata,
-            &self.context.surroundings.image,
+            &self.context.coordinator.image,
         ))
     }
 
@@ -314,14 +322,14 @@ impl GroupUpdate<'_> {
 
     /// Starts the join timeout of a member that must rejoin. Repeated calls do not extend it.
     fn require_rejoin(&mut self, id: &MemberId, member: &Member) {
-        if self.upkeep.require_rejoin(&self.id, id) {
+        if self.transient_state.require_rejoin(&self.id, id) {
             self.arm(ConsumerTimer::Join(id.clone()), member.metadata.rebalance_timeout_ms);
         }
     }
 
     /// Cancels the join timeout of a member that has rejoined.
     fn mark_rejoined(&mut self, id: &MemberId) {
-        self.upkeep.mark_rejoined(&self.id, id);
+        self.transient_state.mark_rejoined(&self.id, id);
         self.cancel(ConsumerTimer::Join(id.clone()));
     }
 

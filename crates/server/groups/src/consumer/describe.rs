@@ -17,21 +17,21 @@ use crate::state::Groups;
 
 /// Describes one group. `groups` is the committed state. The caller adds the authorized operations.
 pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> DescribedGroup {
-    let surroundings = coordinator.surroundings();
+    let coordinator_context = coordinator.coordinator_context();
     let refuse = |error_code, error_message| DescribedGroup {
         group_id: id.to_owned(),
         error_code,
         error_message,
         ..DescribedGroup::default()
     };
-    if !is_enabled(surroundings) {
+    if !is_enabled(coordinator_context) {
         return refuse(ErrorCode::UNSUPPORTED_VERSION, None);
     }
     let Some(group) = groups.consumer_group(id) else {
         let what = if groups.type_of(id).is_some() { "is not a consumer group" } else { "not found" };
         return refuse(ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}.")));
     };
-    let (image, config) = (&surroundings.image, &surroundings.config);
+    let (image, config) = (&coordinator_context.image, &coordinator_context.config);
     let assignor = group.assignor(None).unwrap_or_else(|| default_assignor(&config.group_consumer_assignors));
     DescribedGroup {
         group_id: id.to_owned(),

@@ -10,14 +10,14 @@ use super::group::ConsumerGroup;
 use super::member::{LEAVE_EPOCH, Member, MemberMetadata, STATIC_LEAVE_EPOCH, find};
 use super::regex_subscription::RegexChange;
 use super::settings::Settings;
-use super::transient_state::Upkeep;
+use super::transient_state::TransientState;
 use super::update::GroupUpdate;
 use super::{ConsumerTimer, Refusal, is_enabled, migration, partitions, records};
 use crate::MemberId;
 use crate::assign::Assignor;
 use crate::classic::ClassicGroups;
 use crate::coordinator::{Context, Decision};
-use crate::request::{Client, Reply, Surroundings};
+use crate::request::{Client, CoordinatorContext, Reply};
 use crate::share_streams_common::is_blank;
 
 /// The first version in which the client generates its member id (KIP-1082).
@@ -26,13 +26,13 @@ const CLIENT_MEMBER_ID_FROM: i16 = 1;
 /// Handles a ConsumerGroupHeartbeat.
 pub(crate) fn heartbeat(
     classic: &mut ClassicGroups,
-    upkeep: &mut Upkeep,
+    transient_state: &mut TransientState,
     context: &Context<'_>,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Decision {
     let decided = match request.member_epoch {
-        LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave(classic, upkeep, context, &request),
-        _ => join_or_heartbeat(classic, upkeep, context, &request),
+        LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave(classic, transient_state, context, &request),
+        _ => join_or_heartbeat(classic, transient_state, context, &request),
     };
     decided.unwrap_or_else(|refusal| Decision::reply(refused(refusal)))
 }
@@ -50,9 +50,9 @@ pub(crate) fn refused(Refusal { code, message }: Refusal) -> Reply {
 pub(crate) fn check(
     request: &ConsumerGroupHeartbeatRequest,
     client: &Client,
-    surroundings: &Surroundings,
+    coordinator_context: &CoordinatorContext,
 ) -> Result<(), Refusal> {
-    if !is_enabled(surroundings) {
+    if !is_enabled(coordinator_context) {
         return Err(Refusal { code: ErrorCode::UNSUPPORTED_VERSION, message: None });
     }
     let require = |is_met: bool, message: &str| {
@@ -75,7 +75,7 @@ pub(crate) fn check(
     }
     require(epoch != STATIC_LEAVE_EPOCH || request.instance_id.is_some(), "InstanceId can't be null.")?;
     require(epoch >= STATIC_LEAVE_EPOCH, "MemberEpoch is invalid.")?;
-    let assignors = &surroundings.config.group_consumer_assignors;
+    let assignors = &coordinator_context.config.group_consumer_assignors;
     match &request.server_assignor {
         Some(name) if !assignors.iter().filter_map(|one| Assignor::of(one)).any(|one| one.name() == name) => {
             let supported = assignors.join(", ");
@@ -94,12 +94,12 @@ fn not_found(message: String) -> Refusal {
 /// Handles a heartbeat with member epoch -1 (leave) or -2 (a static member leaves temporarily).
 fn leave(
     classic: &mut ClassicGroups,
-    upkeep: &mut Upkeep,
+    transient_state: &mut TransientState,
     context: &Context<'_>,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<Decision, Refusal> {
     let id = request.group_id.as_str();
-    let Some(mut update) = GroupUpdate::find(context, upkeep, id) else {
+    let Some(mut update) = GroupUpdate::find(context, transient_state, id) else {
         let what = if context.groups.type_of(id).is_some() { "is not a consumer group" } else { "not found" };
         return Err(not_found(format!("Group {id} {what}.")));
     };
@@ -120,13 +120,13 @@ fn leave(
 /// Handles a joining or regular heartbeat. A joining one may create the group, or upgrade a classic group.
 fn join_or_heartbeat(
     classic: &mut ClassicGroups,
-    upkeep: &mut Upkeep,
+    transient_state: &mut TransientState,
     context: &Context<'_>,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<Decision, Refusal> {
     let joins = request.member_epoch == 0;
     let name = request.group_id.as_str();
-    if let Some(mut update) = GroupUpdate::find(context, upkeep, name) {
+    if let Some(mut update) = GroupUpdate::find(context, transient_state, name) {
         let response = update.heartbeat(request)?;
         return Ok(update.finish(Some(Reply::ConsumerGroupHeartbeat(response))));
     }
@@ -139,7 +139,7 @@ fn join_or_heartbeat(
         _ if joins => (ConsumerGroup::default(), Vec::new()),
         _ => return Err(not_found(format!("Consumer group {name} not found."))),
     };
-    let mut update = GroupUpdate::new(context, upkeep, name.into(), group);
+    let mut update = GroupUpdate::new(context, transient_state, name.into(), group);
     update.decision.records = records;
     let response = update.heartbeat(request)?;
     if is_classic {
@@ -185,7 +185,7 @@ impl GroupUpdate<'_> {
 
     /// Rejects a new member if the group has reached `group.consumer.max.size`.
     pub(super) fn check_size(&self, member_id: &str) -> Result<(), Refusal> {
-        let max = self.context.surroundings.config.group_consumer_max_size;
+        let max = self.context.coordinator.config.group_consumer_max_size;
         if self.group.members.len() < usize::try_from(max).unwrap_or(0)
             || self.group.members.contains_key(member_id)
         {

@@ -33,10 +33,10 @@ impl GroupUpdate<'_> {
                 self.write(records::expression(&self.id, expression, None));
             }
         }
-        let hash = self.group.metadata_hash(&self.context.surroundings.image);
+        let hash = self.group.metadata_hash(&self.context.coordinator.image);
         self.write(records::epoch(&self.id, self.group.epoch + 1, hash));
         if self.group.members.is_empty() {
-            self.upkeep.request_refresh(&self.id);
+            self.transient_state.request_refresh(&self.id);
         }
     }
 

@@ -23,7 +23,7 @@ use crate::request::Client;
 
 /// Whether `group.consumer.migration.policy` allows this direction: `upgrade` or `downgrade`.
 fn allows(context: &Context<'_>, direction: &str) -> bool {
-    let policy = &context.surroundings.config.group_consumer_migration_policy;
+    let policy = &context.coordinator.config.group_consumer_migration_policy;
     [direction, "bidirectional"].iter().any(|allowed| policy.eq_ignore_ascii_case(allowed))
 }
 
@@ -48,7 +48,7 @@ pub(super) fn upgrade(
         }
         // The metadata hash needs all subscriptions, so it is computed last. Its record still precedes the
         // assignments.
-        let hash = group.metadata_hash(&context.surroundings.image);
+        let hash = group.metadata_hash(&context.coordinator.image);
         let epoch = records::epoch(id, active.generation(), hash);
         group.apply(&epoch);
         records.insert(1 + active.members().len(), epoch);
@@ -60,7 +60,7 @@ pub(super) fn upgrade(
 /// becomes the epoch of all members.
 fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<GroupRecord>, &'static str> {
     const MALFORMED: &str = "the embedded consumer protocol is malformed";
-    let config = &context.surroundings.config;
+    let config = &context.coordinator.config;
     if !allows(context, "upgrade") {
         return Err("online upgrade is disabled");
     }
@@ -88,7 +88,7 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
             let topics = assignment.assigned_partitions.iter();
             embedded_protocol::partition_ids(
                 topics.map(|of| (of.topic.as_str(), &of.partitions[..])),
-                &context.surroundings.image,
+                &context.coordinator.image,
             )
         };
         let metadata = MemberMetadata {
@@ -158,14 +158,14 @@ impl GroupUpdate<'_> {
 
     /// Whether the migration policy and `group.max.size` allow a group of `count` members to be downgraded.
     pub(super) fn may_downgrade(&self, count: usize) -> bool {
-        let max = self.context.surroundings.config.group_max_size;
+        let max = self.context.coordinator.config.group_max_size;
         allows(self.context, "downgrade") && count as i64 <= i64::from(max)
     }
 
     /// Converts the group to a classic group without the `leaving` members. Each other member gets its target
     /// assignment.
     pub(super) fn downgrade(&mut self, classic: &mut ClassicGroups, leaving: &[&str], rebalance: bool) {
-        let image = &self.context.surroundings.image;
+        let image = &self.context.coordinator.image;
         let staying = self.group.members.iter().filter(|(id, _)| !leaving.contains(&id.as_ref()));
         let members = staying.map(|(id, member)| to_classic(id, member)).collect();
         let now = self.context.now.wall;
@@ -181,7 +181,7 @@ impl GroupUpdate<'_> {
         for member in self.group.members.keys().cloned().collect::<Vec<_>>() {
             self.cancel_all(&member);
         }
-        self.upkeep.request_refresh(&self.id);
+        self.transient_state.request_refresh(&self.id);
         classic.adopt(self.context, group, rebalance, &mut self.decision);
     }
 }

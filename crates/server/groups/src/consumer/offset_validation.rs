@@ -70,7 +70,7 @@ impl CommitValidator {
         partition: i32,
     ) -> Result<(), ErrorCode> {
         let Some((member, epoch)) = &self.stale_member else { return Ok(()) };
-        let by_name = || context.surroundings.image.topic_by_name(topic).map_or(topic_id, |topic| topic.id.0);
+        let by_name = || context.coordinator.image.topic_by_name(topic).map_or(topic_id, |topic| topic.id.0);
         let topic_id = if topic_id == Uuid::ZERO { by_name() } else { topic_id };
         let partition_id = (topic_id, partition);
         let entry = find(&member.assigned, partition_id).or_else(|| find(&member.revoking, partition_id));

@@ -74,23 +74,22 @@ impl GroupUpdate<'_> {
         if used.is_empty() || now_ms <= last.timestamp.saturating_add(INTERVAL_MIN_MS) {
             return false;
         }
-        let interval_ms =
-            i64::from(self.context.surroundings.config.group_consumer_regex_refresh_interval_ms);
+        let interval_ms = i64::from(self.context.coordinator.config.group_consumer_regex_refresh_interval_ms);
         has_new_regex
             || used.len() != resolved.len()
-            || last.version < self.upkeep.new_topics_at.0
+            || last.version < self.transient_state.new_topics_at.0
             || now_ms > last.timestamp.saturating_add(interval_ms)
     }
 
     /// Resolves the expressions of all members, and bumps the group epoch if the matched topics changed.
     pub(super) fn resolve_expressions(&mut self) {
-        let image = &self.context.surroundings.image;
+        let image = &self.context.coordinator.image;
         let mut used: Vec<String> =
             self.group.members.values().filter_map(|member| member.expression().map(str::to_owned)).collect();
         used.sort_unstable();
         used.dedup();
         let mut has_changed = false;
-        let filter = self.upkeep.topic_filters.remove(&self.id);
+        let filter = self.transient_state.topic_filters.remove(&self.id);
         let is_visible = |name: &&str| filter.as_ref().is_none_or(|filter| filter.is_visible(name));
         for text in used {
             // The expression was validated on arrival. One that only another broker version accepts matches

@@ -17,7 +17,7 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn of(context: &Context<'_>, group: &str) -> Self {
-        let broker = &context.surroundings.config;
+        let broker = &context.coordinator.config;
         let common = Self {
             session_timeout_ms: broker.group_consumer_session_timeout_ms,
             heartbeat_interval_ms: broker.group_consumer_heartbeat_interval_ms,
@@ -49,11 +49,11 @@ impl Settings {
 /// Returns the group's configs, or `None` if it has no overrides.
 fn group_overrides(context: &Context<'_>, group: &str) -> Option<GroupConfig> {
     let resource = Resource { kind: ResourceType::Group, name: group.into() };
-    let overrides = context.surroundings.image.config(&resource);
+    let overrides = context.coordinator.image.config(&resource);
     if overrides.is_empty() {
         return None;
     }
-    Some(context.surroundings.group_config(group))
+    Some(context.coordinator.group_config(group))
 }
 
 /// Returns the assignor for groups whose members name none: the first configured one.

@@ -23,7 +23,7 @@ use super::member::MemberMetadata;
 use super::partitions::{PartitionId, by_topic};
 use super::*;
 use crate::list::GroupState;
-use crate::request::{Reply, Verb};
+use crate::request::{GroupRequest, Reply};
 use crate::testing::Harness;
 
 fn replay(image: &mut Image, record: MetadataRecord) {
@@ -97,7 +97,7 @@ impl Consumers {
         let request =
             ConsumerGroupHeartbeatRequest { group_id: "g".to_owned(), member_id: name.to_owned(), ..request };
         let sent = self.harness.now.mono;
-        let ticket = self.harness.submit(1, Verb::ConsumerGroupHeartbeat(request));
+        let ticket = self.harness.submit(1, GroupRequest::ConsumerGroupHeartbeat(request));
         let consumer = self.consumers.get_mut(name).expect("it asks");
         (consumer.in_flight, consumer.sent) = (Some(ticket), sent);
     }
@@ -256,7 +256,7 @@ proptest! {
                 consumers.heartbeat(name, None);
             }
         }
-        let group = consumers.harness.shard.hard().consumer_group("g").expect("they are in it");
+        let group = consumers.harness.shard.replicated_state().consumer_group("g").expect("they are in it");
         prop_assert_eq!(group.state(), GroupState::Stable);
         for name in NAMES {
             let target: BTreeSet<PartitionId> = group.targets.get(name).into_iter().flat_map(|target| target.iter().copied()).collect();
@@ -270,7 +270,7 @@ fn the_target_is_computed_once_per_interval() {
     let mut consumers = Consumers::new();
     consumers.harness = Harness::new(image(), &[("group.consumer.assignment.interval.ms", "1000")]);
     let epochs = |consumers: &Consumers| {
-        let group = consumers.harness.shard.hard().consumer_group("g").unwrap();
+        let group = consumers.harness.shard.replicated_state().consumer_group("g").unwrap();
         (group.epoch, group.assignment_epoch)
     };
     consumers.heartbeat("one", None);
@@ -291,7 +291,7 @@ fn every_member_state_survives_a_failover() {
     let mut consumers = Consumers::new();
     let state = |consumers: &mut Consumers, name: &str, expect: MemberState| {
         consumers.harness.fail_over();
-        let group = consumers.harness.shard.hard().consumer_group("g").unwrap();
+        let group = consumers.harness.shard.replicated_state().consumer_group("g").unwrap();
         assert_eq!(group.members[name].state, expect, "{name}");
     };
     consumers.heartbeat("one", None);
@@ -305,10 +305,10 @@ fn every_member_state_survives_a_failover() {
     state(&mut consumers, "one", MemberState::Stable);
     state(&mut consumers, "two", MemberState::Stable);
     consumers.wait_ms(SESSION_TIMEOUT_MS - 1);
-    assert_eq!(consumers.harness.shard.hard().consumer_group("g").unwrap().members.len(), 2);
+    assert_eq!(consumers.harness.shard.replicated_state().consumer_group("g").unwrap().members.len(), 2);
     consumers.wait_ms(1);
     assert!(
-        consumers.harness.shard.hard().consumer_group("g").unwrap().members.is_empty(),
+        consumers.harness.shard.replicated_state().consumer_group("g").unwrap().members.is_empty(),
         "sessions end after it, too"
     );
 }
@@ -333,10 +333,13 @@ fn classic_join(session_timeout_ms: i32) -> JoinGroupRequest {
 fn a_downgraded_group_rebalances_after_a_failover() {
     let mut consumers = Consumers::new();
     consumers.heartbeat("one", None);
-    let joined = consumers.harness.submit(1, Verb::JoinGroup(classic_join(60_000)));
+    let joined = consumers.harness.submit(1, GroupRequest::JoinGroup(classic_join(60_000)));
     let Some(Ok(Reply::JoinGroup(joined))) = consumers.harness.take_reply(joined) else { panic!("it joins") };
     consumers.submit("one", ConsumerGroupHeartbeatRequest { member_epoch: -1, ..Default::default() });
-    assert!(consumers.harness.shard.hard().consumer_group("g").is_none(), "a classic member alone is left");
+    assert!(
+        consumers.harness.shard.replicated_state().consumer_group("g").is_none(),
+        "a classic member alone is left"
+    );
     consumers.harness.fail_over();
     let heartbeat = HeartbeatRequest {
         group_id: "g".to_owned(),
@@ -344,7 +347,7 @@ fn a_downgraded_group_rebalances_after_a_failover() {
         member_id: joined.member_id,
         ..HeartbeatRequest::default()
     };
-    let response = consumers.harness.submit(1, Verb::Heartbeat(heartbeat));
+    let response = consumers.harness.submit(1, GroupRequest::Heartbeat(heartbeat));
     let Some(Ok(Reply::Heartbeat(response))) = consumers.harness.take_reply(response) else {
         panic!("a Heartbeat response")
     };
@@ -356,10 +359,11 @@ fn a_classic_member_keeps_its_session_timeout_after_a_failover() {
     let mut consumers = Consumers::new();
     consumers.heartbeat("one", None);
     let session_timeout_ms = 60_000;
-    consumers.harness.submit(1, Verb::JoinGroup(classic_join(session_timeout_ms)));
+    consumers.harness.submit(1, GroupRequest::JoinGroup(classic_join(session_timeout_ms)));
     consumers.harness.fail_over();
-    let members =
-        |consumers: &Consumers| consumers.harness.shard.hard().consumer_group("g").unwrap().members.len();
+    let members = |consumers: &Consumers| {
+        consumers.harness.shard.replicated_state().consumer_group("g").unwrap().members.len()
+    };
     let half = i64::from(session_timeout_ms) / 2;
     consumers.wait_ms(half);
     consumers.heartbeat("one", None);

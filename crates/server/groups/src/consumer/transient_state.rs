@@ -11,8 +11,7 @@ use crate::{GroupId, MemberId};
 
 /// The transient state of consumer, share and streams groups, which is not in the log.
 #[derive(Debug)]
-#[doc(alias = "TransientState")]
-pub struct Upkeep {
+pub struct TransientState {
     /// The groups that were checked against the current metadata image, each with its group epoch after the
     /// check.
     refreshed: BTreeMap<GroupId, i32>,
@@ -24,10 +23,10 @@ pub struct Upkeep {
     pub(crate) topic_filters: BTreeMap<GroupId, std::sync::Arc<dyn crate::request::TopicFilter>>,
     /// The initializations of share partitions that are in flight.
     pub(crate) attempts: crate::share::InitializationAttempts,
-    pub(crate) streams: crate::streams::TransientStates,
+    pub(crate) streams: crate::streams::StreamsTransientStates,
 }
 
-impl Upkeep {
+impl TransientState {
     /// Creates the state in which every group needs a metadata refresh, and every topic counts as new.
     pub(crate) fn new(image: &Image) -> Self {
         Self {

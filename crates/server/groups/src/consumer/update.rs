@@ -19,7 +19,7 @@ use super::member::{Member, MemberMetadata, MemberState, find};
 use super::partitions::{PartitionId, sorted};
 use super::reconcile::Reconciliation;
 use super::settings::{Settings, default_assignor};
-use super::transient_state::Upkeep;
+use super::transient_state::TransientState;
 use super::{ConsumerTimer, Refusal, records};
 use crate::coordinator::{Context, Decision, Timer};
 use crate::request::Reply;
@@ -28,7 +28,7 @@ use crate::{GroupId, MemberId};
 /// The update that one request or timer makes to a consumer group.
 pub(super) struct GroupUpdate<'a> {
     pub(super) context: &'a Context<'a>,
-    pub(super) upkeep: &'a mut Upkeep,
+    pub(super) transient_state: &'a mut TransientState,
     pub(super) id: GroupId,
     /// The group before the update.
     pub(super) before: ConsumerGroup,
@@ -42,17 +42,21 @@ impl<'a> GroupUpdate<'a> {
     /// Starts an update of this group.
     pub(super) fn new(
         context: &'a Context<'a>,
-        upkeep: &'a mut Upkeep,
+        transient_state: &'a mut TransientState,
         id: GroupId,
         group: ConsumerGroup,
     ) -> Self {
-        Self { context, upkeep, id, before: group.clone(), group, decision: Decision::nothing() }
+        Self { context, transient_state, id, before: group.clone(), group, decision: Decision::nothing() }
     }
 
     /// Starts an update of the group with this id. Returns `None` if it is not a consumer group.
-    pub(super) fn find(context: &'a Context<'a>, upkeep: &'a mut Upkeep, id: &str) -> Option<Self> {
+    pub(super) fn find(
+        context: &'a Context<'a>,
+        transient_state: &'a mut TransientState,
+        id: &str,
+    ) -> Option<Self> {
         let (id, group) = context.groups.consumer.get_key_value(id)?;
-        Some(Self::new(context, upkeep, id.clone(), group.as_ref().clone()))
+        Some(Self::new(context, transient_state, id.clone(), group.as_ref().clone()))
     }
 
     /// Adds a record to the decision and applies it to the copy of the group.
@@ -80,7 +84,7 @@ impl<'a> GroupUpdate<'a> {
         let timers =
             [ConsumerTimer::Session, ConsumerTimer::Rebalance, ConsumerTimer::Join, ConsumerTimer::Sync];
         timers.into_iter().for_each(|timer| self.cancel(timer(id.clone())));
-        self.upkeep.mark_rejoined(&self.id, id);
+        self.transient_state.mark_rejoined(&self.id, id);
     }
 
     /// Returns a member's current state, or the default state if it is new.
@@ -101,7 +105,7 @@ impl<'a> GroupUpdate<'a> {
     /// Bumps the group epoch if `force` is set, or if a metadata refresh is due and the subscribed topics
     /// changed.
     pub(super) fn maybe_bump_epoch(&mut self, force: bool) {
-        if force || self.upkeep.needs_refresh(&self.id, self.group.epoch) {
+        if force || self.transient_state.needs_refresh(&self.id, self.group.epoch) {
             self.refresh_metadata(force);
             if self.group.has_partition_metadata {
                 self.write(records::partition_metadata_tombstone(&self.id));
@@ -111,11 +115,11 @@ impl<'a> GroupUpdate<'a> {
 
     /// Recomputes the metadata hash, and bumps the group epoch if it changed or `force` is set.
     pub(super) fn refresh_metadata(&mut self, force: bool) {
-        let hash = self.group.metadata_hash(&self.context.surroundings.image);
+        let hash = self.group.metadata_hash(&self.context.coordinator.image);
         if force || hash != self.group.metadata_hash {
             self.write(records::epoch(&self.id, self.group.epoch + 1, hash));
         }
-        self.upkeep.mark_refreshed(&self.id, self.group.epoch);
+        self.transient_state.mark_refreshed(&self.id, self.group.epoch);
     }
 
     /// Computes a new target assignment if the group epoch is ahead of the assignment epoch and the
@@ -124,11 +128,13 @@ impl<'a> GroupUpdate<'a> {
         if self.group.assignment_epoch >= self.group.epoch || !self.may_assign() {
             return;
         }
-        let surroundings = self.context.surroundings;
-        let default = || default_assignor(&surroundings.config.group_consumer_assignors);
+        let coordinator_context = self.context.coordinator;
+        let default = || default_assignor(&coordinator_context.config.group_consumer_assignors);
         let assignor = self.group.assignor(Some(requester)).unwrap_or_else(default);
         let is_new = |id: &str| !self.before.members.contains_key(id);
-        for (member, target) in self.group.compute_target_assignment(&surroundings.image, assignor, is_new) {
+        for (member, target) in
+            self.group.compute_target_assignment(&coordinator_context.image, assignor, is_new)
+        {
             // Compare with the group before the update, so that a replaced static member's target is written
             // again.
             if self.before.targets.get(&member).is_none_or(|before| sorted(before) != sorted(&target)) {
@@ -157,7 +163,7 @@ impl<'a> GroupUpdate<'a> {
             return Ok(());
         }
         let target = self.group.targets.get(id).map(|target| sorted(target)).unwrap_or_default();
-        let image = &self.context.surroundings.image;
+        let image = &self.context.coordinator.image;
         let is_subscribed = |topic| {
             image
                 .topic_by_id(TopicId(topic))

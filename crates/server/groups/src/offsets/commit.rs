@@ -136,7 +136,7 @@ fn build_response(
 
 /// Whether the metadata exceeds `offset.metadata.max.bytes`, which Apache Kafka applies to UTF-16 code units.
 fn is_too_long(metadata: Option<&str>, context: &Context<'_>) -> bool {
-    let max_len = usize::try_from(context.surroundings.config.offset_metadata_max_bytes).unwrap_or(0);
+    let max_len = usize::try_from(context.coordinator.config.offset_metadata_max_bytes).unwrap_or(0);
     metadata.is_some_and(|text| text.len() > max_len && text.encode_utf16().count() > max_len)
 }
 

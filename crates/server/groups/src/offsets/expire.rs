@@ -73,7 +73,7 @@ fn expire_offsets(
     records: &mut Vec<GroupRecord>,
 ) -> bool {
     let offsets = &context.groups.offsets;
-    let retention_ms = i64::from(context.surroundings.config.offsets_retention_minutes) * 60_000;
+    let retention_ms = i64::from(context.coordinator.config.offsets_retention_minutes) * 60_000;
     let mut is_all_expired = true;
     for (topic, partition, offset) in offsets.of_group(id) {
         let is_expired = expiry.is_expired(offset, context.now.wall, retention_ms);

@@ -17,7 +17,7 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
         let refusal = groups.not_found(id, "share");
         return DescribedGroup { error_code: refusal.code, error_message: refusal.message, ..described };
     };
-    let image = &coordinator.surroundings().image;
+    let image = &coordinator.coordinator_context().image;
     let topic = |(topic_id, partitions)| {
         Some(TopicPartitions {
             topic_id,

@@ -10,7 +10,7 @@ use protocol::messages::share_group_heartbeat_response::{
 use super::group::{self, Member, ShareGroup, by_topic};
 use super::{Partitions, ShareReply, assign};
 use crate::MemberId;
-use crate::consumer::Upkeep;
+use crate::consumer::TransientState;
 use crate::coordinator::{Context, Timer};
 use crate::share_streams_common::{GroupDraft, LEAVE_EPOCH, check_epoch, is_blank, may_assign, require};
 use crate::topic_hash::metadata_hash;
@@ -33,7 +33,7 @@ pub fn validate(request: &ShareGroupHeartbeatRequest) -> Result<(), Refusal> {
 }
 
 pub(super) fn session_timeout_ms(context: &Context<'_>, config: &GroupConfig) -> i32 {
-    let broker = &context.surroundings.config;
+    let broker = &context.coordinator.config;
     config
         .share_session_timeout_ms
         .max(broker.group_share_min_session_timeout_ms)
@@ -43,7 +43,7 @@ pub(super) fn session_timeout_ms(context: &Context<'_>, config: &GroupConfig) ->
 impl GroupDraft<'_, ShareGroup> {
     pub(super) fn heartbeat(
         &mut self,
-        upkeep: &mut Upkeep,
+        transient_state: &mut TransientState,
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<ShareReply, Refusal> {
         let id = MemberId::from(request.member_id.as_str());
@@ -58,7 +58,7 @@ impl GroupDraft<'_, ShareGroup> {
             return Ok(ShareReply { response, ..ShareReply::default() });
         }
         let (broker, config) =
-            (&self.context.surroundings.config, self.context.surroundings.group_config(&self.id));
+            (&self.context.coordinator.config, self.context.coordinator.group_config(&self.id));
         self.group.membership.check_size("share", &id, broker.group_share_max_size)?;
         if request.member_epoch != 0 {
             let member = self.group.membership.existing_member(&self.id, &id)?;
@@ -71,7 +71,7 @@ impl GroupDraft<'_, ShareGroup> {
         }
         let before = self.group.membership.member(&id);
         let has_new_topics = self.update_member(&id, &before, request);
-        if has_new_topics || upkeep.needs_refresh(&self.id, self.group.membership.epoch) {
+        if has_new_topics || transient_state.needs_refresh(&self.id, self.group.membership.epoch) {
             let hash = self.metadata_hash();
             if has_new_topics
                 || hash != self.group.membership.metadata_hash
@@ -79,7 +79,7 @@ impl GroupDraft<'_, ShareGroup> {
             {
                 self.write(group::epoch_record(&self.id, self.group.membership.epoch + 1, hash));
             }
-            upkeep.mark_refreshed(&self.id, self.group.membership.epoch);
+            transient_state.mark_refreshed(&self.id, self.group.membership.epoch);
         }
         let interval_ms = config
             .share_assignment_interval_ms
@@ -114,7 +114,7 @@ impl GroupDraft<'_, ShareGroup> {
         }
         Ok(ShareReply {
             response,
-            initialize: self.begin_initialization(upkeep, uninitialized),
+            initialize: self.begin_initialization(transient_state, uninitialized),
             ..ShareReply::default()
         })
     }
@@ -132,7 +132,7 @@ impl GroupDraft<'_, ShareGroup> {
     }
 
     fn metadata_hash(&self) -> i64 {
-        metadata_hash(self.group.subscribed_topics(), &self.context.surroundings.image)
+        metadata_hash(self.group.subscribed_topics(), &self.context.coordinator.image)
     }
 
     /// Returns whether the subscription changed.
@@ -162,7 +162,7 @@ impl GroupDraft<'_, ShareGroup> {
             .metadata
             .subscribed_topic_names
             .iter()
-            .filter_map(|name| self.context.surroundings.image.topic_by_name(name));
+            .filter_map(|name| self.context.coordinator.image.topic_by_name(name));
         topics.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index)))
     }
 

@@ -7,7 +7,7 @@ use base::refusal::Refusal;
 
 use super::group::{PartitionStates, ShareGroup, states_record};
 use super::{Initialization, Partitions, check_empty};
-use crate::consumer::Upkeep;
+use crate::consumer::TransientState;
 use crate::share_streams_common::GroupDraft;
 
 /// The attempt that stands for a deletion in flight. DeleteShareGroupState has no epoch, so a retry of it would
@@ -18,31 +18,38 @@ impl GroupDraft<'_, ShareGroup> {
     /// Starts to initialize these partitions, unless another initialization is in flight.
     pub(super) fn begin_initialization(
         &mut self,
-        upkeep: &mut Upkeep,
+        transient_state: &mut TransientState,
         partitions: Partitions,
     ) -> Option<Initialization> {
-        let is_busy =
-            upkeep.attempts.in_flight.get(&self.id).is_some_and(|(_, until)| self.context.now.mono < *until);
-        (!partitions.is_empty() && !is_busy).then(|| self.start_attempt(upkeep, partitions))
+        let is_busy = transient_state
+            .attempts
+            .in_flight
+            .get(&self.id)
+            .is_some_and(|(_, until)| self.context.now.mono < *until);
+        (!partitions.is_empty() && !is_busy).then(|| self.start_attempt(transient_state, partitions))
     }
 
     /// Starts an offset reset. The bumped epoch fences earlier resets, and every leader that has loaded the
     /// old state.
     pub(super) fn begin_reset(
         &mut self,
-        upkeep: &mut Upkeep,
+        transient_state: &mut TransientState,
         partitions: Partitions,
     ) -> Result<Initialization, Refusal> {
         check_empty(&self.group)?;
-        let in_flight = upkeep.attempts.in_flight.get(&self.id);
+        let in_flight = transient_state.attempts.in_flight.get(&self.id);
         if in_flight.is_some_and(|(attempt, until)| *attempt == DELETION && self.context.now.mono < *until) {
             return Err(Refusal::of(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
         }
         self.bump_epoch();
-        Ok(self.start_attempt(upkeep, partitions))
+        Ok(self.start_attempt(transient_state, partitions))
     }
 
-    fn start_attempt(&mut self, upkeep: &mut Upkeep, partitions: Partitions) -> Initialization {
+    fn start_attempt(
+        &mut self,
+        transient_state: &mut TransientState,
+        partitions: Partitions,
+    ) -> Initialization {
         // State that is being deleted may still exist, and only a higher epoch resets it.
         if partitions.iter().any(|(topic, _)| self.group.states.deleting.contains(topic)) {
             self.bump_epoch();
@@ -51,10 +58,10 @@ impl GroupDraft<'_, ShareGroup> {
             states.deleting.retain(|deleting| !partitions.iter().any(|(topic, _)| topic == deleting));
             states.initializing.extend(&partitions);
         });
-        let attempts = &mut upkeep.attempts;
+        let attempts = &mut transient_state.attempts;
         attempts.last += 1;
         let until =
-            self.context.after_ms(self.context.surroundings.config.group_share_initialize_retry_interval_ms);
+            self.context.after_ms(self.context.coordinator.config.group_share_initialize_retry_interval_ms);
         attempts.in_flight.insert(self.id.clone(), ((attempts.last, self.group.membership.epoch), until));
         let initialized = &self.group.states.initialized;
         let is_added = |(topic, index): &(TopicId, PartitionIndex)| {
@@ -69,11 +76,11 @@ impl GroupDraft<'_, ShareGroup> {
 
     pub(super) fn initialized(
         &mut self,
-        upkeep: &mut Upkeep,
+        transient_state: &mut TransientState,
         done: Initialization,
         is_fenced: bool,
     ) -> Result<(), Refusal> {
-        if upkeep
+        if transient_state
             .attempts
             .in_flight
             .get(&self.id)
@@ -81,7 +88,7 @@ impl GroupDraft<'_, ShareGroup> {
         {
             return Err(Refusal::of(ErrorCode::COORDINATOR_NOT_AVAILABLE));
         }
-        upkeep.attempts.in_flight.remove(&self.id);
+        transient_state.attempts.in_flight.remove(&self.id);
         // A deleted group of the same name left state behind. Each retry has a higher epoch, until it passes
         // that state's.
         if is_fenced {
@@ -91,19 +98,19 @@ impl GroupDraft<'_, ShareGroup> {
             states.initializing.retain(|partition| !done.partitions.contains(partition));
             states.initialized.extend(&done.partitions);
         });
-        upkeep.request_refresh(&self.id);
+        transient_state.request_refresh(&self.id);
         Ok(())
     }
 
     /// Marks the topics that have state, among `topics` if given, as deleting. Returns all their partitions.
     pub(super) fn begin_delete(
         &mut self,
-        upkeep: &mut Upkeep,
+        transient_state: &mut TransientState,
         topics: Option<Vec<TopicId>>,
     ) -> Result<Partitions, Refusal> {
         check_empty(&self.group)?;
-        upkeep.attempts.in_flight.remove(&self.id);
-        upkeep.request_refresh(&self.id);
+        transient_state.attempts.in_flight.remove(&self.id);
+        transient_state.request_refresh(&self.id);
         let states = self.group.states.clone();
         let stored = states
             .initialized
@@ -119,23 +126,30 @@ impl GroupDraft<'_, ShareGroup> {
             states.deleting.retain(|topic| !wanted.contains(topic));
             states.deleting.extend(&wanted);
         });
-        if wanted.iter().any(|id| self.context.surroundings.image.topic_by_id(*id).is_some()) {
-            let retry_ms = self.context.surroundings.config.group_share_initialize_retry_interval_ms;
-            upkeep.attempts.in_flight.insert(self.id.clone(), (DELETION, self.context.after_ms(retry_ms)));
+        if wanted.iter().any(|id| self.context.coordinator.image.topic_by_id(*id).is_some()) {
+            let retry_ms = self.context.coordinator.config.group_share_initialize_retry_interval_ms;
+            transient_state
+                .attempts
+                .in_flight
+                .insert(self.id.clone(), (DELETION, self.context.after_ms(retry_ms)));
         }
-        let existing = wanted.iter().filter_map(|id| self.context.surroundings.image.topic_by_id(*id));
+        let existing = wanted.iter().filter_map(|id| self.context.coordinator.image.topic_by_id(*id));
         Ok(existing.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index))).collect())
     }
 
-    pub(super) fn deleted(&mut self, upkeep: &mut Upkeep, topics: &[TopicId]) {
+    pub(super) fn deleted(&mut self, transient_state: &mut TransientState, topics: &[TopicId]) {
         self.update_states(|states| states.deleting.retain(|topic| !topics.contains(topic)));
-        let image = &self.context.surroundings.image;
+        let image = &self.context.coordinator.image;
         let is_complete = self.group.states.deleting.iter().all(|topic| image.topic_by_id(*topic).is_none());
         if is_complete
-            && upkeep.attempts.in_flight.get(&self.id).is_some_and(|(attempt, _)| *attempt == DELETION)
+            && transient_state
+                .attempts
+                .in_flight
+                .get(&self.id)
+                .is_some_and(|(attempt, _)| *attempt == DELETION)
         {
-            upkeep.attempts.in_flight.remove(&self.id);
-            upkeep.request_refresh(&self.id);
+            transient_state.attempts.in_flight.remove(&self.id);
+            transient_state.request_refresh(&self.id);
         }
     }
 
@@ -143,7 +157,7 @@ impl GroupDraft<'_, ShareGroup> {
         let mut states = self.group.states.as_ref().clone();
         update(&mut states);
         if states != *self.group.states {
-            self.write(states_record(&self.id, &states, &self.context.surroundings.image));
+            self.write(states_record(&self.id, &states, &self.context.coordinator.image));
         }
     }
 }

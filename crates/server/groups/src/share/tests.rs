@@ -4,7 +4,7 @@ use base::uuid::Uuid;
 
 use super::*;
 use crate::consumer::tests::cluster;
-use crate::request::Verb;
+use crate::request::GroupRequest;
 use crate::testing::Harness;
 
 fn harness() -> Harness {
@@ -14,8 +14,8 @@ fn harness() -> Harness {
     )
 }
 
-fn send(harness: &mut Harness, verb: ShareVerb) -> Result<ShareReply, ErrorCode> {
-    let ticket = harness.submit(1, Verb::Share("g".into(), verb));
+fn send(harness: &mut Harness, operation: ShareGroupRequest) -> Result<ShareReply, ErrorCode> {
+    let ticket = harness.submit(1, GroupRequest::Share("g".into(), operation));
     match harness.take_reply(ticket) {
         Some(Ok(Reply::Share(reply))) => reply.map_err(|refusal| refusal.code),
         other => panic!("{other:?}"),
@@ -31,7 +31,7 @@ fn heartbeat(harness: &mut Harness, member: &str, member_epoch: i32) -> Result<S
         rack_id: None,
         subscribed_topic_names,
     };
-    send(harness, ShareVerb::Heartbeat(request))
+    send(harness, ShareGroupRequest::Heartbeat(request))
 }
 
 fn assigned(reply: &ShareReply) -> Vec<i32> {
@@ -52,10 +52,10 @@ fn only_the_latest_initialization_lets_partitions_be_assigned() {
     assert_eq!((assigned(&first), heartbeat(&mut harness, "a", epoch).unwrap().initialize), (vec![], None));
     harness.wait_ms(30_000);
     let second = heartbeat(&mut harness, "a", epoch).unwrap().initialize.unwrap();
-    let late = ShareVerb::Initialized { done: first.initialize.unwrap(), is_fenced: false };
+    let late = ShareGroupRequest::Initialized { done: first.initialize.unwrap(), is_fenced: false };
     assert_eq!(send(&mut harness, late), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
     assert_eq!(assigned(&heartbeat(&mut harness, "a", epoch).unwrap()), [0; 0]);
-    send(&mut harness, ShareVerb::Initialized { done: second, is_fenced: false }).unwrap();
+    send(&mut harness, ShareGroupRequest::Initialized { done: second, is_fenced: false }).unwrap();
     harness.fail_over();
     assert_eq!(assigned(&heartbeat(&mut harness, "a", epoch).unwrap()), [0, 1]);
 }
@@ -65,13 +65,13 @@ fn offsets_can_be_altered_only_after_the_last_session_expires() {
     let mut harness = harness();
     let epoch = heartbeat(&mut harness, "a", 0).unwrap().response.member_epoch;
     assert_eq!(heartbeat(&mut harness, "a", epoch + 1), Err(ErrorCode::FENCED_MEMBER_EPOCH));
-    assert_eq!(send(&mut harness, ShareVerb::BeginDelete(None)), Err(ErrorCode::NON_EMPTY_GROUP));
+    assert_eq!(send(&mut harness, ShareGroupRequest::BeginDelete(None)), Err(ErrorCode::NON_EMPTY_GROUP));
     harness.fail_over();
     harness.wait_ms(45_000);
     assert_eq!(heartbeat(&mut harness, "a", epoch), Err(ErrorCode::UNKNOWN_MEMBER_ID));
-    assert_eq!(send(&mut harness, ShareVerb::BeginDelete(None)).unwrap().delete.len(), 2);
-    harness.submit(2, Verb::DeleteGroups(vec!["g".to_owned()]));
-    assert_eq!(harness.shard.hard().type_of("g"), None);
+    assert_eq!(send(&mut harness, ShareGroupRequest::BeginDelete(None)).unwrap().delete.len(), 2);
+    harness.submit(2, GroupRequest::DeleteGroups(vec!["g".to_owned()]));
+    assert_eq!(harness.shard.replicated_state().type_of("g"), None);
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn an_initialization_from_before_a_failover_does_not_complete_a_later_one() {
     harness.fail_over();
     let new = heartbeat(&mut harness, "b", 0).unwrap().initialize.unwrap();
     assert!(new.state_epoch > old.state_epoch);
-    let late = ShareVerb::Initialized { done: old, is_fenced: false };
+    let late = ShareGroupRequest::Initialized { done: old, is_fenced: false };
     assert_eq!(send(&mut harness, late), Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
 }
 
@@ -114,10 +114,11 @@ fn no_state_is_initialized_while_a_deletion_could_erase_it() {
     let mut harness = harness();
     heartbeat(&mut harness, "a", 0).unwrap();
     heartbeat(&mut harness, "a", -1).unwrap();
-    let deleting = send(&mut harness, ShareVerb::BeginDelete(None)).unwrap().delete;
+    let deleting = send(&mut harness, ShareGroupRequest::BeginDelete(None)).unwrap().delete;
     let joined = heartbeat(&mut harness, "b", 0).unwrap();
     assert_eq!(joined.initialize, None);
-    send(&mut harness, ShareVerb::Deleted(deleting.iter().map(|(topic, _)| *topic).collect())).unwrap();
+    send(&mut harness, ShareGroupRequest::Deleted(deleting.iter().map(|(topic, _)| *topic).collect()))
+        .unwrap();
     let initialize = heartbeat(&mut harness, "b", joined.response.member_epoch).unwrap().initialize;
     assert_eq!(initialize.unwrap().partitions, deleting);
 }

@@ -24,7 +24,10 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
         group_state: group.state().name().to_owned(),
         group_epoch: membership.epoch,
         assignment_epoch: membership.assignment_epoch,
-        topology: group.topology.as_deref().map(|one| topology(one, &coordinator.surroundings().image)),
+        topology: group
+            .topology
+            .as_deref()
+            .map(|one| topology(one, &coordinator.coordinator_context().image)),
         members: membership.members.iter().map(|(id, one)| member(id, one, &membership.target(id))).collect(),
         ..described
     }

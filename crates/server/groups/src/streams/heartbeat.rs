@@ -15,7 +15,7 @@ use super::configured_topology::{ConfiguredTopology, required_topics, sources};
 use super::group::{self, MemberState, StreamsGroup, Task, Tasks, Topology, by_subtopology};
 use super::{Settings, StreamsReply, StreamsTimer, request};
 use crate::MemberId;
-use crate::consumer::Upkeep;
+use crate::consumer::TransientState;
 use crate::coordinator::Timer;
 use crate::share_streams_common::{GroupDraft, check_epoch, may_assign, require};
 use crate::topic_hash::metadata_hash;
@@ -35,15 +35,15 @@ fn status(status_code: i8, detail: impl Into<String>) -> Status {
 impl GroupDraft<'_, StreamsGroup> {
     pub(super) fn leave(
         &mut self,
-        upkeep: &mut Upkeep,
+        transient_state: &mut TransientState,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsReply, Refusal> {
         let id = MemberId::from(request.member_id.as_str());
         self.group.membership.existing_member(&self.id, &id)?;
         if request.shutdown_application {
-            upkeep.streams.entry(self.id.clone()).or_default().shutdown_by.get_or_insert(id.clone());
+            transient_state.streams.entry(self.id.clone()).or_default().shutdown_by.get_or_insert(id.clone());
         }
-        self.remove_member(upkeep, &id);
+        self.remove_member(transient_state, &id);
         let response = StreamsGroupHeartbeatResponse {
             member_id: id.to_string(),
             member_epoch: request.member_epoch,
@@ -55,11 +55,12 @@ impl GroupDraft<'_, StreamsGroup> {
 
     pub(super) fn heartbeat(
         &mut self,
-        upkeep: &mut Upkeep,
+        transient_state: &mut TransientState,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsReply, Refusal> {
         let (id, owned) = (MemberId::from(request.member_id.as_str()), request::owned(request));
-        let (surroundings, settings) = (self.context.surroundings, Settings::of(self.context, &self.id));
+        let (coordinator_context, settings) =
+            (self.context.coordinator, Settings::of(self.context, &self.id));
         self.check_member(&id, request.member_epoch, owned.as_ref())?;
         let (before, was_empty) =
             (self.group.membership.member(&id), self.group.membership.members.is_empty());
@@ -69,16 +70,16 @@ impl GroupDraft<'_, StreamsGroup> {
             self.write(group::member_record(&self.id, &id, Some(metadata)));
         }
         let topology = self.accept_topology(request)?;
-        let configured = ConfiguredTopology::new(&topology, &surroundings.image)?;
+        let configured = ConfiguredTopology::new(&topology, &coordinator_context.image)?;
         check_tasks(
             &configured,
             owned.as_ref().filter(|_| configured.problem.is_none()),
             &before.assigned,
             &before.revoking,
         )?;
-        self.update_epoch(upkeep, &topology, &configured, &settings, is_changed);
+        self.update_epoch(transient_state, &topology, &configured, &settings, is_changed);
 
-        let transient = upkeep.streams.entry(self.id.clone()).or_default();
+        let transient = transient_state.streams.entry(self.id.clone()).or_default();
         if was_empty && settings.initial_delay_ms > 0 && !std::mem::replace(&mut transient.is_delayed, true) {
             self.arm(Timer::Streams(self.id.clone(), StreamsTimer::InitialDelay), settings.initial_delay_ms);
         }
@@ -173,7 +174,7 @@ impl GroupDraft<'_, StreamsGroup> {
         Ok(StreamsReply { response, missing_topics: configured.missing_topics })
     }
 
-    pub(super) fn remove_member(&mut self, upkeep: &mut Upkeep, id: &MemberId) {
+    pub(super) fn remove_member(&mut self, transient_state: &mut TransientState, id: &MemberId) {
         let had_endpoint = self.group.membership.member(id).metadata.user_endpoint.is_some();
         self.write(group::current_record(&self.id, id, None));
         self.write(group::target_record(&self.id, id, None));
@@ -190,19 +191,23 @@ impl GroupDraft<'_, StreamsGroup> {
             self.cancel(Timer::Streams(self.id.clone(), timer(id.clone())));
         }
         if self.group.membership.members.is_empty() {
-            upkeep.streams.remove(&self.id);
-            upkeep.request_refresh(&self.id);
-        } else if let Some(transient) = upkeep.streams.get_mut(&self.id) {
+            transient_state.streams.remove(&self.id);
+            transient_state.request_refresh(&self.id);
+        } else if let Some(transient) = transient_state.streams.get_mut(&self.id) {
             transient.resend_at.remove(id);
             transient.endpoint_epoch = transient.endpoint_epoch.wrapping_add(had_endpoint.into());
         }
     }
 
-    pub(super) fn end_initial_delay(&mut self, upkeep: &mut Upkeep) {
-        upkeep.streams.get_mut(&self.id).into_iter().for_each(|transient| transient.is_delayed = false);
+    pub(super) fn end_initial_delay(&mut self, transient_state: &mut TransientState) {
+        transient_state
+            .streams
+            .get_mut(&self.id)
+            .into_iter()
+            .for_each(|transient| transient.is_delayed = false);
         let Some(topology) = self.group.topology.clone() else { return };
         // If the topics changed, the next heartbeat raises the epoch and assigns.
-        let image = &self.context.surroundings.image;
+        let image = &self.context.coordinator.image;
         if let Ok(configured) = ConfiguredTopology::new(&topology, image)
             && !self.group.membership.members.is_empty()
             && self.group.membership.needs_assignment()
@@ -217,7 +222,7 @@ impl GroupDraft<'_, StreamsGroup> {
             return self.group.membership.check_size(
                 "streams",
                 id,
-                self.context.surroundings.config.group_streams_max_size,
+                self.context.coordinator.config.group_streams_max_size,
             );
         }
         let member = self.group.membership.existing_member(&self.id, id)?;
@@ -243,15 +248,15 @@ impl GroupDraft<'_, StreamsGroup> {
 
     fn update_epoch(
         &mut self,
-        upkeep: &mut Upkeep,
+        transient_state: &mut TransientState,
         topology: &Topology,
         configured: &ConfiguredTopology<'_>,
         settings: &Settings,
         is_changed: bool,
     ) {
         let group = &self.group;
-        let hash = match is_changed || upkeep.needs_refresh(&self.id, group.membership.epoch) {
-            true => metadata_hash(required_topics(topology), &self.context.surroundings.image),
+        let hash = match is_changed || transient_state.needs_refresh(&self.id, group.membership.epoch) {
+            true => metadata_hash(required_topics(topology), &self.context.coordinator.image),
             false => group.membership.metadata_hash,
         };
         let next = (
@@ -265,7 +270,7 @@ impl GroupDraft<'_, StreamsGroup> {
         {
             self.write(group::epoch_record(&self.id, group.membership.epoch + 1, next.0, next.1, next.2));
         }
-        upkeep.mark_refreshed(&self.id, self.group.membership.epoch);
+        transient_state.mark_refreshed(&self.id, self.group.membership.epoch);
     }
 
     /// Computes the target assignment. It is empty while the topics do not fit the topology.

@@ -12,7 +12,7 @@ use protocol::messages::streams_group_heartbeat_request::{
 use super::group::{Task, Tasks, by_subtopology, task_set};
 use super::*;
 use crate::consumer::tests::cluster;
-use crate::request::Verb;
+use crate::request::GroupRequest;
 use crate::testing::Harness;
 
 fn harness(standby_replicas: &str) -> Harness {
@@ -95,7 +95,7 @@ impl Client {
             ..Default::default()
         };
         validate(&request).unwrap();
-        let ticket = harness.submit(0, Verb::StreamsGroupHeartbeat(Box::new(request)));
+        let ticket = harness.submit(0, GroupRequest::StreamsGroupHeartbeat(Box::new(request)));
         let Some(Ok(Reply::Streams(reply))) = harness.take_reply(ticket) else { panic!("no reply") };
         let reply = reply.map_err(|refusal| refusal.code)?;
         self.epoch = reply.response.member_epoch;
@@ -184,7 +184,11 @@ fn no_task_is_ever_active_twice_and_the_group_converges() {
             clients.iter().map(|client| client.owned.standby.len()).sum::<usize>(),
             if processes.len() > 1 { 5 } else { 0 }
         );
-        assert_eq!(harness.shard.hard().streams["g"].state(), crate::list::GroupState::Stable, "seed {seed}");
+        assert_eq!(
+            harness.shard.replicated_state().streams["g"].state(),
+            crate::list::GroupState::Stable,
+            "seed {seed}"
+        );
     }
 }
 
@@ -238,6 +242,9 @@ fn an_old_epoch_commits_only_tasks_that_the_member_has_had_since() {
         } else {
             Err(ErrorCode::STALE_MEMBER_EPOCH)
         };
-        assert_eq!(harness.shard.hard().streams["g"].validate_commit(&request, 9, true), expected);
+        assert_eq!(
+            harness.shard.replicated_state().streams["g"].validate_commit(&request, 9, true),
+            expected
+        );
     }
 }

@@ -4,7 +4,7 @@ use base::ids::{LeaderEpoch, Offset};
 use base::time::{MonoTime, Now};
 
 use super::{Output, Shard};
-use crate::contract::{Decision, Hard, Soft, Stamp, Ticket, TimerChange, View};
+use crate::contract::{Decision, LeaderState, ReplicatedState, Stamp, Ticket, TimerChange, View};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Total {
@@ -12,7 +12,7 @@ struct Total {
     last: Option<Offset>,
 }
 
-impl Hard for Total {
+impl ReplicatedState for Total {
     type Record = i64;
     type Error = String;
 
@@ -30,7 +30,7 @@ struct Counter {
     parked: Vec<Ticket>,
 }
 
-enum Verb {
+enum Request {
     Add(Vec<i64>),
     Get,
     Park,
@@ -39,34 +39,40 @@ enum Verb {
     Forget,
 }
 
-impl Soft for Counter {
-    type Hard = Total;
-    type Verb = Verb;
+impl LeaderState for Counter {
+    type Replicated = Total;
+    type Request = Request;
     type Reply = i64;
     type Effect = &'static str;
     type Timer = &'static str;
 
-    fn decide(&mut self, view: View<'_, Total>, now: Now, ticket: Ticket, verb: Verb) -> Decision<Self> {
+    fn decide(
+        &mut self,
+        view: View<'_, Total>,
+        now: Now,
+        ticket: Ticket,
+        request: Request,
+    ) -> Decision<Self> {
         self.decided += 1;
-        match verb {
-            Verb::Add(numbers) => {
-                let sum = view.hard.sum + numbers.iter().sum::<i64>();
+        match request {
+            Request::Add(numbers) => {
+                let sum = view.replicated.sum + numbers.iter().sum::<i64>();
                 Decision { effects: vec!["added"], ..Decision::write(numbers, sum) }
             }
-            Verb::Get => Decision::reply(view.committed.sum),
-            Verb::Park => {
+            Request::Get => Decision::reply(view.committed.sum),
+            Request::Park => {
                 self.parked.push(ticket);
                 Decision::nothing()
             }
-            Verb::ReplyToParked => {
-                let answers = self.parked.drain(..).map(|ticket| (ticket, view.hard.sum)).collect();
+            Request::ReplyToParked => {
+                let answers = self.parked.drain(..).map(|ticket| (ticket, view.replicated.sum)).collect();
                 Decision { answers, ..Decision::write(vec![1], 0) }
             }
-            Verb::RemindIn(ms) => Decision {
+            Request::RemindIn(ms) => Decision {
                 timers: vec![TimerChange::Arm("remind", now.mono.plus_ms(ms))],
                 ..Decision::reply(0)
             },
-            Verb::Forget => Decision { timers: vec![TimerChange::Cancel("remind")], ..Decision::reply(0) },
+            Request::Forget => Decision { timers: vec![TimerChange::Cancel("remind")], ..Decision::reply(0) },
         }
     }
 
@@ -125,8 +131,8 @@ impl Driver {
         lines.collect::<Vec<_>>().join(", ")
     }
 
-    fn submit(&mut self, ticket: u64, verb: Verb) -> String {
-        self.step(|shard, now, out| shard.submit(ticket, verb, now, out))
+    fn submit(&mut self, ticket: u64, request: Request) -> String {
+        self.step(|shard, now, out| shard.submit(ticket, request, now, out))
     }
 
     fn commit(&mut self, offset: i64) -> String {
@@ -146,10 +152,10 @@ impl Driver {
 #[test]
 fn replies_wait_for_a_lagging_high_watermark_in_the_order_of_decisions() {
     let mut driver = Driver::elected();
-    assert_eq!(driver.submit(1, Verb::Add(vec![1, 2])), "append 1 [1, 2]");
-    assert_eq!(driver.submit(2, Verb::Get), "", "parked behind the write, though it writes nothing");
-    assert_eq!(driver.submit(3, Verb::Add(vec![4])), "append 3 [4]");
-    assert_eq!(driver.shard.hard().sum, 1007, "replay happened at append");
+    assert_eq!(driver.submit(1, Request::Add(vec![1, 2])), "append 1 [1, 2]");
+    assert_eq!(driver.submit(2, Request::Get), "", "parked behind the write, though it writes nothing");
+    assert_eq!(driver.submit(3, Request::Add(vec![4])), "append 3 [4]");
+    assert_eq!(driver.shard.replicated_state().sum, 1007, "replay happened at append");
     assert_eq!(driver.shard.committed().sum, 1000);
     assert_eq!(driver.commit(2), "", "half a batch is not committed");
     assert_eq!(driver.shard.committed().sum, 1000);
@@ -157,31 +163,31 @@ fn replies_wait_for_a_lagging_high_watermark_in_the_order_of_decisions() {
     assert_eq!(driver.shard.committed().sum, 1003);
     assert_eq!(driver.commit(3), "");
     assert_eq!(driver.commit(4), "added, reply 3: 1007");
-    assert_eq!(driver.submit(4, Verb::Get), "reply 4: 1007", "nothing is written, nothing to wait for");
-    assert_eq!(driver.submit(5, Verb::Park), "", "the machine kept the ticket");
+    assert_eq!(driver.submit(4, Request::Get), "reply 4: 1007", "nothing is written, nothing to wait for");
+    assert_eq!(driver.submit(5, Request::Park), "", "the machine kept the ticket");
 }
 
 #[test]
 fn a_failed_append_restores_the_state_before_it_and_fails_what_was_built_on_it() {
     let mut driver = Driver::elected();
-    driver.submit(1, Verb::Add(vec![1]));
-    driver.submit(2, Verb::Add(vec![2]));
-    driver.submit(3, Verb::Get);
-    driver.submit(4, Verb::Add(vec![4, 4]));
+    driver.submit(1, Request::Add(vec![1]));
+    driver.submit(2, Request::Add(vec![2]));
+    driver.submit(3, Request::Get);
+    driver.submit(4, Request::Add(vec![4, 4]));
     assert_eq!(driver.fail(2), "reply 2: AppendFailed, reply 3: AppendFailed, reply 4: Undone");
-    assert_eq!(driver.shard.hard(), &Total { sum: 1001, last: Some(Offset(1)) });
+    assert_eq!(driver.shard.replicated_state(), &Total { sum: 1001, last: Some(Offset(1)) });
     assert_eq!(driver.shard.next_offset(), Offset(2));
-    assert_eq!(driver.shard.soft().restored, 1);
-    assert_eq!(driver.submit(5, Verb::Add(vec![8])), "append 2 [8]", "the offset is free again");
+    assert_eq!(driver.shard.leader_state().restored, 1);
+    assert_eq!(driver.submit(5, Request::Add(vec![8])), "append 2 [8]", "the offset is free again");
     assert_eq!(driver.commit(3), "added, reply 1: 1001, added, reply 5: 1009");
     assert_eq!(driver.fail(2), "", "what is committed cannot fail");
-    assert_eq!(driver.shard.hard().sum, 1009);
+    assert_eq!(driver.shard.replicated_state().sum, 1009);
 }
 
 #[test]
 fn other_epochs_have_no_effect() {
     let mut driver = Driver::elected();
-    driver.submit(1, Verb::Add(vec![1]));
+    driver.submit(1, Request::Add(vec![1]));
     for epoch in [2, 4] {
         assert_eq!(driver.step(|shard, _, out| shard.committed_to(LeaderEpoch(epoch), Offset(9), out)), "");
         assert_eq!(
@@ -189,24 +195,24 @@ fn other_epochs_have_no_effect() {
             ""
         );
     }
-    assert_eq!(driver.shard.hard().sum, 1001);
+    assert_eq!(driver.shard.replicated_state().sum, 1001);
     assert_eq!(driver.shard.high_watermark(), Offset(1));
 }
 
 #[test]
 fn resigning_fails_pending_requests_and_restores_the_committed_state() {
     let mut driver = Driver::elected();
-    driver.submit(1, Verb::Add(vec![1]));
-    driver.submit(2, Verb::Get);
-    driver.submit(3, Verb::RemindIn(5));
+    driver.submit(1, Request::Add(vec![1]));
+    driver.submit(2, Request::Get);
+    driver.submit(3, Request::RemindIn(5));
     assert_eq!(
         driver.step(|shard, _, out| shard.resigned(out)),
         "reply 1: NotLeader, reply 2: NotLeader, reply 3: NotLeader"
     );
-    assert_eq!(driver.shard.hard().sum, 1000);
+    assert_eq!(driver.shard.replicated_state().sum, 1000);
     assert_eq!(driver.shard.next_timeout(), None);
-    assert_eq!(driver.submit(4, Verb::Get), "reply 4: NotLeader");
-    assert_eq!(driver.shard.soft().decided, 0);
+    assert_eq!(driver.submit(4, Request::Get), "reply 4: NotLeader");
+    assert_eq!(driver.shard.leader_state().decided, 0);
     assert_eq!(driver.step(|shard, _, out| shard.resigned(out)), "");
 }
 
@@ -217,7 +223,7 @@ fn a_loaded_state_is_committed_only_up_to_the_high_watermark() {
     let all = Total { sum: 6, last: Some(Offset(5)) };
     shard.load(committed.clone(), Offset(5), all.clone(), Offset(6));
     let mut driver = Driver { shard, now: Now::default() };
-    assert_eq!((driver.shard.committed(), driver.shard.hard()), (&committed, &all));
+    assert_eq!((driver.shard.committed(), driver.shard.replicated_state()), (&committed, &all));
     // The leader's own control batch lies between the loaded log and the machine's first record.
     assert_eq!(driver.step(|shard, now, out| shard.elected(EPOCH, Offset(7), now, out)), "append 7 [1000]");
     assert_eq!(driver.commit(7), "");
@@ -227,15 +233,15 @@ fn a_loaded_state_is_committed_only_up_to_the_high_watermark() {
 #[test]
 fn timers_fire_once_and_can_be_armed_again_and_cancelled() {
     let mut driver = Driver::elected();
-    driver.submit(1, Verb::RemindIn(5));
-    driver.submit(2, Verb::RemindIn(10));
+    driver.submit(1, Request::RemindIn(5));
+    driver.submit(2, Request::RemindIn(10));
     assert_eq!(driver.shard.next_timeout(), Some(MonoTime(10_000_000)), "arming again replaces");
     assert_eq!(driver.tick(9), "");
     assert_eq!(driver.tick(10), "append 1 [7]");
     assert_eq!(driver.tick(20), "");
     driver.commit(2);
-    driver.submit(3, Verb::RemindIn(5));
-    driver.submit(4, Verb::Forget);
+    driver.submit(3, Request::RemindIn(5));
+    driver.submit(4, Request::Forget);
     assert_eq!(driver.shard.next_timeout(), None);
     assert_eq!(driver.tick(100), "");
 }
@@ -244,17 +250,17 @@ fn timers_fire_once_and_can_be_armed_again_and_cancelled() {
 fn foreign_records_advance_the_offsets() {
     let mut driver = Driver::elected();
     driver.shard.skip_to(Offset(4));
-    assert_eq!(driver.submit(1, Verb::Add(vec![1])), "append 4 [1]");
+    assert_eq!(driver.submit(1, Request::Add(vec![1])), "append 4 [1]");
     assert_eq!(driver.commit(5), "added, reply 1: 1001");
 }
 
 #[test]
 fn a_deferred_request_gets_its_reply_from_a_later_decision_or_on_resignation() {
     let mut driver = Driver::elected();
-    driver.submit(1, Verb::Park);
-    driver.submit(2, Verb::Park);
-    assert_eq!(driver.submit(3, Verb::ReplyToParked), "append 1 [1]");
-    driver.submit(4, Verb::Park);
+    driver.submit(1, Request::Park);
+    driver.submit(2, Request::Park);
+    assert_eq!(driver.submit(3, Request::ReplyToParked), "append 1 [1]");
+    driver.submit(4, Request::Park);
     assert_eq!(driver.commit(2), "reply 1: 1000, reply 2: 1000, reply 3: 0");
     assert_eq!(driver.step(|shard, _, out| shard.resigned(out)), "reply 4: NotLeader");
 }
@@ -264,10 +270,10 @@ fn a_reply_times_out_but_its_write_still_commits() {
     let mut driver = Driver::elected();
     driver.shard = std::mem::replace(&mut driver.shard, Shard::new(Total::default(), Counter::default()))
         .with_write_timeout_ms(10);
-    driver.submit(1, Verb::Add(vec![1]));
+    driver.submit(1, Request::Add(vec![1]));
     assert_eq!(driver.shard.next_timeout(), Some(MonoTime(10_000_000)));
     assert_eq!(driver.tick(4), "");
-    driver.submit(2, Verb::Get);
+    driver.submit(2, Request::Get);
     assert_eq!(driver.tick(10), "reply 1: TimedOut");
     assert_eq!(driver.shard.next_timeout(), Some(MonoTime(14_000_000)));
     assert_eq!(driver.commit(2), "added, reply 2: 1000");

@@ -63,7 +63,7 @@ pub(crate) fn bootstrap_level(bootstrap: &[MetadataRecord], feature: &str) -> i1
 #[cfg(test)]
 mod tests {
     use base::ids::{LeaderEpoch, Offset};
-    use machine::{Hard, Stamp};
+    use machine::{ReplicatedState, Stamp};
 
     use super::*;
     use crate::image::{Image, feature_level};

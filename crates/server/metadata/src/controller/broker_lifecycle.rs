@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset};
 use base::refusal::Refusal;
-use machine::{Hard, Stamp};
+use machine::{ReplicatedState, Stamp};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;

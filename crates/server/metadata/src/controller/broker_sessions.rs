@@ -48,7 +48,7 @@ impl Controller {
         id: NodeId,
     ) -> Decision<Self> {
         self.sessions.set_now(now);
-        match view.hard.image().broker(id) {
+        match view.replicated.image().broker(id) {
             Some(broker) if !broker.fenced && !self.sessions.is_valid(id, broker.epoch) => {
                 self.sessions.touch(id, true, false, Offset::NONE);
                 let records = self.brokers(&view).fence(broker);

@@ -24,7 +24,7 @@ pub(crate) fn register(
     view: &View<'_, State>,
     request: &ControllerRegistrationRequest,
 ) -> Decision<Controller> {
-    if view.hard.image().feature(METADATA_VERSION) < level::CONTROLLER_REGISTRATION {
+    if view.replicated.image().feature(METADATA_VERSION) < level::CONTROLLER_REGISTRATION {
         return Decision::reply(ControllerReply::RegisterController(ControllerRegistrationResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
             error_message: Some(
@@ -66,7 +66,7 @@ pub(crate) fn unregister(
     local: NodeId,
     request: &UnregisterControllerRequest,
 ) -> Decision<Controller> {
-    let (image, id) = (view.hard.image(), NodeId(request.controller_id));
+    let (image, id) = (view.replicated.image(), NodeId(request.controller_id));
     let reply = |error_code, error_message| {
         ControllerReply::UnregisterController(UnregisterControllerResponse {
             error_code,

@@ -69,22 +69,21 @@ pub use security::Principal;
 use crate::image::{Image, Resource, SupportedVersions};
 
 /// Defines both enums from one entry per API: its doc comment, variant name, and Kafka messages.
-macro_rules! verbs {
+macro_rules! request_bodies {
     ($($(#[$about:meta])* $name:ident = $api:ident($request:ident => $response:ident),)*) => {
         /// The body of a request that the controller handles.
         #[derive(Clone, Debug, PartialEq)]
-        #[doc(alias = "ControllerRequestBody")]
-        pub enum ControllerVerb {
+        pub enum ControllerRequestBody {
             $($(#[$about])* $name($request),)*
         }
 
-        /// The response to the [`ControllerVerb`] of the same name.
+        /// The response to the [`ControllerRequestBody`] of the same name.
         #[derive(Clone, Debug, PartialEq)]
         pub enum ControllerReply {
             $($(#[$about])* $name($response),)*
         }
 
-        impl ControllerVerb {
+        impl ControllerRequestBody {
             /// Converts a Kafka request.
             ///
             /// # Errors
@@ -97,10 +96,10 @@ macro_rules! verbs {
             }
         }
 
-        impl From<ControllerVerb> for Request {
-            fn from(verb: ControllerVerb) -> Self {
-                match verb {
-                    $(ControllerVerb::$name(body) => Self::$api(body),)*
+        impl From<ControllerRequestBody> for Request {
+            fn from(body: ControllerRequestBody) -> Self {
+                match body {
+                    $(ControllerRequestBody::$name(body) => Self::$api(body),)*
                 }
             }
         }
@@ -128,7 +127,7 @@ macro_rules! verbs {
     };
 }
 
-verbs! {
+request_bodies! {
     /// CreateTopics (19).
     CreateTopics = CreateTopics(CreateTopicsRequest => CreateTopicsResponse),
     /// DeleteTopics (20).
@@ -203,7 +202,7 @@ verbs! {
 #[derive(Clone)]
 pub struct ControllerRequest {
     /// The request body.
-    pub verb: ControllerVerb,
+    pub body: ControllerRequestBody,
     /// The request's API version, on which some rules depend.
     pub api_version: i16,
     /// The caller's permissions and mutation quota.
@@ -315,8 +314,8 @@ impl ControllerSettings {
 
 impl ControllerRequest {
     /// Returns a request with all permissions and the latest API version, as a node's internal requests have.
-    pub fn internal(verb: ControllerVerb) -> Self {
-        Self { verb, api_version: i16::MAX, access: Arc::new(AllowAll), client: None }
+    pub fn internal(body: ControllerRequestBody) -> Self {
+        Self { body, api_version: i16::MAX, access: Arc::new(AllowAll), client: None }
     }
 }
 

@@ -24,7 +24,7 @@ use protocol::records::topic_record::TopicRecord;
 use serde_json::Value;
 
 use super::partition_leader_election::{BrokerEvent, Defaults, MIN_INSYNC_REPLICAS, elect};
-use super::{Access, AllowAll, ControllerReply, ControllerRequest, ControllerVerb};
+use super::{Access, AllowAll, ControllerReply, ControllerRequest, ControllerRequestBody};
 use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{Image, Resource, ResourceType, feature_level};
 use crate::testing::{Harness, registration};
@@ -71,13 +71,17 @@ fn topics_are_created_and_deleted_as_apache_kafka_does() {
         let version: i16 = version.parse().expect("a version");
         let request: Value = serde_json::from_str(&ids.show(request)).expect("JSON");
         let is_first = ids.0.is_empty();
-        let verb = match api {
-            "CreateTopics" => ControllerVerb::CreateTopics(from_json(&request, version).expect("a request")),
-            "DeleteTopics" => ControllerVerb::DeleteTopics(from_json(&request, version).expect("a request")),
+        let body = match api {
+            "CreateTopics" => {
+                ControllerRequestBody::CreateTopics(from_json(&request, version).expect("a request"))
+            }
+            "DeleteTopics" => {
+                ControllerRequestBody::DeleteTopics(from_json(&request, version).expect("a request"))
+            }
             other => panic!("{other}"),
         };
         let request =
-            ControllerRequest { verb, api_version: version, access: Arc::new(AllowAll), client: None };
+            ControllerRequest { body, api_version: version, access: Arc::new(AllowAll), client: None };
         let reply = match harness.call_as(request) {
             ControllerReply::CreateTopics(response) => to_json(&response, version),
             ControllerReply::DeleteTopics(response) => to_json(&response, version),
@@ -140,7 +144,7 @@ impl Access for ByName {
     }
 }
 
-fn creation(names: &[&str]) -> ControllerVerb {
+fn creation(names: &[&str]) -> ControllerRequestBody {
     let topic = |name: &&str| CreatableTopic {
         name: (*name).to_owned(),
         num_partitions: 1,
@@ -148,26 +152,26 @@ fn creation(names: &[&str]) -> ControllerVerb {
         ..Default::default()
     };
     let topics = names.iter().map(topic).collect();
-    ControllerVerb::CreateTopics(CreateTopicsRequest { topics, ..Default::default() })
+    ControllerRequestBody::CreateTopics(CreateTopicsRequest { topics, ..Default::default() })
 }
 
 #[test]
 fn unauthorized_topics_are_rejected_without_leaking_details() {
     let mut harness = Harness::serving();
-    let as_caller = |verb: ControllerVerb| ControllerRequest {
-        verb,
+    let as_caller = |body: ControllerRequestBody| ControllerRequest {
+        body,
         api_version: 7,
         access: Arc::new(ByName),
         client: None,
     };
-    let verb = creation(&[
+    let body = creation(&[
         "create-delete-configs",
         "create-only",
         "denied",
         "create-delete-hidden",
         "create-delete",
     ]);
-    let ControllerReply::CreateTopics(created) = harness.call_as(as_caller(verb)) else { panic!("topics") };
+    let ControllerReply::CreateTopics(created) = harness.call_as(as_caller(body)) else { panic!("topics") };
     let responses: Vec<_> = created
         .topics
         .iter()
@@ -198,8 +202,8 @@ fn unauthorized_topics_are_rejected_without_leaking_details() {
         by_name("hidden-unknown"),
         by_name("unknown"),
     ];
-    let verb = ControllerVerb::DeleteTopics(DeleteTopicsRequest { topics, ..Default::default() });
-    let ControllerReply::DeleteTopics(deleted) = harness.call_as(as_caller(verb)) else { panic!("topics") };
+    let body = ControllerRequestBody::DeleteTopics(DeleteTopicsRequest { topics, ..Default::default() });
+    let ControllerReply::DeleteTopics(deleted) = harness.call_as(as_caller(body)) else { panic!("topics") };
     let mut responses: Vec<_> = deleted
         .responses
         .iter()
@@ -230,8 +234,9 @@ fn deletion_can_be_switched_off() {
         (6, 73, "Topic deletion is disabled."),
     ] {
         let topic_names = vec!["a".to_owned()];
-        let verb = ControllerVerb::DeleteTopics(DeleteTopicsRequest { topic_names, ..Default::default() });
-        let request = ControllerRequest { verb, api_version, access: Arc::new(AllowAll), client: None };
+        let body =
+            ControllerRequestBody::DeleteTopics(DeleteTopicsRequest { topic_names, ..Default::default() });
+        let request = ControllerRequest { body, api_version, access: Arc::new(AllowAll), client: None };
         let ControllerReply::DeleteTopics(reply) = harness.call_as(request) else { panic!("a reply") };
         let response = &reply.responses[0];
         assert_eq!((response.error_code.0, response.error_message.as_deref()), (code, Some(message)));
@@ -385,7 +390,8 @@ fn alter_partition_requires_the_current_leader_and_partition_epochs() {
         let topics =
             vec![alter_partition_request::TopicData { topic_id: topic, partitions: vec![partition; 2] }];
         let request = AlterPartitionRequest { broker_id: 1, broker_epoch: broker.epoch.0, topics };
-        let ControllerReply::AlterPartition(reply) = harness.call(ControllerVerb::AlterPartition(request))
+        let ControllerReply::AlterPartition(reply) =
+            harness.call(ControllerRequestBody::AlterPartition(request))
         else {
             panic!("a reply")
         };
@@ -413,7 +419,8 @@ fn with_eligible_leader_replicas_there_is_one_minimum_for_all_brokers() {
             allow_downgrade: level == 0,
         };
         let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-        let ControllerReply::UpdateFeatures(reply) = harness.call(ControllerVerb::UpdateFeatures(request))
+        let ControllerReply::UpdateFeatures(reply) =
+            harness.call(ControllerRequestBody::UpdateFeatures(request))
         else {
             panic!("a reply")
         };
@@ -431,7 +438,7 @@ fn with_eligible_leader_replicas_there_is_one_minimum_for_all_brokers() {
     };
     let resources = vec![set("1", Some("2")), set("", None)];
     let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-    harness.call(ControllerVerb::IncrementalAlterConfigs(request));
+    harness.call(ControllerRequestBody::IncrementalAlterConfigs(request));
     let minimum = |harness: &mut Harness, broker: &str| {
         harness.image().config(&Resource::broker(broker)).get(MIN_INSYNC_REPLICAS).map(ToString::to_string)
     };
@@ -451,7 +458,8 @@ fn a_feature_level_is_finalized_only_if_every_broker_supports_it() {
             allow_downgrade: level == 0,
         };
         let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-        let ControllerReply::UpdateFeatures(reply) = harness.call(ControllerVerb::UpdateFeatures(request))
+        let ControllerReply::UpdateFeatures(reply) =
+            harness.call(ControllerRequestBody::UpdateFeatures(request))
         else {
             panic!("an UpdateFeatures response")
         };
@@ -460,7 +468,7 @@ fn a_feature_level_is_finalized_only_if_every_broker_supports_it() {
     assert_eq!(update(&mut harness, 0), (ErrorCode::NONE, 0));
     let mut older = registration(2, 2);
     older.features.retain(|feature| feature.name != ELIGIBLE_LEADER_REPLICAS);
-    harness.call(ControllerVerb::RegisterBroker(older));
+    harness.call(ControllerRequestBody::RegisterBroker(older));
     assert_eq!(update(&mut harness, 1), (ErrorCode::INVALID_UPDATE_VERSION, 0));
     harness.register(2, 2);
     assert_eq!(update(&mut harness, 1), (ErrorCode::NONE, 1));

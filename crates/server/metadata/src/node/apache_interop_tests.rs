@@ -21,7 +21,7 @@ use storage::log_dir::LogDir;
 
 use super::tests::create;
 use super::{MetadataReplica, NodeEffect, NodeSettings};
-use crate::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use crate::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
 use crate::format::{EmptyFormat, format_empty};
 use crate::testing::{CLUSTER_ID, Counting, registration, settings};
 
@@ -138,12 +138,12 @@ fn the_metadata_log_round_trips_through_apache_kafka() {
     let mut broker = registration(1, 1);
     broker.log_dirs = vec![settings.directory_id.0];
     let Some(ControllerReply::RegisterBroker(registered)) =
-        drive(&mut node, Some(ControllerRequest::internal(ControllerVerb::RegisterBroker(broker))))
+        drive(&mut node, Some(ControllerRequest::internal(ControllerRequestBody::RegisterBroker(broker))))
     else {
         panic!("a registration")
     };
     let heartbeat = |shut_down: bool, offset: i64| {
-        ControllerRequest::internal(ControllerVerb::Heartbeat(BrokerHeartbeatRequest {
+        ControllerRequest::internal(ControllerRequestBody::Heartbeat(BrokerHeartbeatRequest {
             broker_id: 1,
             broker_epoch: registered.broker_epoch,
             current_metadata_offset: offset,

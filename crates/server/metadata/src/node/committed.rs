@@ -21,7 +21,7 @@ use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use quorum::fetch_messages::Payload;
-use quorum::{Answer, Question};
+use quorum::{RaftRequest, RaftResponse};
 use storage::disk::{Disk, File, OpenMode, read_file, remove_if_there, replace_file};
 use storage::file_names::{COMMITTED_OFFSET_FILE, HALTED_FILE};
 use storage::log::Log;
@@ -152,8 +152,8 @@ impl Committed {
     }
 
     /// Turns a Fetch into the one for the probe, until the leader of its epoch has confirmed that.
-    pub(super) fn redirect(&mut self, number: u64, request: &mut Question, log: &Log) {
-        let Question::Fetch { epoch, offset, last_epoch, .. } = request else { return };
+    pub(super) fn redirect(&mut self, number: u64, request: &mut RaftRequest, log: &Log) {
+        let RaftRequest::Fetch { epoch, offset, last_epoch, .. } = request else { return };
         if self.probed_epoch.replace(*epoch) != Some(*epoch) {
             (self.probe, self.is_confirmed) = (self.read_probe(log), self.offset == Offset::ZERO);
         }
@@ -166,7 +166,7 @@ impl Committed {
     ///
     /// # Errors
     /// The leader has other records at the offset of the probe. The replica has halted.
-    pub(super) fn check_probe(&mut self, number: u64, response: &mut Answer) -> Result<(), Error> {
+    pub(super) fn check_probe(&mut self, number: u64, response: &mut RaftResponse) -> Result<(), Error> {
         let is_served = response.leadership.code == ErrorCode::NONE;
         let Some(probe) = self.probe.take_if(|probe| is_served && probe.request == Some(number)) else {
             return Ok(());

@@ -12,7 +12,7 @@
 //!   which can lag, so committed records above its offset can be truncated. Until the high watermark is known
 //!   again, a truncation quarantines its records (see `committed`, which also halts the node for other
 //!   conflicts).
-//! - While the process runs, the offset of the published image never decreases. `Hosting::publish` asserts it
+//! - While the process runs, the offset of the published image never decreases. `ReplicaManager::publish` asserts it
 //!   on a broker, and `no_topic_seems_deleted_during_truncation_or_voter_changes` checks that no delta
 //!   deletes a topic.
 
@@ -24,8 +24,8 @@ use protocol::metadata_record::MetadataRecord;
 use protocol::request::{Request, Response};
 use quorum::fetch_messages::Payload;
 use quorum::{
-    Answer, Asker, Asking, Content, Endpoint, LogBatch, LogBatches, Silence, Snapshot, SnapshotId,
-    log_divergence,
+    Content, Endpoint, LogBatch, LogBatches, OutboundRequest, RaftResponse, RequestFailure, RequestSender,
+    Snapshot, SnapshotId, log_divergence,
 };
 
 use super::committed::find_regression;
@@ -52,46 +52,46 @@ pub struct Message {
 
 impl MetadataReplica {
     /// Returns the next Raft request to send; call it until it returns `None`. Report each result to
-    /// [`MetadataReplica::on_answer`].
-    pub fn next_question(&mut self, now: Now) -> Option<Message> {
-        let Asking { number, whom: to, mut question } = self.quorum.next_question(now)?;
-        self.committed.redirect(number, &mut question, &self.log);
-        let sender = Asker {
+    /// [`MetadataReplica::on_response`].
+    pub fn next_request(&mut self, now: Now) -> Option<Message> {
+        let OutboundRequest { number, whom: to, mut body } = self.quorum.next_request(now)?;
+        self.committed.redirect(number, &mut body, &self.log);
+        let sender = RequestSender {
             cluster_id: self.settings.cluster_id.clone(),
             key: self.quorum.local().key,
             max_wait_ms: MAX_WAIT_MS,
             max_bytes: self.settings.fetch_max_bytes,
         };
-        Some(Message { number, to, request: question.to_request(&sender) })
+        Some(Message { number, to, request: body.to_request(&sender) })
     }
 
     /// Handles the response to request `number`, or its failure.
     ///
     /// # Errors
     /// A fatal error: the process must halt.
-    pub fn on_answer(
+    pub fn on_response(
         &mut self,
         number: u64,
-        reply: Result<Response, Silence>,
+        reply: Result<Response, RequestFailure>,
         now: Now,
     ) -> Result<(), Error> {
         let reply = reply.and_then(|response| {
-            Answer::from_response(response).map_err(|reason| {
+            RaftResponse::from_response(response).map_err(|reason| {
                 tracing::warn!(reason, "invalid response from a controller");
-                Silence::Unknown
+                RequestFailure::Unknown
             })
         });
         let mut effects = Vec::new();
         let mut reply = match reply {
             Ok(reply) => reply,
             Err(failure) => {
-                self.quorum.on_silence(number, failure, now, &mut effects);
+                self.quorum.on_request_failure(number, failure, now, &mut effects);
                 return self.apply(effects, now);
             }
         };
         self.committed.check_probe(number, &mut reply)?;
         let diverges = matches!(reply.content, Payload::Diverges { .. });
-        self.quorum.on_answer(number, reply, now, &mut effects).map_err(|error| match diverges {
+        self.quorum.on_response(number, reply, now, &mut effects).map_err(|error| match diverges {
             true => self.committed.halt(&error.to_string()),
             false => Error::Quorum { path: self.log.dir().to_path_buf(), error },
         })?;
@@ -153,7 +153,7 @@ impl MetadataReplica {
         replayed.map_err(|error| Error::Replay { path: path(), error })?;
         let mut delta = Delta::default();
         records.iter().for_each(|record| delta.note(&self.appended, record));
-        self.appended = self.shard.hard().image().clone();
+        self.appended = self.shard.replicated_state().image().clone();
         let (end, timestamp, size) = (batch.end, batch.timestamp, batch.size as u64);
         self.unpublished.push_back(UnpublishedBatch { end, delta, timestamp, size });
         Ok(())

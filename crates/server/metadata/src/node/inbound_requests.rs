@@ -10,22 +10,21 @@ use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
 use base::time::{MonoTime, Now};
 use quorum::fetch_messages::Payload;
-use quorum::log_divergence::Holdings;
-use quorum::{Answer, Asked, Question, SnapshotId};
+use quorum::log_divergence::LogRange;
+use quorum::{InboundRequest, RaftRequest, RaftResponse, SnapshotId};
 use wire::piece::Piece;
 
 use super::MetadataReplica;
 use crate::error::Error;
 
 /// The callback that sends a response.
-#[doc(alias = "ResponseCallback")]
-pub type OnAnswer = Box<dyn FnOnce(Answer) + Send>;
+pub type ResponseCallback = Box<dyn FnOnce(RaftResponse) + Send>;
 
 /// A Fetch that waits for new data.
 pub(super) struct DelayedFetch {
-    request: Asked,
+    request: InboundRequest,
     deadline: MonoTime,
-    on_response: OnAnswer,
+    on_response: ResponseCallback,
 }
 
 /// The state whose change may complete a delayed fetch.
@@ -42,10 +41,15 @@ impl MetadataReplica {
     ///
     /// # Errors
     /// The disk failed: the process must halt.
-    pub fn answer(&mut self, request: Asked, on_response: OnAnswer, now: Now) -> Result<(), Error> {
-        if !matches!(request.question, Question::Fetch { .. } | Question::Snapshot { .. }) {
+    pub fn respond_to(
+        &mut self,
+        request: InboundRequest,
+        on_response: ResponseCallback,
+        now: Now,
+    ) -> Result<(), Error> {
+        if !matches!(request.body, RaftRequest::Fetch { .. } | RaftRequest::Snapshot { .. }) {
             let mut effects = Vec::new();
-            let response = self.quorum.on_question(&request, now, &mut effects);
+            let response = self.quorum.on_request(&request, now, &mut effects);
             // The vote and epoch must be persisted before the response is sent.
             self.apply(effects, now)?;
             on_response(response);
@@ -81,10 +85,11 @@ impl MetadataReplica {
 
     fn complete_or_delay(&mut self, fetch: DelayedFetch, now: Now) -> Result<(), Error> {
         let response = self.build_response(&fetch.request, now)?;
-        let is_ready = match (&response.content, &fetch.request.question) {
-            (Payload::Batches { bytes, high_watermark }, Question::Fetch { high_watermark: known, .. }) => {
-                !bytes.is_empty() || high_watermark > known
-            }
+        let is_ready = match (&response.content, &fetch.request.body) {
+            (
+                Payload::Batches { bytes, high_watermark },
+                RaftRequest::Fetch { high_watermark: known, .. },
+            ) => !bytes.is_empty() || high_watermark > known,
             _ => true,
         };
         if is_ready || fetch.deadline <= now.mono {
@@ -95,13 +100,13 @@ impl MetadataReplica {
         Ok(())
     }
 
-    fn build_response(&mut self, request: &Asked, now: Now) -> Result<Answer, Error> {
-        let (code, content) = match request.question {
-            Question::Fetch { epoch, offset, last_epoch, .. } => match self.quorum.check_epoch(epoch) {
+    fn build_response(&mut self, request: &InboundRequest, now: Now) -> Result<RaftResponse, Error> {
+        let (code, content) = match request.body {
+            RaftRequest::Fetch { epoch, offset, last_epoch, .. } => match self.quorum.check_epoch(epoch) {
                 ErrorCode::NONE => (ErrorCode::NONE, self.read_log(request, offset, last_epoch, now)?),
                 code => (code, Payload::Nothing),
             },
-            Question::Snapshot { epoch, id, position } => match self.quorum.check_epoch(epoch) {
+            RaftRequest::Snapshot { epoch, id, position } => match self.quorum.check_epoch(epoch) {
                 ErrorCode::NONE => {
                     self.record_fetch(request, None, now)?;
                     match self.files.read_chunk(id, position, request.max_bytes)? {
@@ -113,19 +118,19 @@ impl MetadataReplica {
             },
             _ => unreachable!("only fetches are delayed"),
         };
-        Ok(Answer { leadership: self.quorum.leadership(code), content })
+        Ok(RaftResponse { leadership: self.quorum.leadership(code), content })
     }
 
     /// Reports a replica's fetch to the Raft state machine.
-    fn record_fetch(&mut self, request: &Asked, end: Option<Offset>, now: Now) -> Result<(), Error> {
+    fn record_fetch(&mut self, request: &InboundRequest, end: Option<Offset>, now: Now) -> Result<(), Error> {
         let mut effects = Vec::new();
-        self.quorum.asked_by(request.key, end, now, &mut effects);
+        self.quorum.on_fetch_from(request.key, end, now, &mut effects);
         self.apply(effects, now)
     }
 
     fn read_log(
         &mut self,
-        request: &Asked,
+        request: &InboundRequest,
         offset: Offset,
         last_epoch: LeaderEpoch,
         now: Now,
@@ -136,9 +141,9 @@ impl MetadataReplica {
         // Skip them.
         let oldest = snapshots.iter().find(|id| id.end_offset >= ends.log_start);
         let snapshots = oldest.copied().zip(snapshots.last().copied());
-        let holdings = Holdings { log_start: ends.log_start, log_end: ends.log_end, snapshots };
+        let log_range = LogRange { log_start: ends.log_start, log_end: ends.log_end, snapshots };
         let reader = self.log.reader();
-        if let Some(redirect) = holdings.part(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch))
+        if let Some(redirect) = log_range.part(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch))
         {
             self.record_fetch(request, None, now)?;
             return Ok(redirect);

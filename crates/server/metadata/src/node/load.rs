@@ -15,7 +15,7 @@ use std::path::Path;
 use base::ids::{LeaderEpoch, Offset, TopicId};
 use base::time::{Now, WallTime};
 use bytes::Bytes;
-use machine::{Hard, Stamp};
+use machine::{ReplicatedState, Stamp};
 use protocol::metadata_record::MetadataRecord;
 use quorum::{Content, LogBatch, LogBatches, SnapshotId, VoterHistory, VoterSet};
 use storage::log::Log;

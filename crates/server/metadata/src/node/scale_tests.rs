@@ -9,7 +9,7 @@ use std::time::Instant;
 use base::ids::NodeId;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 
-use crate::controller::ControllerVerb;
+use crate::controller::ControllerRequestBody;
 use crate::image::Image;
 use crate::testing::Harness;
 
@@ -20,7 +20,7 @@ const PARTITIONS_OF_A_TOPIC: usize = 100;
 fn create(harness: &mut Harness, name: String) {
     let num_partitions = PARTITIONS_OF_A_TOPIC as i32;
     let topics = vec![CreatableTopic { name, num_partitions, replication_factor: 3, ..Default::default() }];
-    harness.call(ControllerVerb::CreateTopics(CreateTopicsRequest { topics, ..Default::default() }));
+    harness.call(ControllerRequestBody::CreateTopics(CreateTopicsRequest { topics, ..Default::default() }));
     harness.published.clear();
 }
 

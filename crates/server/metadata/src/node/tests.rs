@@ -14,7 +14,7 @@ use quorum::Endpoint;
 use storage::disk::memory::{Crash, Fault, MemoryDisk, Operation};
 use storage::disk::{Disk, read_file};
 
-use crate::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use crate::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
 use crate::features;
 use crate::image::{Image, KRAFT_VERSION, METADATA_VERSION, Resource};
 use crate::testing::{DIR, Harness, log_dir, registration};
@@ -33,12 +33,12 @@ pub(crate) fn create(name: &str, partitions: i32) -> ControllerRequest {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    ControllerRequest::internal(ControllerVerb::CreateTopics(request))
+    ControllerRequest::internal(ControllerRequestBody::CreateTopics(request))
 }
 
 fn delete(name: &str) -> ControllerRequest {
     let request = DeleteTopicsRequest { topic_names: vec![name.to_owned()], ..Default::default() };
-    ControllerRequest::internal(ControllerVerb::DeleteTopics(request))
+    ControllerRequest::internal(ControllerRequestBody::DeleteTopics(request))
 }
 
 fn names(image: &Image) -> Vec<String> {
@@ -233,7 +233,7 @@ fn a_rejected_batch_fails_only_its_own_request() {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: names.iter().map(topic).collect(), ..Default::default() };
-    let id = harness.submit(ControllerRequest::internal(ControllerVerb::CreateTopics(request)));
+    let id = harness.submit(ControllerRequest::internal(ControllerRequestBody::CreateTopics(request)));
     let (replied, reply) = harness.replies.pop().expect("a reply");
     assert_eq!((replied, reply), (id, Err(base::error_code::ErrorCode::UNKNOWN_SERVER_ERROR)));
     assert_eq!(harness.image().topic_count(), 0);
@@ -246,7 +246,7 @@ fn producer_ids_come_in_blocks_and_never_twice() {
     let mut harness = Harness::serving();
     let allocate = |harness: &mut Harness, epoch: i64| {
         let request = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: epoch };
-        match harness.call(ControllerVerb::AllocateProducerIds(request)) {
+        match harness.call(ControllerRequestBody::AllocateProducerIds(request)) {
             ControllerReply::AllocateProducerIds(reply) => {
                 (reply.error_code.0, reply.producer_id_start, reply.producer_id_len)
             }
@@ -448,7 +448,7 @@ fn a_broker_must_support_all_that_apache_kafka_finalized() {
         let mut features = features::registered(&[]);
         features.retain(|feature| feature.name != without);
         let request = BrokerRegistrationRequest { features, ..registration(1, 77) };
-        match harness.call(ControllerVerb::RegisterBroker(request)) {
+        match harness.call(ControllerRequestBody::RegisterBroker(request)) {
             ControllerReply::RegisterBroker(response) => response.error_code,
             _ => unreachable!("a registration"),
         }

@@ -12,7 +12,7 @@ use protocol::messages::update_raft_voter_response::UpdateRaftVoterResponse;
 use quorum::Change;
 
 use super::{MetadataReplica, NodeEffect};
-use crate::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use crate::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
 use crate::error::Error;
 use crate::image::KRAFT_VERSION;
 
@@ -57,28 +57,31 @@ impl MetadataReplica {
             return Ok(Some(request));
         }
         let cluster_id = &self.settings.cluster_id;
-        let (change, respond): (_, ResponseBuilder) = match &request.verb {
-            ControllerVerb::DescribeQuorum(body) => {
+        let (change, respond): (_, ResponseBuilder) = match &request.body {
+            ControllerRequestBody::DescribeQuorum(body) => {
                 let described =
                     quorum::describe::in_version(self.quorum.describe(body, now), request.api_version);
                 let response = ControllerReply::DescribeQuorum(described);
                 self.effects.push(NodeEffect::Reply { id, response: Ok(response) });
                 return Ok(None);
             }
-            ControllerVerb::AddVoter(body) => (Change::from_add(body, cluster_id), add_voter_response),
-            ControllerVerb::RemoveVoter(body) => {
+            ControllerRequestBody::AddVoter(body) => (Change::from_add(body, cluster_id), add_voter_response),
+            ControllerRequestBody::RemoveVoter(body) => {
                 (Change::from_remove(body, cluster_id), remove_voter_response)
             }
-            ControllerVerb::UpdateVoter(body) => {
+            ControllerRequestBody::UpdateVoter(body) => {
                 (Change::from_update(body, cluster_id), update_voter_response)
             }
-            ControllerVerb::UpdateFeatures(body)
+            ControllerRequestBody::UpdateFeatures(body)
                 if self.pending_upgrades.remove(&id).is_none() && self.is_upgrade(body) =>
             {
                 // All levels change or none, so the controller checks the request before the quorum acts on
                 // it.
-                let (_, checked) =
-                    self.shard.soft().update_features(self.shard.hard().image(), body, request.api_version);
+                let (_, checked) = self.shard.leader_state().update_features(
+                    self.shard.replicated_state().image(),
+                    body,
+                    request.api_version,
+                );
                 if checked.error_code != ErrorCode::NONE {
                     return Ok(Some(request));
                 }

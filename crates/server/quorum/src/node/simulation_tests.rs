@@ -14,11 +14,11 @@ use bytes::Bytes;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
-use super::{Effect, Loaded, Quorum, Settings, Silence, Timing};
+use super::{Effect, Loaded, Quorum, RequestFailure, Settings, Timing};
 use crate::batch::{Content, LogBatches};
 use crate::control_records::ControlRecord;
-use crate::fetch_messages::{Answer, Asked, Payload, Question};
-use crate::log_divergence::{Holdings, cut_at};
+use crate::fetch_messages::{InboundRequest, Payload, RaftRequest, RaftResponse};
+use crate::log_divergence::{LogRange, cut_at};
 use crate::rng::Rng;
 use crate::state_file::StateFile;
 use crate::voter_changes::Change;
@@ -53,8 +53,8 @@ struct Machine {
 }
 
 enum Event {
-    Request { to: usize, asked: Asked, from: usize, incarnation: u64, number: u64 },
-    Response { to: usize, incarnation: u64, number: u64, answer: Result<Answer, Silence> },
+    Request { to: usize, inbound: InboundRequest, from: usize, incarnation: u64, number: u64 },
+    Response { to: usize, incarnation: u64, number: u64, response: Result<RaftResponse, RequestFailure> },
     Synced { node: usize, incarnation: u64, entries: usize, end: Offset },
     Write,
     Crash,
@@ -240,27 +240,32 @@ impl World {
                     self.schedule(self.change_ms, Event::ChangeVoters);
                 }
             }
-            Event::Request { to, asked, from, incarnation, number } => {
-                let answer = self.respond(to, &asked);
+            Event::Request { to, inbound, from, incarnation, number } => {
+                let response = self.respond(to, &inbound);
                 if self.is_delivered() {
-                    self.schedule(self.delay_ms, Event::Response { to: from, incarnation, number, answer });
+                    self.schedule(self.delay_ms, Event::Response { to: from, incarnation, number, response });
                 } else {
                     self.schedule(
                         2_000,
-                        Event::Response { to: from, incarnation, number, answer: Err(Silence::Unknown) },
+                        Event::Response {
+                            to: from,
+                            incarnation,
+                            number,
+                            response: Err(RequestFailure::Unknown),
+                        },
                     );
                 }
             }
-            Event::Response { to, incarnation, number, answer }
+            Event::Response { to, incarnation, number, response }
                 if self.machines[to].incarnation == incarnation =>
             {
                 let (now, mut effects) = (self.now, Vec::new());
                 let Some(quorum) = &mut self.machines[to].quorum else { return };
-                match answer {
-                    Ok(answer) => {
-                        quorum.on_answer(number, answer, now, &mut effects).expect("no fatal error")
+                match response {
+                    Ok(response) => {
+                        quorum.on_response(number, response, now, &mut effects).expect("no fatal error")
                     }
-                    Err(failure) => quorum.on_silence(number, failure, now, &mut effects),
+                    Err(failure) => quorum.on_request_failure(number, failure, now, &mut effects),
                 }
                 self.apply(to, effects);
             }
@@ -358,34 +363,39 @@ impl World {
         self.schedule(self.sync_ms, Event::Synced { node: index, incarnation, entries, end });
     }
 
-    fn respond(&mut self, index: usize, request: &Asked) -> Result<Answer, Silence> {
+    fn respond(&mut self, index: usize, request: &InboundRequest) -> Result<RaftResponse, RequestFailure> {
         let now = self.now;
         let machine = &mut self.machines[index];
-        let Some(quorum) = &mut machine.quorum else { return Err(Silence::Gone) };
+        let Some(quorum) = &mut machine.quorum else { return Err(RequestFailure::Gone) };
         let mut effects = Vec::new();
-        let success = Answer::refusal(ErrorCode::NONE);
-        match request.question {
-            Question::UpdateVoter { .. } => return Ok(success),
-            Question::Versions => return Ok(Answer { content: Payload::Versions((0, 1)), ..success }),
+        let success = RaftResponse::refusal(ErrorCode::NONE);
+        match request.body {
+            RaftRequest::UpdateVoter { .. } => return Ok(success),
+            RaftRequest::Versions => {
+                return Ok(RaftResponse { content: Payload::Versions((0, 1)), ..success });
+            }
             _ => {}
         }
-        let Question::Fetch { epoch, offset, last_epoch, .. } = request.question else {
-            let response = quorum.on_question(request, now, &mut effects);
+        let RaftRequest::Fetch { epoch, offset, last_epoch, .. } = request.body else {
+            let response = quorum.on_request(request, now, &mut effects);
             self.apply(index, effects);
             return Ok(response);
         };
         let leadership = quorum.leadership(quorum.check_epoch(epoch));
         if leadership.code != ErrorCode::NONE {
-            return Ok(Answer { leadership, content: Payload::Nothing });
+            return Ok(RaftResponse { leadership, content: Payload::Nothing });
         }
-        let holdings = Holdings { log_start: Offset::ZERO, log_end: log_end(&machine.log), snapshots: None };
-        let divergence = holdings.part(offset, last_epoch, |epoch| end_of(&machine.log, epoch));
-        quorum.asked_by(request.key, divergence.is_none().then_some(offset), now, &mut effects);
+        let log_range = LogRange { log_start: Offset::ZERO, log_end: log_end(&machine.log), snapshots: None };
+        let divergence = log_range.part(offset, last_epoch, |epoch| end_of(&machine.log, epoch));
+        quorum.on_fetch_from(request.key, divergence.is_none().then_some(offset), now, &mut effects);
         let high_watermark = quorum.high_watermark();
         let batches = machine.log.iter().filter(|entry| entry.base >= offset).take(5);
         let bytes = Bytes::from(batches.flat_map(|entry| entry.bytes.to_vec()).collect::<Vec<u8>>());
         self.apply(index, effects);
-        Ok(Answer { leadership, content: divergence.unwrap_or(Payload::Batches { bytes, high_watermark }) })
+        Ok(RaftResponse {
+            leadership,
+            content: divergence.unwrap_or(Payload::Batches { bytes, high_watermark }),
+        })
     }
 
     fn tick(&mut self, index: usize) {
@@ -394,17 +404,25 @@ impl World {
         self.machines[index].quorum.as_mut().expect("the node is up").tick(now, &mut effects);
         self.apply(index, effects);
         while let Some(outbound) =
-            self.machines[index].quorum.as_mut().expect("the node is up").next_question(now)
+            self.machines[index].quorum.as_mut().expect("the node is up").next_request(now)
         {
             let (key, incarnation) = (voter(index).key, self.machines[index].incarnation);
-            let asked = Asked { question: outbound.question, key, max_wait_ms: 0, max_bytes: 0 };
+            let inbound = InboundRequest { body: outbound.body, key, max_wait_ms: 0, max_bytes: 0 };
             let (to, number) = (usize::from(outbound.whom.port), outbound.number);
             if self.is_delivered() {
-                self.schedule(self.delay_ms, Event::Request { to, asked, from: index, incarnation, number });
+                self.schedule(
+                    self.delay_ms,
+                    Event::Request { to, inbound, from: index, incarnation, number },
+                );
             } else {
                 self.schedule(
                     2_000,
-                    Event::Response { to: index, incarnation, number, answer: Err(Silence::Unknown) },
+                    Event::Response {
+                        to: index,
+                        incarnation,
+                        number,
+                        response: Err(RequestFailure::Unknown),
+                    },
                 );
             }
         }
@@ -447,7 +465,7 @@ impl World {
                         self.commit(index, offset);
                     }
                 }
-                Effect::Cut { epoch, end } => {
+                Effect::Truncate { epoch, end } => {
                     let to = cut_at(end_of(&machine.log, epoch), epoch, end, Offset::ZERO);
                     machine.log.retain(|entry| entry.end <= to);
                     machine.synced = machine.synced.min(machine.log.len());

@@ -8,9 +8,9 @@ use protocol::messages::describe_quorum_request::{DescribeQuorumRequest, Partiti
 use wire::batch::Batch;
 
 use super::{Effect, Loaded, Quorum, Settings, Timing};
-use crate::fetch_messages::{Answer, Asked, Payload, Question};
+use crate::fetch_messages::{InboundRequest, Payload, RaftRequest, RaftResponse};
 use crate::state_file::StateFile;
-use crate::vote::Ballot;
+use crate::vote::VoteRequest;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterHistory, VoterSet};
 
 const NOW: Now = Now { wall: WallTime(1_000), mono: MonoTime(0) };
@@ -196,10 +196,11 @@ fn one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected() {
     let mut written = StateFile { leader_epoch: LeaderEpoch(5), leader_id: None, voted: None };
     let mut grants = |candidate, epoch| {
         let (epoch, log_end, last_epoch) = (LeaderEpoch(epoch), Offset(0), LeaderEpoch(0));
-        let question = Question::Vote(Ballot { epoch, voter: None, log_end, last_epoch, is_pre_vote: false });
-        let request = Asked { question, key: voter(candidate, 9093).key, max_wait_ms: 0, max_bytes: 0 };
+        let body =
+            RaftRequest::Vote(VoteRequest { epoch, voter: None, log_end, last_epoch, is_pre_vote: false });
+        let request = InboundRequest { body, key: voter(candidate, 9093).key, max_wait_ms: 0, max_bytes: 0 };
         let mut effects = Vec::new();
-        let response = open(formatted(&voters), Some(written), 0, 0).on_question(&request, NOW, &mut effects);
+        let response = open(formatted(&voters), Some(written), 0, 0).on_request(&request, NOW, &mut effects);
         if let Some(Effect::WriteState(text)) = effects.last() {
             written = StateFile::from_json(text.as_bytes()).expect("whole");
         }
@@ -224,8 +225,8 @@ fn prospective() -> (Quorum, Vec<Effect>) {
 #[test]
 fn a_pre_vote_changes_no_persistent_state() {
     let (mut quorum, effects) = prospective();
-    let request = quorum.next_question(at(100)).expect("a pre-vote request");
-    assert!(matches!(request.question, Question::Vote(Ballot { is_pre_vote: true, .. })));
+    let request = quorum.next_request(at(100)).expect("a pre-vote request");
+    assert!(matches!(request.body, RaftRequest::Vote(VoteRequest { is_pre_vote: true, .. })));
     assert_eq!((effects, quorum.state), (Vec::new(), StateFile::NOTHING));
 }
 
@@ -234,11 +235,11 @@ fn a_leader_resigns_when_a_majority_stops_fetching() {
     let (mut quorum, mut effects) = prospective();
     // One pre-vote and one vote are a majority together with its own.
     for _ in 0..2 {
-        let request = quorum.next_question(at(100)).expect("a Vote request");
-        let granted = Answer { content: Payload::Vote(true), ..Answer::refusal(ErrorCode::NONE) };
-        quorum.on_answer(request.number, granted, at(100), &mut effects).expect("no fatal error");
+        let request = quorum.next_request(at(100)).expect("a Vote request");
+        let granted = RaftResponse { content: Payload::Vote(true), ..RaftResponse::refusal(ErrorCode::NONE) };
+        quorum.on_response(request.number, granted, at(100), &mut effects).expect("no fatal error");
     }
-    quorum.asked_by(voter(2, 9093).key, Some(Offset::ZERO), at(1_000), &mut effects);
+    quorum.on_fetch_from(voter(2, 9093).key, Some(Offset::ZERO), at(1_000), &mut effects);
     quorum.tick(at(3_500), &mut effects);
     assert!(quorum.is_leader(), "one follower has fetched within 1.5 fetch timeouts");
     quorum.tick(at(4_000), &mut effects);
@@ -251,13 +252,13 @@ fn a_request_cannot_use_up_the_epochs() {
     let mut codes = |epoch| {
         let (epoch, log_end, last_epoch) = (LeaderEpoch(epoch), Offset(0), LeaderEpoch(0));
         let questions = [
-            Question::Vote(Ballot { epoch, voter: None, log_end, last_epoch, is_pre_vote: false }),
-            Question::BeginEpoch { epoch, voter: None, endpoint: None },
-            Question::EndEpoch { epoch, successors: Vec::new(), endpoint: None },
+            RaftRequest::Vote(VoteRequest { epoch, voter: None, log_end, last_epoch, is_pre_vote: false }),
+            RaftRequest::BeginEpoch { epoch, voter: None, endpoint: None },
+            RaftRequest::EndEpoch { epoch, successors: Vec::new(), endpoint: None },
         ];
-        questions.map(|question| {
-            let request = Asked { question, key: voter(2, 9093).key, max_wait_ms: 0, max_bytes: 0 };
-            quorum.on_question(&request, at(100), &mut effects).leadership.code
+        questions.map(|body| {
+            let request = InboundRequest { body, key: voter(2, 9093).key, max_wait_ms: 0, max_bytes: 0 };
+            quorum.on_request(&request, at(100), &mut effects).leadership.code
         })
     };
     let (accepted, rejected) = ([ErrorCode::NONE; 3], [ErrorCode::INVALID_REQUEST; 3]);

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the new epoch and the candidate's vote for itself are persisted before it sends a Vote request
 //! in that epoch, so it cannot vote again in it after a restart. This relies on the caller to execute
-//! [`Effect::WriteState`] before it calls [`Quorum::next_question`]. `transition_to` asserts the vote in
+//! [`Effect::WriteState`] before it calls [`Quorum::next_request`]. `transition_to` asserts the vote in
 //! memory. `the_first_start_bumps_the_epoch_and_writes_the_voters` tests that the write is the first effect,
 //! but with a sole voter, which sends no request.
 

@@ -18,7 +18,7 @@
 //!
 //! That check is not sufficient: the high watermark is unknown after a restart, the truncation offset can be
 //! lower than the end of the diverging epoch, and a snapshot also replaces the log. The caller therefore
-//! checks each [`Effect::Cut`] and [`Effect::TakeSnapshot`] against its own high watermark, which it also
+//! checks each [`Effect::Truncate`] and [`Effect::TakeSnapshot`] against its own high watermark, which it also
 //! stores on disk (`check_keeps_committed` in the `metadata` crate).
 
 use base::error_code::ErrorCode;
@@ -27,7 +27,7 @@ use base::time::{MonoTime, Now};
 
 use super::Role;
 use crate::error::Error;
-use crate::fetch_messages::{Answer, Leadership, Payload, Question};
+use crate::fetch_messages::{Leadership, Payload, RaftRequest, RaftResponse};
 use crate::node::{Effect, Quorum};
 use crate::snapshot::SnapshotId;
 use crate::voters::Endpoint;
@@ -121,7 +121,7 @@ impl Quorum {
     }
 
     /// Returns the Fetch or FetchSnapshot request that is due, and its destination.
-    pub(crate) fn next_fetch(&mut self, now: Now) -> Option<(Endpoint, Question)> {
+    pub(crate) fn next_fetch(&mut self, now: Now) -> Option<(Endpoint, RaftRequest)> {
         if self.fetch_at()? > now.mono {
             return None;
         }
@@ -134,8 +134,8 @@ impl Quorum {
         self.fetch_state.in_flight = Some(self.last_request);
         let epoch = self.epoch();
         let request = match &self.fetch_state.snapshot {
-            Some((id, bytes)) => Question::Snapshot { epoch, id: *id, position: bytes.len() as u64 },
-            None => Question::Fetch {
+            Some((id, bytes)) => RaftRequest::Snapshot { epoch, id: *id, position: bytes.len() as u64 },
+            None => RaftRequest::Fetch {
                 epoch,
                 offset: self.log_end,
                 last_epoch: self.last_epoch,
@@ -174,7 +174,7 @@ impl Quorum {
     /// Handles the response to the Fetch or FetchSnapshot request in flight.
     pub(crate) fn on_fetch_response(
         &mut self,
-        response: Answer,
+        response: RaftResponse,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Error> {
@@ -219,7 +219,7 @@ impl Quorum {
                         self.high_watermark.unwrap_or_default()
                     )));
                 }
-                effects.push(Effect::Cut { epoch, end });
+                effects.push(Effect::Truncate { epoch, end });
             }
             Payload::SeeSnapshot(id) => self.fetch_state.snapshot = Some((id, Vec::new())),
             Payload::Part { id, size, position, bytes } => {

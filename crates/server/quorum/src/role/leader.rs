@@ -156,7 +156,13 @@ impl Quorum {
 
     /// Records a fetch by replica `key`, which may advance the high watermark. `end` is the validated fetch
     /// offset, or `None` if the replica's log diverges or it needs a snapshot.
-    pub fn asked_by(&mut self, key: ReplicaKey, end: Option<Offset>, now: Now, effects: &mut Vec<Effect>) {
+    pub fn on_fetch_from(
+        &mut self,
+        key: ReplicaKey,
+        end: Option<Offset>,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) {
         let log_end = self.log_end;
         let Role::Leader(leader) = &mut self.role else { return };
         if key.id == self.local.key.id {

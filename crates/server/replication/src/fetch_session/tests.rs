@@ -103,7 +103,7 @@ fn a_followers_session_reads_only_changed_partitions() {
         ..request(0, 0, &[])
     };
     let full = sessions.open(full, AT, || 1).unwrap();
-    let changes = full.news.unwrap();
+    let changes = full.changes.unwrap();
     changes.add(id(2).0, id(2).1, true);
     let next =
         SessionRequest { by_id: true, privileged: true, partitions: by_id(&[3]), ..request(1, 1, &[]) };

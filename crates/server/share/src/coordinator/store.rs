@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::ids::{Offset, PartitionIndex, TopicId};
 use base::uuid::Uuid;
 use imbl::OrdMap;
-use machine::{Hard, Stamp};
+use machine::{ReplicatedState, Stamp};
 use protocol::records::share_snapshot_key::ShareSnapshotKey;
 use protocol::records::share_snapshot_value::{self, ShareSnapshotValue};
 use protocol::records::share_update_key::ShareUpdateKey;
@@ -62,7 +62,7 @@ impl Store {
     }
 }
 
-impl Hard for Store {
+impl ReplicatedState for Store {
     type Record = ShareRecord;
     type Error = Infallible;
 

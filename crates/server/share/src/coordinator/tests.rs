@@ -2,7 +2,7 @@ use base::config::Layers;
 use base::ids::{LeaderEpoch, PartitionIndex, TopicId};
 use base::time::WallTime;
 use base::uuid::Uuid;
-use machine::{Hard, Output, Shard, Stamp};
+use machine::{Output, ReplicatedState, Shard, Stamp};
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::partition_record::PartitionRecord;
 use protocol::records::topic_record::TopicRecord;
@@ -90,8 +90,9 @@ impl Harness {
 
     /// Returns the start offset of the outcome.
     fn run(&mut self, group: &str, operation: Operation) -> Result<i64, ErrorCode> {
-        let outcome =
-            self.step(|shard, now, out| shard.submit(0, Verb::Run(key(group), operation), now, out));
+        let outcome = self.step(|shard, now, out| {
+            shard.submit(0, ShareCoordinatorRequest::Run(key(group), operation), now, out)
+        });
         outcome.unwrap().map(|state| state.start_offset).map_err(|refusal| refusal.code)
     }
 
@@ -159,7 +160,12 @@ fn the_state_of_a_deleted_topic_is_removed() {
     let mut harness = Harness::new();
     harness.run("g", Operation::Initialize { state_epoch: 1, start_offset: 3 }).unwrap();
     harness.step(|shard, now, out| {
-        shard.submit(0, Verb::Configure(Arc::new(Image::empty("cluster")), config()), now, out)
+        shard.submit(
+            0,
+            ShareCoordinatorRequest::Configure(Arc::new(Image::empty("cluster")), config()),
+            now,
+            out,
+        )
     });
     harness.step(|shard, now, out| shard.tick(now, out));
     assert_eq!(harness.shard.committed().states().count(), 0);

@@ -30,10 +30,9 @@ const THROTTLE_CHECK_BYTES: usize = 64 * 1024;
 const BUFFER_MIN: usize = 4 * 1024;
 
 /// Throttles and cancels a compaction.
-#[doc(alias = "Throttler")]
-pub trait Pace {
+pub trait Throttler {
     /// Reports the bytes read and written since the last call, and may block. Returns false to abort.
-    fn go_on(&mut self, bytes: usize) -> bool;
+    fn throttle(&mut self, bytes: usize) -> bool;
 }
 
 /// The memory limits of one compaction.
@@ -122,7 +121,7 @@ impl CleanJob {
     ///
     /// # Errors
     /// See [`CleanError`].
-    pub fn map(self, memory: CleanMemory, pace: &mut dyn Pace) -> Result<CleanRound, CleanError> {
+    pub fn map(self, memory: CleanMemory, throttler: &mut dyn Throttler) -> Result<CleanRound, CleanError> {
         let dirty = self.plan.first_uncleanable.0 - self.plan.first_dirty.0;
         let mut mapping = OffsetMapBuilder {
             map: OffsetMap::new(memory.map_bytes, memory.load_factor, dirty.max(0) as u64),
@@ -132,7 +131,7 @@ impl CleanJob {
             digests: Vec::new(),
             bytes_read: 0,
         };
-        mapping.fill(&self, memory.io_bytes, &mut Throttle::new(pace, &self.cancelled))?;
+        mapping.fill(&self, memory.io_bytes, &mut Throttle::new(throttler, &self.cancelled))?;
         let OffsetMapBuilder { map, end: map_end, decompressors, bytes_read, .. } = mapping;
         if map_end <= self.plan.first_dirty {
             return Err(CleanError::NoRoom);
@@ -195,13 +194,16 @@ impl CleanRound {
     ///
     /// # Errors
     /// See [`CleanError`].
-    pub fn next_segment(&mut self, pace: &mut dyn Pace) -> Result<Option<UnsyncedSegment>, CleanError> {
+    pub fn next_segment(
+        &mut self,
+        throttler: &mut dyn Throttler,
+    ) -> Result<Option<UnsyncedSegment>, CleanError> {
         if self.job.cancelled.get() {
             return Err(CleanError::Aborted);
         }
         let Some(group) = self.groups.next() else { return Ok(None) };
         let sources = self.job.segments[group].to_vec();
-        let mut throttle = Throttle::new(pace, &self.job.cancelled);
+        let mut throttle = Throttle::new(throttler, &self.job.cancelled);
         let buffer = (self.memory.io_bytes / 2).max(BUFFER_MIN);
         let interval = self.job.config.index_interval_bytes;
         let cancelled = self.job.cancelled.clone();
@@ -391,14 +393,14 @@ impl OffsetMapBuilder {
 
 /// Checks for throttling and cancellation every [`THROTTLE_CHECK_BYTES`] bytes.
 struct Throttle<'a> {
-    pace: &'a mut dyn Pace,
+    throttler: &'a mut dyn Throttler,
     cancelled: &'a CancelToken,
     bytes: usize,
 }
 
 impl<'a> Throttle<'a> {
-    fn new(pace: &'a mut dyn Pace, cancelled: &'a CancelToken) -> Self {
-        Self { pace, cancelled, bytes: 0 }
+    fn new(throttler: &'a mut dyn Throttler, cancelled: &'a CancelToken) -> Self {
+        Self { throttler, cancelled, bytes: 0 }
     }
 
     fn step(&mut self, bytes: usize) -> Result<(), CleanError> {
@@ -406,8 +408,8 @@ impl<'a> Throttle<'a> {
         if self.bytes < THROTTLE_CHECK_BYTES {
             return Ok(());
         }
-        let go_on = self.pace.go_on(std::mem::take(&mut self.bytes));
-        if go_on && !self.cancelled.get() { Ok(()) } else { Err(CleanError::Aborted) }
+        let may_continue = self.throttler.throttle(std::mem::take(&mut self.bytes));
+        if may_continue && !self.cancelled.get() { Ok(()) } else { Err(CleanError::Aborted) }
     }
 }
 

@@ -7,7 +7,7 @@
 //! ```
 //! Invariant: before a file's original bytes are overwritten or removed, a backup of them is written, and it
 //! and its directory are fsynced. Appends and files created through this wrapper need no backup.
-//! [`KeepingDisk::set_aside`] renames a symbolic link into the backup directory, without an fsync.
+//! [`BackupDisk::set_aside`] renames a symbolic link into the backup directory, without an fsync.
 //! `every_planted_corruption_is_repaired` checks the corrupted file's backup; no test checks durability.
 //!
 //! The guarantee has three limits:
@@ -33,8 +33,7 @@ const CHUNK: usize = 1024 * 1024;
 
 /// A disk that backs up data before modifying it.
 #[derive(Clone)]
-#[doc(alias = "BackupDisk")]
-pub struct KeepingDisk {
+pub struct BackupDisk {
     inner: Arc<dyn Disk>,
     /// A backup keeps its file's path relative to this directory.
     root: PathBuf,
@@ -50,7 +49,7 @@ struct BackupState {
     copies: Vec<PathBuf>,
 }
 
-impl KeepingDisk {
+impl BackupDisk {
     /// Backs up changes below `root` in the directory `kept`, which is created on demand.
     pub fn new(inner: Arc<dyn Disk>, root: &Path, kept: &Path) -> Self {
         Self { inner, root: root.to_owned(), kept: kept.to_owned(), state: Arc::default() }
@@ -126,7 +125,7 @@ impl KeepingDisk {
     }
 }
 
-impl Disk for KeepingDisk {
+impl Disk for BackupDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         match mode {
             OpenMode::Truncate => self.back_up(path, 0)?,
@@ -138,7 +137,7 @@ impl Disk for KeepingDisk {
             OpenMode::Read | OpenMode::Write => {}
         }
         let file = self.inner.open(path, mode)?;
-        Ok(Arc::new(KeepingFile { disk: self.clone(), path: path.to_owned(), file }))
+        Ok(Arc::new(BackupFile { disk: self.clone(), path: path.to_owned(), file }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -177,13 +176,13 @@ impl Disk for KeepingDisk {
     }
 }
 
-struct KeepingFile {
-    disk: KeepingDisk,
+struct BackupFile {
+    disk: BackupDisk,
     path: PathBuf,
     file: Arc<dyn File>,
 }
 
-impl RangeFile for KeepingFile {
+impl RangeFile for BackupFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.file.read_at(buffer, position)
     }
@@ -193,7 +192,7 @@ impl RangeFile for KeepingFile {
     }
 }
 
-impl File for KeepingFile {
+impl File for BackupFile {
     fn write_at(&self, buffers: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         if position < self.file.len()? {
             self.disk.back_up(&self.path, 0)?;

@@ -9,11 +9,11 @@ use std::ops::Range;
 use base::ids::{Offset, ProducerId};
 use wire::batch::Batch;
 
-use super::{BatchEntry, ProducerBatch, Producers};
+use super::{BatchEntry, ProducerBatch, ProducerStateManager};
 use crate::error::Error;
 use crate::log::Log;
 
-impl Producers {
+impl ProducerStateManager {
     /// Returns the cached batch with the same producer epoch and sequence range, if there is one.
     pub fn duplicate(&self, batch: &ProducerBatch) -> Option<BatchEntry> {
         let entry = self.entries.get(&batch.producer_id)?;

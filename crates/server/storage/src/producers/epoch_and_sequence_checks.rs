@@ -3,10 +3,10 @@
 use base::error_code::ErrorCode;
 use base::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::{Marker, ProducerBatch, ProducerEntry, ProducerRefusal, Producers};
+use super::{Marker, ProducerBatch, ProducerEntry, ProducerRefusal, ProducerStateManager};
 use crate::append::Origin;
 
-impl Producers {
+impl ProducerStateManager {
     /// Checks that a data batch may be appended.
     ///
     /// # Errors

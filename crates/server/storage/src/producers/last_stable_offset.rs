@@ -2,10 +2,10 @@
 
 use base::ids::Offset;
 
-use super::{CompletedTransaction, Marker, Producers};
+use super::{CompletedTransaction, Marker, ProducerStateManager};
 use crate::index::AbortedTransaction;
 
-impl Producers {
+impl ProducerStateManager {
     /// Applies a marker that is staged or already in the log. Returns the transaction that it completes, if
     /// one was open.
     pub fn apply_marker(&mut self, marker: &Marker) -> Option<CompletedTransaction> {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use wire::crc::crc32c;
 use wire::reader::{DecodeError, Reader};
 
-use super::{BatchEntry, ProducerEntry, Producers};
+use super::{BatchEntry, ProducerEntry, ProducerStateManager};
 use crate::disk::{Disk, read_file};
 use crate::error::{Error, IoContext};
 
@@ -28,7 +28,7 @@ const CRC_END: usize = 6;
 /// The size of an entry in bytes.
 const ENTRY_SIZE: usize = 46;
 
-impl Producers {
+impl ProducerStateManager {
     /// Serializes the state as a snapshot.
     pub fn to_snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_SIZE + ENTRY_SIZE * self.entries.len());
@@ -93,9 +93,9 @@ pub(crate) fn read(
     end: Offset,
     now_ms: i64,
     expiration_ms: i64,
-) -> Result<Option<Producers>, Error> {
+) -> Result<Option<ProducerStateManager>, Error> {
     let Some(bytes) = read_file(disk, path).context("read", path)? else { return Ok(None) };
-    match Producers::from_snapshot(bytes.into(), end, now_ms, expiration_ms) {
+    match ProducerStateManager::from_snapshot(bytes.into(), end, now_ms, expiration_ms) {
         Ok(producers) => Ok(Some(producers)),
         Err(reason) => {
             tracing::warn!(path = %path.display(), %reason, "ignoring a corrupt producer snapshot");

@@ -29,8 +29,8 @@ fn marker(epoch: i16, coordinator_epoch: i32, offset: i64, committed: bool) -> M
     }
 }
 
-fn after(batches: &[ProducerBatch]) -> Producers {
-    let mut producers = Producers::default();
+fn after(batches: &[ProducerBatch]) -> ProducerStateManager {
+    let mut producers = ProducerStateManager::default();
     batches.iter().for_each(|batch| producers.apply(batch));
     producers
 }
@@ -140,7 +140,8 @@ fn a_snapshot_keeps_the_newest_batch() {
     producers.apply_marker(&Marker { producer_id: ProducerId(11), ..marker(4, 8, 6, true) });
     let bytes = producers.to_snapshot();
     assert_eq!(bytes.len(), 10 + 3 * 46);
-    let read = |bytes: &[u8]| Producers::from_snapshot(bytes.to_vec().into(), Offset(7), 1000, i64::MAX);
+    let read =
+        |bytes: &[u8]| ProducerStateManager::from_snapshot(bytes.to_vec().into(), Offset(7), 1000, i64::MAX);
     let loaded = read(&bytes).unwrap();
     assert_eq!(loaded.to_snapshot(), bytes);
     assert_eq!((loaded.end(), loaded.len()), (Offset(7), 3));
@@ -154,7 +155,7 @@ fn a_snapshot_keeps_the_newest_batch() {
         assert!(read(&damaged).is_err(), "{at}");
         assert!(read(&bytes[..at]).is_err(), "{at}");
     }
-    let expired = Producers::from_snapshot(bytes.into(), Offset(7), 1_000_000, 1000).unwrap();
+    let expired = ProducerStateManager::from_snapshot(bytes.into(), Offset(7), 1_000_000, 1000).unwrap();
     assert_eq!(expired.len(), 1, "only the open transaction stays");
 }
 

@@ -4,7 +4,7 @@ use base::ids::Offset;
 
 use super::LogLoader;
 use crate::error::Error;
-use crate::leader_epochs::Epochs;
+use crate::leader_epochs::LeaderEpochCache;
 use crate::scan::{BatchInfo, Step};
 
 impl LogLoader {
@@ -17,7 +17,7 @@ impl LogLoader {
             Some(first) if !self.recovery.clean && first > log_start => first,
             Some(_) => return Ok(()),
         };
-        let mut found = Epochs::default();
+        let mut found = LeaderEpochCache::default();
         for segment in self.segments.iter().take_while(|segment| segment.base() < first) {
             let mut scan = segment.scan(0, segment.size())?;
             while let Step::Batch(at) = scan.next_header().map_err(|error| segment.read_failed(error))? {

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::file_names::FileKind;
 use crate::index::AbortedTransaction;
 use crate::location::LogLocation;
-use crate::producers::{CompletedTransaction, Marker, ProducerBatch, Producers, snapshot};
+use crate::producers::{CompletedTransaction, Marker, ProducerBatch, ProducerStateManager, snapshot};
 use crate::segment::Segment;
 
 /// Rebuilds the producer state at `range.end` from the latest valid snapshot at or below it, or else from
@@ -29,8 +29,8 @@ pub(crate) fn load_producers(
     range: Range<Offset>,
     aborted: &mut Vec<AbortedTransaction>,
     now: Now,
-) -> Result<Producers, Error> {
-    let mut producers = Producers::starting_at(range.start);
+) -> Result<ProducerStateManager, Error> {
+    let mut producers = ProducerStateManager::starting_at(range.start);
     let first_base = segments.first().map_or(range.end, |first| first.base());
     for at in snapshots.iter().rev().filter(|at| (first_base..=range.end).contains(at)) {
         let path = location.path(FileKind::ProducerSnapshot, *at);
@@ -47,7 +47,7 @@ pub(crate) fn load_producers(
 
 /// Applies the batches from the state's end offset up to `end`.
 fn replay(
-    producers: &mut Producers,
+    producers: &mut ProducerStateManager,
     segments: &[Arc<Segment>],
     end: Offset,
     aborted: &mut Vec<AbortedTransaction>,
@@ -73,7 +73,10 @@ fn replay(
 }
 
 /// Applies one batch. `bytes` needs to hold only the header, except for a control batch.
-pub(crate) fn apply(producers: &mut Producers, bytes: &[u8]) -> Result<Option<CompletedTransaction>, String> {
+pub(crate) fn apply(
+    producers: &mut ProducerStateManager,
+    bytes: &[u8],
+) -> Result<Option<CompletedTransaction>, String> {
     // Messages of magic 0 and 1 have no producer id.
     let Ok(batch) = Batch::parse_header(bytes) else { return Ok(None) };
     let Some(data) = ProducerBatch::of(&batch) else { return Ok(None) };

@@ -9,9 +9,9 @@ use base::time::Now;
 use super::producers::apply;
 use crate::config::LogConfig;
 use crate::error::Error;
-use crate::leader_epochs::Epochs;
+use crate::leader_epochs::LeaderEpochCache;
 use crate::log::ActiveSegment;
-use crate::producers::Producers;
+use crate::producers::ProducerStateManager;
 use crate::scan::{BatchInfo, Step};
 use crate::segment::Segment;
 
@@ -33,8 +33,8 @@ pub(super) fn recover_segment(
     config: &LogConfig,
     segment: &Arc<Segment>,
     limit: Option<Offset>,
-    producers: &mut Producers,
-    epochs: &mut Epochs,
+    producers: &mut ProducerStateManager,
+    epochs: &mut LeaderEpochCache,
     now: Now,
 ) -> Result<RecoveredSegment, Error> {
     segment.reset_indexes()?;

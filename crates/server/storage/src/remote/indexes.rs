@@ -19,8 +19,8 @@ use super::manifest::Manifest;
 use super::segment::{ObjectKind, RemoteSegment};
 use super::store::{RemoteStore, StoreError};
 use crate::index::{ABORTED_SIZE, AbortedTransaction, Entry, OffsetEntry, TimeEntry};
-use crate::leader_epochs::Epochs;
-use crate::producers::Producers;
+use crate::leader_epochs::LeaderEpochCache;
+use crate::producers::ProducerStateManager;
 use crate::scan::BatchInfo;
 
 const MAGIC: &[u8; 4] = b"OTC1";
@@ -35,7 +35,7 @@ pub struct SegmentIndexes {
     /// The producer state after the segment's last record.
     pub(super) snapshot: Bytes,
     /// The log's leader epochs up to the segment's end.
-    pub(super) epochs: Epochs,
+    pub(super) epochs: LeaderEpochCache,
     /// The aborted transactions whose marker is in the segment.
     pub(super) aborted: Vec<AbortedTransaction>,
     /// The first offset of the oldest transaction that is open at the segment's end.
@@ -76,7 +76,7 @@ impl SegmentIndexes {
             false => Some(checksums(bytes, trailer, manifest_bytes, segment.size.div_ceil(chunk_size))?),
         };
         let [offsets, times, snapshot, epochs, aborted] = sections.map(|range| bytes.slice(range));
-        let producers = Producers::from_snapshot(snapshot.clone(), segment.end, 0, i64::MAX)
+        let producers = ProducerStateManager::from_snapshot(snapshot.clone(), segment.end, 0, i64::MAX)
             .map_err(|error| format!("the producer snapshot: {error}"))?;
         let decoded = AbortedTransaction::decode_all(aborted.to_vec());
         let is_inside = |one: &AbortedTransaction| {
@@ -91,7 +91,7 @@ impl SegmentIndexes {
             offsets,
             times,
             snapshot,
-            epochs: Epochs::parse(&epochs).ok_or("the leader epochs are corrupt")?,
+            epochs: LeaderEpochCache::parse(&epochs).ok_or("the leader epochs are corrupt")?,
             aborted: decoded,
             first_open: producers.first_unstable_offset(),
             checksums,

@@ -11,7 +11,7 @@ use base::ids::{LeaderEpoch, Offset};
 use base::uuid::Uuid;
 
 use super::segment::RemoteSegment;
-use crate::leader_epochs::{EpochStart, Epochs};
+use crate::leader_epochs::{EpochStart, LeaderEpochCache};
 use crate::read::LogReader;
 
 /// The completely uploaded segments of a partition.
@@ -23,7 +23,7 @@ pub struct RemoteLog {
 /// A log's leader epoch lineage and log end offset.
 #[derive(Clone, Debug)]
 pub struct History {
-    epochs: Epochs,
+    epochs: LeaderEpochCache,
     log_end: Offset,
 }
 
@@ -49,7 +49,7 @@ impl LogReader {
 }
 
 impl History {
-    pub(super) fn new(epochs: Epochs, log_end: Offset) -> Self {
+    pub(super) fn new(epochs: LeaderEpochCache, log_end: Offset) -> Self {
         Self { epochs, log_end }
     }
 
@@ -60,7 +60,7 @@ impl History {
         Self { epochs, log_end: offsets.end }
     }
 
-    pub(super) fn epochs(&self) -> &Epochs {
+    pub(super) fn epochs(&self) -> &LeaderEpochCache {
         &self.epochs
     }
 

@@ -22,8 +22,8 @@ use super::segment::{ObjectKind, RemotePartition, RemoteSegment};
 use super::store::{RemoteStore, StoreError};
 use super::upload::{Indexer, check_crc};
 use crate::index::AbortedTransaction;
-use crate::leader_epochs::Epochs;
-use crate::producers::{Marker, Producers};
+use crate::leader_epochs::LeaderEpochCache;
+use crate::producers::{Marker, ProducerStateManager};
 use crate::recover::apply_batch;
 use crate::scan::BatchInfo;
 
@@ -49,8 +49,8 @@ pub enum OpenTransactions {
 
 /// The state of a log that a segment's indexes store.
 struct Replay {
-    producers: Producers,
-    epochs: Epochs,
+    producers: ProducerStateManager,
+    epochs: LeaderEpochCache,
     aborted: Vec<AbortedTransaction>,
 }
 
@@ -59,13 +59,13 @@ impl Replay {
     fn after(previous: Option<&SegmentIndexes>, start: Offset) -> Self {
         let Some(previous) = previous else {
             return Self {
-                producers: Producers::starting_at(start),
-                epochs: Epochs::default(),
+                producers: ProducerStateManager::starting_at(start),
+                epochs: LeaderEpochCache::default(),
                 aborted: Vec::new(),
             };
         };
         let end = previous.segment().end;
-        let producers = Producers::from_snapshot(previous.snapshot.clone(), end, 0, i64::MAX)
+        let producers = ProducerStateManager::from_snapshot(previous.snapshot.clone(), end, 0, i64::MAX)
             .expect("parsing the indexes has checked it");
         let mut epochs = previous.epochs.clone();
         epochs.truncate_from_end(end);

@@ -21,9 +21,9 @@ use super::lineage::History;
 use crate::disk::OpenMode;
 use crate::error::{Error, IoContext};
 use crate::file_names::FileKind;
-use crate::leader_epochs::Epochs;
+use crate::leader_epochs::LeaderEpochCache;
 use crate::log::Log;
-use crate::producers::{Producers, snapshot};
+use crate::producers::{ProducerStateManager, snapshot};
 use crate::read::LogReader;
 use crate::recover::load_producers;
 
@@ -71,7 +71,7 @@ pub struct RemoteStart {
     pub log_start: Offset,
     /// The local log start offset.
     pub offset: Offset,
-    epochs: Epochs,
+    epochs: LeaderEpochCache,
     snapshot: Bytes,
 }
 
@@ -242,7 +242,7 @@ impl Log {
 
     fn try_start_after(&mut self, start: &RemoteStart, is_committed: bool, now: Now) -> Result<(), Error> {
         let RemoteStart { log_start, offset, .. } = *start;
-        let producers = Producers::from_snapshot(
+        let producers = ProducerStateManager::from_snapshot(
             start.snapshot.clone(),
             offset,
             now.wall.0,

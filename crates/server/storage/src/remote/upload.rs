@@ -19,7 +19,7 @@ use super::segment::{RemotePartition, RemoteSegment};
 use super::tiered_log::LocalSegment;
 use crate::error::Error;
 use crate::index::{Entry, OffsetEntry, TimeEntry};
-use crate::leader_epochs::{EpochStart, Epochs};
+use crate::leader_epochs::{EpochStart, LeaderEpochCache};
 use crate::read::LogReader;
 use crate::scan::{BatchInfo, is_crc_valid};
 use crate::segment::Segment;
@@ -33,7 +33,7 @@ pub struct SegmentUpload {
     segment: Arc<RemoteSegment>,
     chunk_size: u64,
     snapshot: Vec<u8>,
-    epochs: Epochs,
+    epochs: LeaderEpochCache,
     aborted: Vec<u8>,
     /// The bytes that were returned so far.
     returned: u64,

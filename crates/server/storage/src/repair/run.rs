@@ -12,7 +12,7 @@ use super::{Plan, Remedy, bases, partition_of};
 use crate::checkpoint::{self, FIRST_DIRTY, HIGH_WATERMARKS, LOG_STARTS, Offsets, RECOVERY_POINTS};
 use crate::clean_shutdown;
 use crate::directory::{FileKind, TopicPartition};
-use crate::disk::keeping::KeepingDisk;
+use crate::disk::backup::BackupDisk;
 use crate::disk::{Disk, OpenMode, read_file, remove_if_there, replace_file, sync_parent};
 use crate::error::{Error, IoContext};
 use crate::log::{Checkpoint, Log, LogSpec, Recovery};
@@ -42,7 +42,7 @@ pub fn repair(
     if plan.to_repair() == 0 {
         return Ok(Repaired::default());
     }
-    let backup_disk = KeepingDisk::new(disk, dir, kept);
+    let backup_disk = BackupDisk::new(disk, dir, kept);
     let mut repair =
         Repair { disk: backup_disk.clone(), dir, now, moved_away: BTreeSet::new(), lost: Vec::new() };
     let marker_path = dir.join(clean_shutdown::FILE_NAME);
@@ -79,7 +79,7 @@ pub fn repair(
 }
 
 struct Repair<'a> {
-    disk: KeepingDisk,
+    disk: BackupDisk,
     dir: &'a Path,
     now: Now,
     /// Partitions that were moved to the backup directory.

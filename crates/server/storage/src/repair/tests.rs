@@ -198,7 +198,7 @@ fn a_linked_directory_is_set_aside_or_deleted_as_a_link() {
     for link in ["foreign/link", "link", "t-0"] {
         std::os::unix::fs::symlink(&target, data.join(link)).unwrap();
     }
-    let disk = crate::disk::backup::KeepingDisk::new(std::sync::Arc::new(OsDisk), &data, &kept);
+    let disk = crate::disk::backup::BackupDisk::new(std::sync::Arc::new(OsDisk), &data, &kept);
     ["foreign", "link"].into_iter().for_each(|name| disk.set_aside(&data.join(name)).unwrap());
     assert_eq!(OsDisk.list(&target).unwrap().len(), 1);
     crate::disk::remove_dir_with_files(&OsDisk, &data.join("t-0")).unwrap();

@@ -16,7 +16,9 @@ use wire::compress::CompressionType;
 use wire::control::{ControlRecordType, EndTxnMarker};
 
 use super::*;
-use crate::compaction::{CleanError, CleanMemory, CleanRound, CleanStats, CleanedSegment, Pace, dirtiest};
+use crate::compaction::{
+    CleanError, CleanMemory, CleanRound, CleanStats, CleanedSegment, Throttler, dirtiest,
+};
 use crate::config::CleanupPolicy;
 
 mod crashes;
@@ -29,8 +31,8 @@ pub(super) const MEMORY: CleanMemory = CleanMemory { map_bytes: 1 << 20, load_fa
 /// Never throttles or aborts.
 pub(super) struct Unthrottled;
 
-impl Pace for Unthrottled {
-    fn go_on(&mut self, _: usize) -> bool {
+impl Throttler for Unthrottled {
+    fn throttle(&mut self, _: usize) -> bool {
         true
     }
 }

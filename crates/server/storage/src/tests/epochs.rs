@@ -3,7 +3,7 @@
 use super::*;
 use crate::disk::memory::Crash;
 use crate::disk::read_file;
-use crate::leader_epochs::{Epochs, FILE_NAME};
+use crate::leader_epochs::{FILE_NAME, LeaderEpochCache};
 
 fn fill(log: &mut Log, epoch: i32, batches: usize) {
     for _ in 0..batches {
@@ -40,7 +40,7 @@ fn epochs_survive_any_crash_before_their_checkpoint() {
     {
         let disk = disk();
         let mut log = Log::create(spec(disk.shared(), small_config()), now(0)).unwrap();
-        let mut flushed_epochs = Epochs::default();
+        let mut flushed_epochs = LeaderEpochCache::default();
         for (place, (epoch, batches)) in EPOCHS.into_iter().enumerate() {
             fill(&mut log, epoch, batches);
             if place < flushed {

@@ -13,7 +13,7 @@ use crate::disk::{Disk, read_file};
 use crate::epochs::{self, EpochStart};
 use crate::error::{Error, IoContext};
 use crate::partition_metadata;
-use crate::producers::Producers;
+use crate::producers::ProducerStateManager;
 use crate::scan::BatchInfo;
 
 /// The clean shutdown marker and checkpoint entries, which determine what recovery would trust.
@@ -53,7 +53,7 @@ pub(super) fn verify(
 ) -> Result<VerifiedPartition, Error> {
     report.partitions += 1;
     let files = files(disk, dir, decompressors, report)?;
-    let epochs = Epochs::read(disk, dir, report)?;
+    let epochs = LeaderEpochCache::read(disk, dir, report)?;
     if files.segments.is_empty() {
         // The directory is created first, so a crash can leave it empty.
         let had_any = hints.clean || hints.recovery_point.is_some() || !epochs.starts.is_empty();
@@ -131,7 +131,7 @@ fn segments(
     dir: &Path,
     files: &PartitionFiles,
     hints: RecoveryHints,
-    epochs: &Epochs,
+    epochs: &LeaderEpochCache,
     decompressors: &mut Decompressors,
     report: &mut Report,
 ) -> Result<Option<Offset>, Error> {
@@ -174,7 +174,7 @@ fn snapshot(
     let path = FileKind::ProducerSnapshot.path(dir, at);
     let Some(bytes) = read_file(disk, &path).context("read", &path)? else { return Ok(()) };
     let severity = Severity::wrong_if(hints.clean);
-    match Producers::from_snapshot(bytes.into(), at, 0, i64::MAX) {
+    match ProducerStateManager::from_snapshot(bytes.into(), at, 0, i64::MAX) {
         Err(reason) => report.add(Fault::Derived, severity, &path, None, reason.to_string()),
         Ok(producers) => {
             let last = |(id, entry): (_, &crate::producers::ProducerEntry)| {
@@ -215,12 +215,12 @@ fn topic_id(
 }
 
 /// The leader epoch checkpoint's entries, which may be out of order.
-struct Epochs {
+struct LeaderEpochCache {
     starts: Vec<EpochStart>,
     readable: bool,
 }
 
-impl Epochs {
+impl LeaderEpochCache {
     fn read(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<Self, Error> {
         let path = dir.join(epochs::FILE_NAME);
         let starts = match epochs::read_entries(disk, &path) {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use base::ids::LeaderEpoch;
 use base::time::WallTime;
-use machine::{Hard, Stamp};
+use machine::{ReplicatedState, Stamp};
 use metadata::image::Image;
 use metadata::state::State;
 use protocol::metadata_record::MetadataRecord;

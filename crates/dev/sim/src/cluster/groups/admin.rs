@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use base::time::{MonoTime, Now};
-use groups::Verb;
+use groups::GroupRequest;
 use protocol::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -67,9 +67,9 @@ impl Client for Admin {
                 let topic = OffsetDeleteRequestTopic { name: topic, partitions };
                 let (group_id, topics) = (group, vec![topic]);
                 let request = OffsetDeleteRequest { group_id, topics };
-                io.ask(0, Question::Decide(Verb::OffsetDelete(request)))
+                io.ask(0, Question::Decide(GroupRequest::OffsetDelete(request)))
             }
-            _ => io.ask(2, Question::Decide(Verb::DeleteGroups(vec![group]))),
+            _ => io.ask(2, Question::Decide(GroupRequest::DeleteGroups(vec![group]))),
         };
         self.open.insert(call);
     }

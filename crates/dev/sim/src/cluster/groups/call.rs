@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::time::MonoTime;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use metadata::image::Image;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 
@@ -53,7 +53,7 @@ pub(super) enum Incarnation {
 #[derive(Clone, Debug)]
 pub(super) enum Question {
     /// A request that the coordinator's state machine handles.
-    Decide(Verb),
+    Decide(GroupRequest),
     /// OffsetFetch without `RequireStable`, which reads the committed state.
     Read(OffsetFetchRequestGroup),
 }
@@ -62,43 +62,43 @@ impl Question {
     /// Returns the request's group id. No simulated client sends a request for several groups.
     pub(super) fn group(&self) -> &str {
         match self {
-            Self::Read(request) | Self::Decide(Verb::OffsetFetch(request)) => &request.group_id,
-            Self::Decide(Verb::JoinGroup(request)) => &request.group_id,
-            Self::Decide(Verb::SyncGroup(request)) => &request.group_id,
-            Self::Decide(Verb::Heartbeat(request)) => &request.group_id,
-            Self::Decide(Verb::LeaveGroup(request)) => &request.group_id,
-            Self::Decide(Verb::ConsumerGroupHeartbeat(request) | Verb::RestrictedHeartbeat(request, _)) => {
-                &request.group_id
-            }
-            Self::Decide(Verb::OffsetCommit(request)) => &request.group_id,
-            Self::Decide(Verb::OffsetDelete(request)) => &request.group_id,
-            Self::Decide(Verb::DeleteGroups(groups)) => groups.first().map_or("", String::as_str),
-            Self::Decide(Verb::TxnOffsetCommit(_, request)) => &request.group_id,
-            Self::Decide(Verb::Share(group, _)) => group,
-            Self::Decide(Verb::StreamsGroupHeartbeat(request)) => &request.group_id,
-            Self::Decide(Verb::EndTransaction(_) | Verb::Surroundings { .. }) => "",
+            Self::Read(request) | Self::Decide(GroupRequest::OffsetFetch(request)) => &request.group_id,
+            Self::Decide(GroupRequest::JoinGroup(request)) => &request.group_id,
+            Self::Decide(GroupRequest::SyncGroup(request)) => &request.group_id,
+            Self::Decide(GroupRequest::Heartbeat(request)) => &request.group_id,
+            Self::Decide(GroupRequest::LeaveGroup(request)) => &request.group_id,
+            Self::Decide(
+                GroupRequest::ConsumerGroupHeartbeat(request) | GroupRequest::RestrictedHeartbeat(request, _),
+            ) => &request.group_id,
+            Self::Decide(GroupRequest::OffsetCommit(request)) => &request.group_id,
+            Self::Decide(GroupRequest::OffsetDelete(request)) => &request.group_id,
+            Self::Decide(GroupRequest::DeleteGroups(groups)) => groups.first().map_or("", String::as_str),
+            Self::Decide(GroupRequest::TxnOffsetCommit(_, request)) => &request.group_id,
+            Self::Decide(GroupRequest::Share(group, _)) => group,
+            Self::Decide(GroupRequest::StreamsGroupHeartbeat(request)) => &request.group_id,
+            Self::Decide(GroupRequest::EndTransaction(_) | GroupRequest::UpdateContext { .. }) => "",
         }
     }
 
     /// Returns the API name.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Self::Read(_) | Self::Decide(Verb::OffsetFetch(_)) => "OffsetFetch",
-            Self::Decide(Verb::JoinGroup(_)) => "JoinGroup",
-            Self::Decide(Verb::SyncGroup(_)) => "SyncGroup",
-            Self::Decide(Verb::Heartbeat(_)) => "Heartbeat",
-            Self::Decide(Verb::LeaveGroup(_)) => "LeaveGroup",
-            Self::Decide(Verb::ConsumerGroupHeartbeat(_) | Verb::RestrictedHeartbeat(_, _)) => {
-                "ConsumerGroupHeartbeat"
-            }
-            Self::Decide(Verb::Share(..)) => "Share",
-            Self::Decide(Verb::StreamsGroupHeartbeat(_)) => "StreamsGroupHeartbeat",
-            Self::Decide(Verb::OffsetCommit(_)) => "OffsetCommit",
-            Self::Decide(Verb::OffsetDelete(_)) => "OffsetDelete",
-            Self::Decide(Verb::DeleteGroups(_)) => "DeleteGroups",
-            Self::Decide(Verb::TxnOffsetCommit(..)) => "TxnOffsetCommit",
-            Self::Decide(Verb::EndTransaction(_)) => "EndTransaction",
-            Self::Decide(Verb::Surroundings { .. }) => "Surroundings",
+            Self::Read(_) | Self::Decide(GroupRequest::OffsetFetch(_)) => "OffsetFetch",
+            Self::Decide(GroupRequest::JoinGroup(_)) => "JoinGroup",
+            Self::Decide(GroupRequest::SyncGroup(_)) => "SyncGroup",
+            Self::Decide(GroupRequest::Heartbeat(_)) => "Heartbeat",
+            Self::Decide(GroupRequest::LeaveGroup(_)) => "LeaveGroup",
+            Self::Decide(
+                GroupRequest::ConsumerGroupHeartbeat(_) | GroupRequest::RestrictedHeartbeat(_, _),
+            ) => "ConsumerGroupHeartbeat",
+            Self::Decide(GroupRequest::Share(..)) => "Share",
+            Self::Decide(GroupRequest::StreamsGroupHeartbeat(_)) => "StreamsGroupHeartbeat",
+            Self::Decide(GroupRequest::OffsetCommit(_)) => "OffsetCommit",
+            Self::Decide(GroupRequest::OffsetDelete(_)) => "OffsetDelete",
+            Self::Decide(GroupRequest::DeleteGroups(_)) => "DeleteGroups",
+            Self::Decide(GroupRequest::TxnOffsetCommit(..)) => "TxnOffsetCommit",
+            Self::Decide(GroupRequest::EndTransaction(_)) => "EndTransaction",
+            Self::Decide(GroupRequest::UpdateContext { .. }) => "UpdateContext",
         }
     }
 }
@@ -106,7 +106,7 @@ impl Question {
 impl fmt::Display for Question {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Decide(verb) => write!(f, "{verb:?}"),
+            Self::Decide(body) => write!(f, "{body:?}"),
             Self::Read(request) => write!(f, "Read({request:?})"),
         }
     }

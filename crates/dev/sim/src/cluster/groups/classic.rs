@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::error_code::ErrorCode;
 use base::time::{MonoTime, Now};
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -197,7 +197,7 @@ impl ClassicMember {
         };
         self.assigned.clear();
         self.claim(io);
-        let call = io.ask(self.versions.join, Question::Decide(Verb::JoinGroup(request)));
+        let call = io.ask(self.versions.join, Question::Decide(GroupRequest::JoinGroup(request)));
         self.joining_since.get_or_insert(io.now.mono);
         self.state = State::Joining(call);
     }
@@ -238,7 +238,7 @@ impl ClassicMember {
             protocol_name: self.protocol.clone().filter(|_| is_named),
             assignments,
         };
-        let call = io.ask(self.versions.sync, Question::Decide(Verb::SyncGroup(request)));
+        let call = io.ask(self.versions.sync, Question::Decide(GroupRequest::SyncGroup(request)));
         self.state = State::Syncing(call);
     }
 
@@ -336,7 +336,7 @@ impl ClassicMember {
                 member_id: self.member_id.clone(),
                 group_instance_id: self.instance.clone(),
             };
-            let question = Question::Decide(Verb::Heartbeat(request));
+            let question = Question::Decide(GroupRequest::Heartbeat(request));
             self.heartbeat = Some((io.ask(self.versions.heartbeat, question), io.now.mono));
         }
         if io.random.chance(1, 2) {
@@ -364,7 +364,8 @@ impl ClassicMember {
             _ => request.member_id = identity.member_id,
         }
         self.forget_generation(io);
-        self.state = State::Leaving(io.ask(self.versions.leave, Question::Decide(Verb::LeaveGroup(request))));
+        self.state =
+            State::Leaving(io.ask(self.versions.leave, Question::Decide(GroupRequest::LeaveGroup(request))));
     }
 
     /// Reports the partitions that it consumes, and until when it may: no generation can start without it

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use base::error_code::ErrorCode;
 use base::time::{MonoTime, Now};
 use base::uuid::Uuid;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use metadata::image::Image;
 use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
@@ -190,7 +190,7 @@ impl ConsumerMember {
             topic_partitions: owned.as_ref().map(by_topic),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let call = io.ask(1, Question::Decide(Verb::ConsumerGroupHeartbeat(request)));
+        let call = io.ask(1, Question::Decide(GroupRequest::ConsumerGroupHeartbeat(request)));
         self.open = Some(Heartbeat { call, sent_at: io.now.mono, subscriptions: self.subscriptions, owned });
         self.claim(io);
         self.state = State::Lives(io.within_ms(self.session_timeout_ms / 3));
@@ -206,7 +206,7 @@ impl ConsumerMember {
             instance_id: self.instance.clone(),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let call = io.ask(1, Question::Decide(Verb::ConsumerGroupHeartbeat(request)));
+        let call = io.ask(1, Question::Decide(GroupRequest::ConsumerGroupHeartbeat(request)));
         self.open =
             Some(Heartbeat { call, sent_at: io.now.mono, subscriptions: self.subscriptions, owned: None });
         self.state = State::Leaving(epoch);

@@ -8,7 +8,7 @@ use base::ids::Offset;
 use bytes::Bytes;
 use groups::Groups;
 use groups::consumer::ConsumerGroup;
-use machine::{Hard, Stamp};
+use machine::{ReplicatedState, Stamp};
 use protocol::group_record::GroupRecord;
 use storage::read::LogReader;
 use wire::batch::Batch;

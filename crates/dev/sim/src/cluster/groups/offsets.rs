@@ -3,7 +3,7 @@
 //! A committed value identifies its commit: the offset is unique, and the leader epoch and metadata derive
 //! from it.
 
-use groups::Verb;
+use groups::GroupRequest;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -66,7 +66,7 @@ pub(super) fn commit<'a>(
         retention_time_ms: -1,
         topics,
     };
-    io.ask(version, Question::Decide(Verb::OffsetCommit(request.into())))
+    io.ask(version, Question::Decide(GroupRequest::OffsetCommit(request.into())))
 }
 
 /// Fetches the offsets of these partitions, or all of the group's. `is_stable` sets `RequireStable`, as
@@ -94,7 +94,10 @@ pub(super) fn fetch<'a>(
         member_epoch: by.epoch,
         topics,
     };
-    let question =
-        if is_stable { Question::Decide(Verb::OffsetFetch(request)) } else { Question::Read(request) };
+    let question = if is_stable {
+        Question::Decide(GroupRequest::OffsetFetch(request))
+    } else {
+        Question::Read(request)
+    };
     io.ask(9, question)
 }

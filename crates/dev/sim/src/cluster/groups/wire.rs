@@ -2,7 +2,7 @@
 
 use base::error_code::ErrorCode;
 use bytes::Bytes;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use protocol::request::{Request, Response, decode_response_header};
@@ -26,15 +26,17 @@ pub(super) fn request(question: &Question) -> Request {
     };
     match question.clone() {
         Question::Read(group) => fetch(group, false),
-        Question::Decide(Verb::OffsetFetch(group)) => fetch(group, true),
-        Question::Decide(Verb::JoinGroup(request)) => Request::JoinGroup(request),
-        Question::Decide(Verb::SyncGroup(request)) => Request::SyncGroup(request),
-        Question::Decide(Verb::Heartbeat(request)) => Request::Heartbeat(request),
-        Question::Decide(Verb::LeaveGroup(request)) => Request::LeaveGroup(request),
-        Question::Decide(Verb::ConsumerGroupHeartbeat(request)) => Request::ConsumerGroupHeartbeat(request),
-        Question::Decide(Verb::OffsetCommit(request)) => Request::OffsetCommit((*request).clone()),
-        Question::Decide(Verb::OffsetDelete(request)) => Request::OffsetDelete(request),
-        Question::Decide(Verb::DeleteGroups(groups_names)) => {
+        Question::Decide(GroupRequest::OffsetFetch(group)) => fetch(group, true),
+        Question::Decide(GroupRequest::JoinGroup(request)) => Request::JoinGroup(request),
+        Question::Decide(GroupRequest::SyncGroup(request)) => Request::SyncGroup(request),
+        Question::Decide(GroupRequest::Heartbeat(request)) => Request::Heartbeat(request),
+        Question::Decide(GroupRequest::LeaveGroup(request)) => Request::LeaveGroup(request),
+        Question::Decide(GroupRequest::ConsumerGroupHeartbeat(request)) => {
+            Request::ConsumerGroupHeartbeat(request)
+        }
+        Question::Decide(GroupRequest::OffsetCommit(request)) => Request::OffsetCommit((*request).clone()),
+        Question::Decide(GroupRequest::OffsetDelete(request)) => Request::OffsetDelete(request),
+        Question::Decide(GroupRequest::DeleteGroups(groups_names)) => {
             Request::DeleteGroups(DeleteGroupsRequest { groups_names })
         }
         Question::Decide(other) => unreachable!("no simulated client sends {other:?}"),

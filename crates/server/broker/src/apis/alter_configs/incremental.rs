@@ -1,7 +1,7 @@
 //! IncrementalAlterConfigs (44).
 
 use base::refusal::told;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequestBody};
 use metadata::image::ResourceType;
 use net::session::Close;
 use protocol::messages::incremental_alter_configs_request::{
@@ -25,7 +25,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if request.resources.is_empty() {
         return call.answer(&IncrementalAlterConfigsResponse { responses: rows, ..Default::default() });
     }
-    call.decide(ControllerVerb::IncrementalAlterConfigs(request), move |result| {
+    call.decide(ControllerRequestBody::IncrementalAlterConfigs(request), move |result| {
         let controller_results = match result {
             Ok(ControllerReply::IncrementalAlterConfigs(response)) => Ok(response.responses),
             Ok(other) => return Err(other),

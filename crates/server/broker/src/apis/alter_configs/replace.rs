@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use base::refusal::told;
-use metadata::controller::{ControllerReply, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequestBody};
 use metadata::image::ResourceType;
 use net::session::Close;
 use protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfigsResource};
@@ -22,7 +22,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if request.resources.is_empty() {
         return call.answer(&AlterConfigsResponse { responses: rows, ..Default::default() });
     }
-    call.decide(ControllerVerb::AlterConfigs(request), move |result| {
+    call.decide(ControllerRequestBody::AlterConfigs(request), move |result| {
         let controller_results = match result {
             Ok(ControllerReply::AlterConfigs(response)) => Ok(response.responses),
             Ok(other) => return Err(other),

@@ -37,16 +37,14 @@ pub enum Follow {
         log_start: Offset,
     },
     /// Truncate to where the log diverges from the leader's, given the response's diverging epoch (KIP-595).
-    #[doc(alias = "Truncate")]
-    Cut {
+    Truncate {
         /// The last epoch that the two logs may have in common.
         epoch: LeaderEpoch,
         /// The end offset of that epoch in the leader's log.
         end: Offset,
     },
     /// Truncate to this offset, regardless of epochs.
-    #[doc(alias = "TruncateTo")]
-    CutAt(Offset),
+    TruncateTo(Offset),
     /// Delete the whole log and restart it at this offset.
     BeginAt(Offset),
     /// Delete the local log and restart it after a remote segment.
@@ -59,7 +57,7 @@ pub enum Followed {
     /// The batches, if any, were appended.
     Appended,
     /// The log was truncated or restarted. The checkpoints must be written before anything is appended.
-    Cut,
+    Truncated,
     /// The response was not applied: the leader epoch is stale, the log rejected the batches, or the disk is
     /// full or offline.
     Refused,
@@ -78,14 +76,14 @@ impl HostedReplica {
         now: Now,
         effects: &mut Effects,
     ) {
-        if self.standing.leads() || self.standing.epoch != epoch || self.log.is_offline() {
+        if self.leader_and_isr.leads() || self.leader_and_isr.epoch != epoch || self.log.is_offline() {
             return on_followed(Followed::Refused);
         }
         let followed = match follow {
             Follow::Append { batches, high_watermark, log_start } => {
                 self.replicate(batches, high_watermark, log_start, now)
             }
-            Follow::Cut { epoch, end } => {
+            Follow::Truncate { epoch, end } => {
                 let to = match self.shared.reader().end_offset_for_epoch(epoch) {
                     Some((own, own_end)) if own == epoch => own_end.min(end),
                     Some((_, own_end)) => own_end,
@@ -93,16 +91,16 @@ impl HostedReplica {
                 };
                 self.truncate(to, now)
             }
-            Follow::CutAt(offset) => self.truncate(offset, now),
+            Follow::TruncateTo(offset) => self.truncate(offset, now),
             Follow::BeginAt(offset) => self
                 .with_lowered_extent(offset, now, |this| this.log.truncate_fully_and_start_at(offset, now))
-                .map(|()| Followed::Cut),
+                .map(|()| Followed::Truncated),
             Follow::BeginAfterRemote(start) => {
                 tracing::info!(partition = %self.shared.name(), offset = %start.offset, "continuing after the remote segments");
                 self.with_lowered_extent(Offset::ZERO, now, |this| {
                     this.log.start_after_remote(&start, true, now)
                 })
-                .map(|()| Followed::Cut)
+                .map(|()| Followed::Truncated)
             }
         };
         match followed {
@@ -136,7 +134,7 @@ impl HostedReplica {
         let is_moved = has_space && self.log.begin_with(&batches, now)?;
         if has_space
             && !batches.is_empty()
-            && let Err(refusal) = self.log.stage_replicated(now, self.standing.epoch, batches)
+            && let Err(refusal) = self.log.stage_replicated(now, self.leader_and_isr.epoch, batches)
         {
             let partition = self.log.topic_partition();
             tracing::error!(%partition, reason = refusal.reason, message = ?refusal.message, "rejected the batches fetched from the leader");
@@ -158,7 +156,7 @@ impl HostedReplica {
         }
         Ok(match (has_space, is_moved) {
             (false, _) => Followed::Refused,
-            (true, true) => Followed::Cut,
+            (true, true) => Followed::Truncated,
             (true, false) => Followed::Appended,
         })
     }
@@ -179,7 +177,7 @@ impl HostedReplica {
         if offset.max(self.ends().log_start) >= high_watermark {
             tracing::info!(%partition, %offset, "truncating uncommitted records");
             self.with_lowered_extent(Offset::ZERO, now, |this| this.log.truncate_to(offset, now))?;
-            return Ok(Followed::Cut);
+            return Ok(Followed::Truncated);
         }
         if !self.dir.has_spare(self.log.quarantine_copy_bytes(offset)) {
             tracing::error!(%partition, %offset, "cannot truncate committed records: no disk space to quarantine them");
@@ -189,7 +187,7 @@ impl HostedReplica {
             .with_lowered_extent(Offset::ZERO, now, |this| this.log.quarantine_and_truncate(offset, now))?;
         tracing::error!(%partition, %offset, %high_watermark, quarantine = %dir.display(), "truncated below the high watermark; the records are quarantined");
         self.dir.has_quarantined.store(true, Ordering::Release);
-        Ok(Followed::Cut)
+        Ok(Followed::Truncated)
     }
 
     /// Notifies the replica fetcher, once the log is as durable as its next fetch offset will claim.

@@ -37,12 +37,12 @@ impl HostedReplica {
     /// Returns the high watermark candidate: the minimum of `own` and the fetch offsets of the maximal ISR.
     /// Returns `None` if a follower's offset is unknown or the ISR is below `min.insync.replicas`.
     pub(super) fn high_watermark_candidate(&self, own: Offset) -> Option<Offset> {
-        let Role::Leader { in_sync, .. } = &self.standing.role else { return None };
+        let Role::Leader { in_sync, .. } = &self.leader_and_isr.role else { return None };
         if in_sync.is_empty() && self.proposed_isr.is_none() {
-            return (self.standing.min_in_sync <= 1).then_some(own);
+            return (self.leader_and_isr.min_in_sync <= 1).then_some(own);
         }
         let proposed_isr = self.proposed_isr.iter().flatten().filter(|node| !in_sync.contains(node));
-        let meets_min_isr = in_sync.len() + 1 >= self.standing.min_in_sync;
+        let meets_min_isr = in_sync.len() + 1 >= self.leader_and_isr.min_in_sync;
         meets_min_isr
             .then(|| self.followers.committed(own, in_sync.iter().chain(proposed_isr).copied()))
             .flatten()
@@ -54,7 +54,7 @@ impl HostedReplica {
         let ends = self.log.ends();
         let since = self.shared.waiting_since().filter(|_| ends.high_watermark == before).unwrap_or(now.mono);
         self.shared.set_waiting_since(
-            (self.standing.leads() && ends.high_watermark < ends.log_end).then_some(since),
+            (self.leader_and_isr.leads() && ends.high_watermark < ends.log_end).then_some(since),
         );
     }
 }

@@ -9,7 +9,7 @@
 //! - Retention, compaction and truncation lower the entry before they shrink the log, and write it again
 //!   afterwards, so that a crash in between does not look like data loss. The exception is an empty follower
 //!   log that restarts at a lower offset (`Log::begin_with`): its entry is lowered only afterwards. When a
-//!   replica is deleted, `Hosting::delete_log` empties its entry first.
+//!   replica is deleted, `ReplicaManager::delete_log` empties its entry first.
 //!
 //! The `ottla` test `a_leader_with_a_shortened_segment_is_not_elected` checks only that a loss is detected.
 
@@ -50,7 +50,7 @@ impl HostedReplica {
 
     pub(super) fn record_extent(&mut self, now: Now) -> Result<(), Error> {
         // A sole replica has no better copy to defer to, so its appends skip this write.
-        if matches!(&self.standing.role, Role::Leader { replicas, .. } if replicas.is_empty()) {
+        if matches!(&self.leader_and_isr.role, Role::Leader { replicas, .. } if replicas.is_empty()) {
             self.recorded.segments = 0;
             return self.write_extent(Extent::EMPTY);
         }

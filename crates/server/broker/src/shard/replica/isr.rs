@@ -31,8 +31,8 @@ impl HostedReplica {
         fetched: Fetched,
         now: Now,
     ) {
-        let Role::Leader { replicas, .. } = &self.standing.role else { return };
-        if leader_epoch == self.standing.epoch && replicas.contains(&fetched.node) {
+        let Role::Leader { replicas, .. } = &self.leader_and_isr.role else { return };
+        if leader_epoch == self.leader_and_isr.epoch && replicas.contains(&fetched.node) {
             let log_end = self.ends().log_end;
             if fetched.offset < log_end && self.followers.fetch_offset(fetched.node) == Some(fetched.offset) {
                 self.on_repeated_fetch(fetched.node, fetched.offset, now);
@@ -78,7 +78,7 @@ impl HostedReplica {
     /// Like [`HostedReplica::maybe_expand_isr`], but skips followers that the controller rejected. Two of
     /// them would otherwise be proposed alternately without a backoff.
     fn expand_isr_without_rejected(&mut self) {
-        let Role::Leader { in_sync, replicas } = &self.standing.role else { return };
+        let Role::Leader { in_sync, replicas } = &self.leader_and_isr.role else { return };
         if self.proposed_isr.is_some() || in_sync.len() == replicas.len() {
             return;
         }
@@ -87,7 +87,11 @@ impl HostedReplica {
             !in_sync.contains(node)
                 && !self.rejected_members.contains(node)
                 && self.followers.may_join(**node, committed)
-                && self.in_sync.is_eligible(self.shared.replica(), **node, self.followers.epoch_of(**node))
+                && self.alter_partition_manager.is_eligible(
+                    self.shared.replica(),
+                    **node,
+                    self.followers.epoch_of(**node),
+                )
         };
         let joining: Vec<NodeId> = replicas.iter().filter(may_join).copied().collect();
         if !joining.is_empty() {
@@ -98,7 +102,7 @@ impl HostedReplica {
     /// Proposes removing the followers that have lagged for longer than `lag_ms`. If there are none, retries
     /// rejected expansions, because a caught-up follower of an idle partition triggers no new attempt.
     pub(in crate::shard) fn maybe_shrink_isr(&mut self, lag_ms: i64, now: Now) {
-        let Role::Leader { in_sync, .. } = &self.standing.role else { return };
+        let Role::Leader { in_sync, .. } = &self.leader_and_isr.role else { return };
         if self.proposed_isr.is_some() {
             return;
         }
@@ -121,7 +125,7 @@ impl HostedReplica {
         deadline: MonoTime,
         callback: OnLogStart,
     ) {
-        if !self.standing.leads() {
+        if !self.leader_and_isr.leads() {
             return callback(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
         self.log_start_waiters.push((log_start, deadline, callback));
@@ -131,7 +135,7 @@ impl HostedReplica {
         if self.log_start_waiters.is_empty() {
             return;
         }
-        let Role::Leader { in_sync, .. } = &self.standing.role else { return };
+        let Role::Leader { in_sync, .. } = &self.leader_and_isr.role else { return };
         let followers = &self.followers;
         let is_done = |log_start| in_sync.iter().all(|node| followers.begins_at(*node, log_start));
         let is_finished = |(log_start, deadline, _): &mut (Offset, MonoTime, OnLogStart)| {
@@ -144,13 +148,13 @@ impl HostedReplica {
     }
 
     fn propose_isr(&mut self, in_sync: Vec<NodeId>) {
-        assert!(self.standing.leads(), "only a leader proposes an ISR");
+        assert!(self.leader_and_isr.leads(), "only a leader proposes an ISR");
         assert!(self.proposed_isr.is_none(), "at most one ISR change is proposed at a time");
         let epochs = in_sync.iter().map(|node| (*node, self.followers.epoch_of(*node))).collect();
-        self.in_sync.ask(InSyncChange {
+        self.alter_partition_manager.ask(InSyncChange {
             replica: self.shared.replica(),
-            leader_epoch: self.standing.epoch,
-            partition_epoch: self.standing.partition_epoch,
+            leader_epoch: self.leader_and_isr.epoch,
+            partition_epoch: self.leader_and_isr.partition_epoch,
             others: epochs,
         });
         self.proposed_isr = Some(in_sync);
@@ -159,7 +163,7 @@ impl HostedReplica {
     /// Handles the rejection of the ISR that was proposed in this partition epoch. Other followers may have
     /// caught up since.
     pub(in crate::shard) fn on_isr_rejected(&mut self, partition_epoch: i32) {
-        if self.standing.partition_epoch == partition_epoch
+        if self.leader_and_isr.partition_epoch == partition_epoch
             && let Some(rejected_members) = self.proposed_isr.take()
         {
             self.rejected_members.extend(rejected_members);

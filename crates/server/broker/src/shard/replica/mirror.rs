@@ -82,7 +82,7 @@ impl HostedReplica {
         now: Now,
         effects: &mut Effects,
     ) -> Result<Mirrored, MirrorError> {
-        if !self.write_state().admits_mirror() || self.standing.epoch != epoch {
+        if !self.write_state().admits_mirror() || self.leader_and_isr.epoch != epoch {
             return Err(MirrorError::NotLeader);
         }
         let is_cut = match op {
@@ -94,7 +94,7 @@ impl HostedReplica {
         if let Err(MirrorError::Storage(error)) = &is_cut {
             self.fail(error, effects);
         }
-        let (end, Role::Leader { replicas, .. }) = (self.log.staged_end(), &self.standing.role) else {
+        let (end, Role::Leader { replicas, .. }) = (self.log.staged_end(), &self.leader_and_isr.role) else {
             unreachable!("it leads")
         };
         Ok(Mirrored {
@@ -155,7 +155,7 @@ impl HostedReplica {
             return Err(MirrorError::NoSpace);
         }
         let is_moved = self.log.begin_with(&batches, now)?;
-        self.stage_unchanged(LeaderEpoch(self.standing.epoch.0 - 1), batches, now)?;
+        self.stage_unchanged(LeaderEpoch(self.leader_and_isr.epoch.0 - 1), batches, now)?;
         if is_moved {
             // The copy begins inside the first batch.
             self.log.write_staged(now)?;
@@ -191,7 +191,7 @@ impl HostedReplica {
                     EndTxnMarker { coordinator_epoch: 0 },
                 );
                 let mut header = Batch::parse(&marker).expect("it was just built").header();
-                header.stamp(offset, self.standing.epoch);
+                header.stamp(offset, self.leader_and_isr.epoch);
                 markers.extend_from_slice(header.as_bytes());
                 markers.extend_from_slice(&marker[BATCH_HEADER_SIZE..]);
                 offset = offset.next();
@@ -200,7 +200,7 @@ impl HostedReplica {
         if markers.is_empty() {
             Ok(())
         } else {
-            self.stage_unchanged(self.standing.epoch, markers.into(), now)
+            self.stage_unchanged(self.leader_and_isr.epoch, markers.into(), now)
         }
     }
 }

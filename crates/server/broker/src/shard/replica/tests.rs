@@ -17,16 +17,16 @@ use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
 use super::{Follow, HostedReplica};
-use crate::alter_partition_sender::InSync;
+use crate::alter_partition_sender::AlterPartitionManager;
 use crate::log_dirs::LogDirState;
-use crate::partition::{PartitionShared, Role, Slot, Standing};
+use crate::partition::{LeaderAndIsr, PartitionShared, Role, Slot};
 use crate::shard::{Adopt, Effects};
 
 const NOW: Now = Now { mono: MonoTime(0), wall: WallTime(0) };
 const SLOT: Slot = Slot { index: 0, generation: 0 };
 
-fn standing(epoch: i32, role: Role) -> Standing {
-    Standing {
+fn leader_and_isr(epoch: i32, role: Role) -> LeaderAndIsr {
+    LeaderAndIsr {
         epoch: LeaderEpoch(epoch),
         partition_epoch: epoch,
         writer: crate::partition::Writer::Clients,
@@ -47,17 +47,17 @@ fn follower(epochs: &[i32], committed: i64) -> HostedReplica {
         config: Arc::new(LogConfig::default()),
     };
     let log = Log::create(spec, NOW).expect("an empty disk");
-    let standing = standing(9, Role::Follower);
+    let leader_and_isr = leader_and_isr(9, Role::Follower);
     let dir = Arc::new(LogDirState::new(PathBuf::from("/data"), None, false, waker.clone()));
     let (topic, index) = (TopicId(Uuid::from_u128(1)), PartitionIndex(0));
-    let shared = PartitionShared::new(topic, "t".into(), index, &standing, log.reader(), dir);
+    let shared = PartitionShared::new(topic, "t".into(), index, &leader_and_isr, log.reader(), dir);
     let adopt = Adopt {
         slot: SLOT,
         log,
         shared: Arc::new(shared),
         config: Arc::new(LogConfig::default()),
-        standing,
-        in_sync: InSync::new(waker),
+        leader_and_isr,
+        alter_partition_manager: AlterPartitionManager::new(waker),
     };
     let mut replica = HostedReplica::new(adopt, NOW);
     let batch = |(offset, epoch): (i64, &i32)| {
@@ -80,7 +80,7 @@ fn follow(replica: &mut HostedReplica, follow: Follow) {
 fn follower_truncates_to_the_diverging_epoch() {
     let check = |epochs: &[i32], (epoch, end): (i32, i64), expect: i64| {
         let mut replica = follower(epochs, 1);
-        follow(&mut replica, Follow::Cut { epoch: LeaderEpoch(epoch), end: Offset(end) });
+        follow(&mut replica, Follow::Truncate { epoch: LeaderEpoch(epoch), end: Offset(end) });
         assert_eq!(
             replica.ends().log_end,
             Offset(expect),
@@ -97,7 +97,13 @@ fn follower_truncates_to_the_diverging_epoch() {
 #[test]
 fn response_from_a_stale_leader_epoch_is_ignored() {
     let mut replica = follower(&[1, 1], 0);
-    replica.follow(LeaderEpoch(8), Follow::CutAt(Offset(1)), Box::new(|_| {}), NOW, &mut Effects::default());
+    replica.follow(
+        LeaderEpoch(8),
+        Follow::TruncateTo(Offset(1)),
+        Box::new(|_| {}),
+        NOW,
+        &mut Effects::default(),
+    );
     assert_eq!(replica.ends().log_end, Offset(2));
 }
 
@@ -110,13 +116,13 @@ fn follower_positions_are_reset_in_a_new_leader_epoch() {
         Fetched { node, epoch, offset: Offset(offset), log_start, is_alive: true }
     };
     let effects = &mut Effects::default();
-    replica.apply_leader_state(standing(10, lead()), NOW, effects);
+    replica.apply_leader_state(leader_and_isr(10, lead()), NOW, effects);
     replica.on_follower_fetch(LeaderEpoch(10), fetched(2), NOW);
     replica.settle(SLOT, NOW, effects);
     assert_eq!(replica.ends().high_watermark, Offset(2));
     // The follower may have truncated under another leader.
-    replica.apply_leader_state(standing(11, Role::Follower), NOW, effects);
-    replica.apply_leader_state(standing(12, lead()), NOW, effects);
+    replica.apply_leader_state(leader_and_isr(11, Role::Follower), NOW, effects);
+    replica.apply_leader_state(leader_and_isr(12, lead()), NOW, effects);
     assert_eq!(replica.high_watermark_candidate(Offset(3)), None);
     replica.on_follower_fetch(LeaderEpoch(10), fetched(3), NOW);
     assert_eq!(replica.high_watermark_candidate(Offset(3)), None, "it was queued in the earlier epoch");
@@ -128,7 +134,7 @@ fn follower_positions_are_reset_in_a_new_leader_epoch() {
 fn stuck_follower_is_noticed_beside_a_dead_one() {
     let mut replica = follower(&[1, 1, 1], 1);
     let role = Role::Leader { in_sync: Vec::new(), replicas: vec![NodeId(2), NodeId(3)] };
-    replica.apply_leader_state(standing(10, role), NOW, &mut Effects::default());
+    replica.apply_leader_state(leader_and_isr(10, role), NOW, &mut Effects::default());
     let mut fetch = |node: i32, offset: i64, ms: i64| {
         let (node, epoch, log_start) = (NodeId(node), BrokerEpoch(7), Offset::ZERO);
         let fetched = Fetched { node, epoch, offset: Offset(offset), log_start, is_alive: false };
@@ -155,13 +161,13 @@ fn lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed() {
         in_sync: in_sync.iter().copied().map(NodeId).collect(),
         replicas: vec![NodeId(2)],
     };
-    replica.apply_leader_state(standing(10, lead(&[2])), NOW, &mut Effects::default());
+    replica.apply_leader_state(leader_and_isr(10, lead(&[2])), NOW, &mut Effects::default());
     let later = Now { mono: MonoTime(0).plus_ms(60_000), ..NOW };
     replica.maybe_shrink_isr(30_000, later);
     assert_eq!(replica.proposed_isr.as_deref(), Some(&[][..]), "the shrink is proposed");
     assert_eq!(replica.high_watermark_candidate(Offset(3)), None);
     replica.apply_leader_state(
-        Standing { partition_epoch: 11, ..standing(10, lead(&[])) },
+        LeaderAndIsr { partition_epoch: 11, ..leader_and_isr(10, lead(&[])) },
         later,
         &mut Effects::default(),
     );

@@ -35,7 +35,7 @@ use wire::output::Output;
 
 use crate::describe::describe;
 use crate::list::list;
-use crate::request::{Reply, Verb};
+use crate::request::{GroupRequest, Reply};
 use crate::testing::Harness;
 
 /// The default configs: short timeouts, and at most four members per group.
@@ -133,7 +133,7 @@ impl ScriptRunner {
                 match words[..] {
                     ["wait", ms] => self.harness.wait_ms(ms.parse().expect("a number")),
                     ["describe"] => return vec![self.describe()],
-                    [client, verb, ..] => self.submit(client, verb, &StepOptions(words[2..].to_vec())),
+                    [client, action, ..] => self.submit(client, action, &StepOptions(words[2..].to_vec())),
                     _ => panic!("no step: {step}"),
                 }
             }
@@ -144,22 +144,23 @@ impl ScriptRunner {
 
     /// Changes `group.max.size`.
     pub(super) fn set_max_size(&mut self, max_size: i32) {
-        let mut surroundings = self.harness.shard.soft().surroundings().clone();
-        let mut config = surroundings.config.as_ref().clone();
+        let mut coordinator_context = self.harness.shard.leader_state().coordinator_context().clone();
+        let mut config = coordinator_context.config.as_ref().clone();
         config.group_max_size = max_size;
-        surroundings.config = std::sync::Arc::new(config);
+        coordinator_context.config = std::sync::Arc::new(config);
         let deleted_topics = Vec::new();
-        let ticket = self.harness.submit(0, Verb::Surroundings { now: surroundings, deleted_topics });
+        let ticket =
+            self.harness.submit(0, GroupRequest::UpdateContext { now: coordinator_context, deleted_topics });
         self.harness.take_reply(ticket);
     }
 
-    fn submit(&mut self, client: &str, verb: &str, words: &StepOptions<'_>) {
+    fn submit(&mut self, client: &str, action: &str, words: &StepOptions<'_>) {
         let group_id = words.get("group").unwrap_or("g").to_owned();
         let own_id = self.ids.get(client).cloned().unwrap_or_default();
         let member_id = words.get("id").map_or(own_id, |id| self.id_of(id));
         let generation_id = words.number("generation", self.generations.get(client).copied().unwrap_or(-1));
         let group_instance_id = words.get("instance").map(str::to_owned);
-        let (version, verb) = match verb {
+        let (version, body) = match action {
             "joins" => {
                 let request = JoinGroupRequest {
                     group_id,
@@ -171,7 +172,7 @@ impl ScriptRunner {
                     protocols: protocols(words.get("protocols").unwrap_or("range:t")),
                     ..JoinGroupRequest::default()
                 };
-                (words.version(9), Verb::JoinGroup(request))
+                (words.version(9), GroupRequest::JoinGroup(request))
             }
             "syncs" => {
                 let assignments = words.list("gives").into_iter().map(|given| {
@@ -189,11 +190,11 @@ impl ScriptRunner {
                     protocol_name: Some(words.get("protocol").unwrap_or("range").to_owned())
                         .filter(|name| name != "none"),
                 };
-                (words.version(5), Verb::SyncGroup(request))
+                (words.version(5), GroupRequest::SyncGroup(request))
             }
             "beats" => {
                 let request = HeartbeatRequest { group_id, generation_id, member_id, group_instance_id };
-                (words.version(4), Verb::Heartbeat(request))
+                (words.version(4), GroupRequest::Heartbeat(request))
             }
             "leaves" => {
                 let named = words.list("members").into_iter().map(|name| (self.id_of(name), None));
@@ -209,7 +210,7 @@ impl ScriptRunner {
                     reason: None,
                 });
                 let request = LeaveGroupRequest { group_id, member_id, members: members.collect() };
-                (words.version(5), Verb::LeaveGroup(request))
+                (words.version(5), GroupRequest::LeaveGroup(request))
             }
             "commits" => {
                 let partition = OffsetCommitRequestPartition {
@@ -230,20 +231,20 @@ impl ScriptRunner {
                     topics: vec![topic],
                     ..OffsetCommitRequest::default()
                 };
-                (words.version(9), Verb::OffsetCommit(request.into()))
+                (words.version(9), GroupRequest::OffsetCommit(request.into()))
             }
             "forgets" => {
                 let topic = OffsetDeleteRequestTopic {
                     name: words.get("topic").unwrap_or("t").to_owned(),
                     partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],
                 };
-                (0, Verb::OffsetDelete(OffsetDeleteRequest { group_id, topics: vec![topic] }))
+                (0, GroupRequest::OffsetDelete(OffsetDeleteRequest { group_id, topics: vec![topic] }))
             }
-            "deletes" => (2, Verb::DeleteGroups(vec![group_id])),
-            _ => panic!("unknown action {verb}"),
+            "deletes" => (2, GroupRequest::DeleteGroups(vec![group_id])),
+            _ => panic!("unknown action {action}"),
         };
-        let needs_id = matches!(&verb, Verb::JoinGroup(request) if request.member_id.is_empty());
-        let ticket = self.harness.submit(version, verb);
+        let needs_id = matches!(&body, GroupRequest::JoinGroup(request) if request.member_id.is_empty());
+        let ticket = self.harness.submit(version, body);
         self.senders.insert(ticket, client.to_owned());
         if needs_id {
             let prefix = words.get("instance").unwrap_or("client");
@@ -358,7 +359,7 @@ impl ScriptRunner {
         let filter = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let request = ListGroupsRequest { states_filter: filter(states), types_filter: filter(types) };
         let shard = &self.harness.shard;
-        let listed = list(shard.soft(), shard.committed(), &request).into_iter();
+        let listed = list(shard.leader_state(), shard.committed(), &request).into_iter();
         let rows = listed.map(|group| {
             format!("{} {:?} {} {}", group.group_id, group.protocol_type, group.group_state, group.group_type)
         });
@@ -367,7 +368,7 @@ impl ScriptRunner {
 
     fn describe(&self) -> String {
         let shard = &self.harness.shard;
-        let group = describe(shard.soft(), shard.committed(), "g", 6);
+        let group = describe(shard.leader_state(), shard.committed(), "g", 6);
         let members = group.members.iter().map(|member| {
             format!(" {}:{}", self.name_of(&member.member_id), text(&member.member_assignment))
         });

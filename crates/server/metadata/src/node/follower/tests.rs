@@ -6,11 +6,11 @@ use std::sync::mpsc::{Receiver, channel};
 use base::ids::NodeId;
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::request::{Request, Response};
-use quorum::{Answer, Asked, Question};
+use quorum::{InboundRequest, RaftRequest, RaftResponse};
 use storage::disk::memory::{Crash, MemoryDisk};
 
 use super::*;
-use crate::controller::{ControllerRequest, ControllerVerb};
+use crate::controller::{ControllerRequest, ControllerRequestBody};
 use crate::image::Image;
 use crate::node::tests::create;
 use crate::node::{NodeEffect, NodeSettings};
@@ -25,7 +25,7 @@ struct Follower {
     /// The number of its last request.
     asked: u64,
     /// The response to its fetch that is delayed at the leader.
-    waiting: Option<Receiver<Answer>>,
+    waiting: Option<Receiver<RaftResponse>>,
 }
 
 fn follower_settings() -> NodeSettings {
@@ -59,7 +59,7 @@ impl Follower {
     /// Fails the request in flight.
     fn fail_request(&mut self, now: Now) {
         self.waiting = None;
-        self.node.on_answer(self.asked, Err(Silence::Unknown), now).expect("it asks again");
+        self.node.on_response(self.asked, Err(RequestFailure::Unknown), now).expect("it asks again");
     }
 
     /// Fetches until the leader has no new data.
@@ -88,27 +88,24 @@ impl Follower {
                 }
                 _ => Response::Fetch(replied.to_fetch()),
             };
-            self.node.on_answer(self.asked, Ok(response), leader.now).expect("it can go on");
+            self.node.on_response(self.asked, Ok(response), leader.now).expect("it can go on");
         }
     }
 
-    fn ask(&mut self, leader: &mut Harness) -> Option<Receiver<Answer>> {
-        let Message { number, to, request } = self.node.next_question(leader.now)?;
+    fn ask(&mut self, leader: &mut Harness) -> Option<Receiver<RaftResponse>> {
+        let Message { number, to, request } = self.node.next_request(leader.now)?;
         assert_eq!(to.port, 9093);
         self.asked = number;
         let cluster_id = leader.settings.cluster_id.clone();
         let inbound = match &request {
-            Request::Fetch(request) => Asked::from_fetch(request, &cluster_id),
-            Request::FetchSnapshot(request) => Asked::from_snapshot(request, &cluster_id),
+            Request::Fetch(request) => InboundRequest::from_fetch(request, &cluster_id),
+            Request::FetchSnapshot(request) => InboundRequest::from_snapshot(request, &cluster_id),
             other => panic!("{other:?}"),
         };
         let (told, response) = channel();
-        let on_answer = Box::new(move |response| drop(told.send(response)));
+        let on_response = Box::new(move |response| drop(told.send(response)));
         let now = leader.now;
-        leader
-            .node()
-            .answer(inbound.expect("a question that can be answered"), on_answer, now)
-            .expect("a disk");
+        leader.node().respond_to(inbound.expect("a valid request"), on_response, now).expect("a disk");
         Some(response)
     }
 
@@ -252,7 +249,7 @@ fn a_broker_below_the_log_start_offset_fetches_a_snapshot() {
         leader.submit(create(&format!("t{round}"), 2));
     }
     let request = DeleteTopicsRequest { topic_names: vec!["gone".to_owned()], ..Default::default() };
-    leader.submit(ControllerRequest::internal(ControllerVerb::DeleteTopics(request)));
+    leader.submit(ControllerRequest::internal(ControllerRequestBody::DeleteTopics(request)));
     assert!(leader.node().log.ends().log_start > Offset::ZERO, "the log begins later");
 
     let before = early.node.image();
@@ -292,15 +289,15 @@ fn a_cluster_id_mismatch_is_fatal() {
     let mut leader = Harness::serving();
     let mut follower = Follower::new(leader.now);
     let Message { number, request, .. } =
-        follower.node.next_question(leader.now).expect("it looks for a leader");
+        follower.node.next_request(leader.now).expect("it looks for a leader");
     let Request::Fetch(request) = request else { panic!("a fetch") };
-    let code = Asked::from_fetch(&request, "another").expect_err("of another cluster");
+    let code = InboundRequest::from_fetch(&request, "another").expect_err("of another cluster");
     let response =
         protocol::messages::fetch_response::FetchResponse { error_code: code, ..Default::default() };
-    let replied = follower.node.on_answer(number, Ok(Response::Fetch(response)), leader.now);
+    let replied = follower.node.on_response(number, Ok(Response::Fetch(response)), leader.now);
     assert!(replied.is_err_and(|error| error.to_string().contains("another cluster")));
-    let Question::Fetch { epoch, .. } =
-        Asked::from_fetch(&request, &leader.settings.cluster_id).expect("of this one").question
+    let RaftRequest::Fetch { epoch, .. } =
+        InboundRequest::from_fetch(&request, &leader.settings.cluster_id).expect("of this one").body
     else {
         panic!("a fetch")
     };
@@ -435,7 +432,7 @@ fn a_restarted_follower_does_not_follow_a_wiped_leader() {
             let response = reply.try_recv().expect("a response");
             follower
                 .node
-                .on_answer(follower.asked, Ok(Response::Fetch(response.to_fetch())), wiped.now)
+                .on_response(follower.asked, Ok(Response::Fetch(response.to_fetch())), wiped.now)
                 .is_err()
         });
         assert!(halts, "{topics} topics");
@@ -452,7 +449,7 @@ fn a_new_broker_expects_the_leader_at_its_reported_endpoint() {
     assert_eq!(follower.node.voter_at(&endpoint), None);
     let redirect = follower.ask(&mut leader).expect("a fetch").try_recv().expect("its epoch is stale");
     let response = Ok(Response::Fetch(redirect.to_fetch()));
-    follower.node.on_answer(follower.asked, response, leader.now).expect("no fatal error");
+    follower.node.on_response(follower.asked, response, leader.now).expect("no fatal error");
     assert!(follower.node.quorum.history().voters().is_empty());
     assert_eq!(follower.node.voter_at(&endpoint), Some(leader.settings.node_id));
 }
@@ -467,7 +464,7 @@ fn a_fetch_is_delayed_until_new_records_or_its_deadline() {
         follower.fail_request(leader.now);
         response
     };
-    let has_records = |response: &Receiver<Answer>| {
+    let has_records = |response: &Receiver<RaftResponse>| {
         let content = response.try_recv().ok()?.content;
         Some(matches!(content, quorum::fetch_messages::Payload::Batches { bytes, .. } if !bytes.is_empty()))
     };

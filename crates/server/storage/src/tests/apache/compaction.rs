@@ -9,7 +9,7 @@ use wire::batch::{Attributes, Batch};
 use wire::compress::CompressionType;
 
 use super::*;
-use crate::compaction::{CleanMemory, Pace, dirtiest};
+use crate::compaction::{CleanMemory, Throttler, dirtiest};
 use crate::config::CleanupPolicy;
 use crate::tests::clean::{keyed, marker};
 
@@ -19,8 +19,8 @@ const ROUNDS: i32 = 4;
 
 struct Unthrottled;
 
-impl Pace for Unthrottled {
-    fn go_on(&mut self, _: usize) -> bool {
+impl Throttler for Unthrottled {
+    fn throttle(&mut self, _: usize) -> bool {
         true
     }
 }

@@ -99,8 +99,8 @@ fn a_closed_log_ends_its_compaction() {
 #[test]
 fn the_throttle_can_abort_a_compaction() {
     struct Ended;
-    impl Pace for Ended {
-        fn go_on(&mut self, _: usize) -> bool {
+    impl Throttler for Ended {
+        fn throttle(&mut self, _: usize) -> bool {
             false
         }
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::error_code::ErrorCode;
 use base::ids::TopicId;
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponsePartitions};
 
@@ -181,10 +181,10 @@ impl Check for Committed {
 
     fn asked(&mut self, call: &Call) {
         match &call.question {
-            Question::Read(request) | Question::Decide(Verb::OffsetFetch(request)) => {
+            Question::Read(request) | Question::Decide(GroupRequest::OffsetFetch(request)) => {
                 self.expect(call, &request.group_id);
             }
-            Question::Decide(Verb::OffsetCommit(request)) => {
+            Question::Decide(GroupRequest::OffsetCommit(request)) => {
                 for topic in &request.topics {
                     for partition in &topic.partitions {
                         let place = (topic.name.clone(), partition.partition_index);
@@ -194,7 +194,7 @@ impl Check for Committed {
                     }
                 }
             }
-            Question::Decide(Verb::OffsetDelete(request)) => {
+            Question::Decide(GroupRequest::OffsetDelete(request)) => {
                 for topic in &request.topics {
                     for partition in &topic.partitions {
                         let place = (topic.name.clone(), partition.partition_index);
@@ -202,7 +202,7 @@ impl Check for Committed {
                     }
                 }
             }
-            Question::Decide(Verb::DeleteGroups(groups)) => {
+            Question::Decide(GroupRequest::DeleteGroups(groups)) => {
                 groups.iter().for_each(|group| self.forget(group, call.order));
                 let deletion = Deletion { groups: groups.clone(), order: call.order, is_unanswered: false };
                 self.deletions.insert(call.id, deletion);
@@ -221,10 +221,10 @@ impl Check for Committed {
         self.deletions.remove(&call.id);
         match (&call.question, answer) {
             (
-                Question::Read(request) | Question::Decide(Verb::OffsetFetch(request)),
+                Question::Read(request) | Question::Decide(GroupRequest::OffsetFetch(request)),
                 Ok(Reply::OffsetFetch(answer)),
             ) => return self.found(call, request, answer),
-            (Question::Decide(Verb::OffsetCommit(request)), Ok(Reply::OffsetCommit(answer))) => {
+            (Question::Decide(GroupRequest::OffsetCommit(request)), Ok(Reply::OffsetCommit(answer))) => {
                 for topic in &answer.topics {
                     // The latest version identifies topics only by id.
                     let known = call.image.topic_by_id(TopicId(topic.topic_id));
@@ -236,7 +236,7 @@ impl Check for Committed {
                     }
                 }
             }
-            (Question::Decide(Verb::OffsetDelete(request)), Ok(Reply::OffsetDelete(answer))) => {
+            (Question::Decide(GroupRequest::OffsetDelete(request)), Ok(Reply::OffsetDelete(answer))) => {
                 for topic in answer.topics.iter().filter(|_| answer.error_code.is_none()) {
                     for partition in topic.partitions.iter().filter(|one| one.error_code.is_none()) {
                         let place = (topic.name.clone(), partition.partition_index);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 
 use super::Check;
 use crate::cluster::groups::call::{Answer, Call, Incarnation, Order, Question};
@@ -29,7 +29,9 @@ impl Check for Epochs {
     }
 
     fn answered(&mut self, call: &Call, answer: &Answer) -> Result<(), String> {
-        let Question::Decide(Verb::ConsumerGroupHeartbeat(request)) = &call.question else { return Ok(()) };
+        let Question::Decide(GroupRequest::ConsumerGroupHeartbeat(request)) = &call.question else {
+            return Ok(());
+        };
         let Ok(Reply::ConsumerGroupHeartbeat(response)) = answer else { return Ok(()) };
         if !response.error_code.is_none() || response.member_epoch < 0 {
             return Ok(());

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groups::{Reply, Verb};
+use groups::{GroupRequest, Reply};
 use protocol::messages::join_group_response::JoinGroupResponse;
 
 use super::Check;
@@ -42,9 +42,9 @@ pub(super) struct Generations {
 /// Returns the generation that a member's request carries.
 fn named(question: &Question) -> Option<i32> {
     match question {
-        Question::Decide(Verb::SyncGroup(request)) => Some(request.generation_id),
-        Question::Decide(Verb::Heartbeat(request)) => Some(request.generation_id),
-        Question::Decide(Verb::OffsetCommit(request)) => {
+        Question::Decide(GroupRequest::SyncGroup(request)) => Some(request.generation_id),
+        Question::Decide(GroupRequest::Heartbeat(request)) => Some(request.generation_id),
+        Question::Decide(GroupRequest::OffsetCommit(request)) => {
             Some(request.generation_id_or_member_epoch).filter(|generation| *generation >= 0)
         }
         _ => None,
@@ -115,7 +115,7 @@ impl Check for Generations {
 
     fn asked(&mut self, call: &Call) {
         let group = call.question.group();
-        if matches!(call.question, Question::Decide(Verb::ConsumerGroupHeartbeat(_))) {
+        if matches!(call.question, Question::Decide(GroupRequest::ConsumerGroupHeartbeat(_))) {
             self.consumer_groups.insert(group.to_owned());
         }
         if let (Some(generation), Some((life, last))) = (named(&call.question), self.last.get(group))
@@ -133,7 +133,7 @@ impl Check for Generations {
         }
         let group = || (name.to_owned(), call.incarnation);
         match (&call.question, answer) {
-            (Question::Decide(Verb::JoinGroup(request)), Ok(Reply::JoinGroup(response)))
+            (Question::Decide(GroupRequest::JoinGroup(request)), Ok(Reply::JoinGroup(response)))
                 if response.error_code.is_none() =>
             {
                 if let Some(instance) = &request.group_instance_id {
@@ -141,7 +141,7 @@ impl Check for Generations {
                 }
                 self.joined(group(), call.life, response)
             }
-            (Question::Decide(Verb::SyncGroup(request)), Ok(Reply::SyncGroup(response)))
+            (Question::Decide(GroupRequest::SyncGroup(request)), Ok(Reply::SyncGroup(response)))
                 if response.error_code.is_none() =>
             {
                 let (group, generation) = (group(), request.generation_id);

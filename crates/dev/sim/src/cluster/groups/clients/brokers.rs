@@ -5,7 +5,7 @@
 
 use base::error_code::ErrorCode;
 use base::ids::PartitionIndex;
-use groups::{OFFSETS_TOPIC, Verb};
+use groups::{GroupRequest, OFFSETS_TOPIC};
 use metadata::image::Image;
 
 use super::{Clients, Cluster};
@@ -126,7 +126,7 @@ impl Clients {
     /// still counts.
     fn is_binding(&self, call: &Call) -> bool {
         epoch(&call.image) == epoch(&self.image)
-            || matches!(call.question, Question::Decide(Verb::OffsetCommit(_)))
+            || matches!(call.question, Question::Decide(GroupRequest::OffsetCommit(_)))
     }
 
     fn answered(&mut self, call: &mut Call, answer: &Answer) -> Result<(), Violation> {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::error_code::ErrorCode;
-use groups::{OFFSETS_TOPIC, Reply, Verb};
+use groups::{GroupRequest, OFFSETS_TOPIC, Reply};
 
 use super::brokers::coordinator;
 use super::{Clients, Cluster};
@@ -111,7 +111,7 @@ impl Clients {
                     self.ask(
                         0,
                         self.next_call,
-                        (2, Question::Decide(Verb::DeleteGroups(vec![group]))),
+                        (2, Question::Decide(GroupRequest::DeleteGroups(vec![group]))),
                         cluster,
                     )?;
                 }

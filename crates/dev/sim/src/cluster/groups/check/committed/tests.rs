@@ -26,12 +26,12 @@ enum Event {
     Disconnect,
 }
 
-fn ask(check: &mut Committed, id: CallId, verb: Verb) -> Call {
+fn ask(check: &mut Committed, id: CallId, body: GroupRequest) -> Call {
     let call = Call {
         id,
         client: 0,
         api_version: 0,
-        question: Question::Decide(verb),
+        question: Question::Decide(body),
         image: Arc::new(Image::empty("")),
         order: (0, id),
         life: (0, 0, 0),
@@ -46,7 +46,7 @@ fn commit(check: &mut Committed, id: CallId) {
     let partitions = vec![OffsetCommitRequestPartition { committed_offset: id as i64, ..Default::default() }];
     let topics = vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }];
     let request = OffsetCommitRequest { group_id: GROUP.into(), topics, ..Default::default() };
-    let call = ask(check, id, Verb::OffsetCommit(request.into()));
+    let call = ask(check, id, GroupRequest::OffsetCommit(request.into()));
     let partitions = vec![OffsetCommitResponsePartition::default()];
     let topics = vec![OffsetCommitResponseTopic { name: TOPIC.into(), partitions, ..Default::default() }];
     let response = OffsetCommitResponse { topics, ..Default::default() };
@@ -56,7 +56,7 @@ fn commit(check: &mut Committed, id: CallId) {
 /// Returns whether the check accepts a fetch that finds no offset after a DeleteGroups and these events.
 fn may_be_missing(events: &[Event]) -> bool {
     let mut check = Committed::default();
-    let deletion = ask(&mut check, 1, Verb::DeleteGroups(vec![GROUP.into()]));
+    let deletion = ask(&mut check, 1, GroupRequest::DeleteGroups(vec![GROUP.into()]));
     for (id, event) in (2..).zip(events) {
         match *event {
             Event::Commit => commit(&mut check, id),
@@ -69,7 +69,7 @@ fn may_be_missing(events: &[Event]) -> bool {
         }
     }
     let request = OffsetFetchRequestGroup { group_id: GROUP.into(), topics: None, ..Default::default() };
-    let fetch = ask(&mut check, 100, Verb::OffsetFetch(request));
+    let fetch = ask(&mut check, 100, GroupRequest::OffsetFetch(request));
     check.answered(&fetch, &Ok(Reply::OffsetFetch(OffsetFetchResponseGroup::default()))).is_ok()
 }
 
