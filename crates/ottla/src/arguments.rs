@@ -4,6 +4,8 @@ use std::path::Path;
 
 use base::text::nearest;
 
+use crate::error::UsageError;
+
 /// Expands to the first text with the feature `services`, and otherwise to the second, if there is one.
 #[cfg(feature = "services")]
 macro_rules! by_feature {
@@ -58,7 +60,7 @@ pub const USAGE: &str = concat!(
                "  ottla help COMMAND | --version",
 );
 
-const SERVER_USAGE: &str = "\
+pub const SERVER_USAGE: &str = "\
 Usage: ottla server [FILE] [OPTIONS]
 
 Starts a node. FILE is a server.properties; without it, the KAFKA_* variables configure the node.
@@ -204,7 +206,7 @@ impl Command {
     ///
     /// # Errors
     /// A usage error to print.
-    pub fn parse(arguments: &[String]) -> Result<Self, String> {
+    pub fn parse(arguments: &[String]) -> Result<Self, UsageError> {
         let (program, rest) = match arguments {
             [] => ("ottla", &[][..]),
             [program, rest @ ..] => (program.as_str(), rest),
@@ -273,7 +275,7 @@ impl Command {
                 None => {
                     let near = nearest(name, COMMANDS.into_iter().chain(commands::NAMES))
                         .map(|near| format!("; did you mean {near}?"));
-                    Err(format!("unknown command '{name}'{}\n\n{USAGE}", near.unwrap_or_default()))
+                    Err(UsageError::UnknownCommand { name: name.to_owned(), hint: near.unwrap_or_default() })
                 }
             },
         }
@@ -295,7 +297,7 @@ fn worker_name(program: &str) -> Option<String> {
 }
 
 /// Kafka's server scripts run here; the other tools parse their own arguments.
-fn tool(name: String, arguments: &[String]) -> Result<Command, String> {
+fn tool(name: String, arguments: &[String]) -> Result<Command, UsageError> {
     match name.as_str() {
         "kafka-server-start" => server_start(arguments),
         "kafka-server-stop" => server_stop(arguments).map(Command::Stop),
@@ -303,19 +305,16 @@ fn tool(name: String, arguments: &[String]) -> Result<Command, String> {
     }
 }
 
-fn server_start(arguments: &[String]) -> Result<Command, String> {
+fn server_start(arguments: &[String]) -> Result<Command, UsageError> {
     let is_daemon = arguments.first().is_some_and(|flag| flag == "-daemon");
     match server(&arguments[usize::from(is_daemon)..], Launcher::KafkaScript)? {
-        ServerArguments { file: None, .. } => {
-            Err("USAGE: kafka-server-start.sh [-daemon] server.properties [--override property=value]*"
-                .into())
-        }
+        ServerArguments { file: None, .. } => Err(UsageError::ServerStart),
         server if is_daemon => Ok(Command::Daemon(server)),
         server => Ok(Command::Server(server)),
     }
 }
 
-fn server_stop(arguments: &[String]) -> Result<StopArguments, String> {
+fn server_stop(arguments: &[String]) -> Result<StopArguments, UsageError> {
     let mut stop = StopArguments::default();
     for argument in arguments {
         match argument.split_once('=') {
@@ -324,33 +323,31 @@ fn server_stop(arguments: &[String]) -> Result<StopArguments, String> {
             // Kafka's script ignores the file that many systemd units pass.
             _ if argument.ends_with(".properties") => {}
             _ => {
-                return Err(format!(
-                    "unexpected argument '{argument}'\nUSAGE: kafka-server-stop.sh [--node-id=ID] [--process-role=ROLES]"
-                ));
+                return Err(UsageError::ServerStop(argument.clone()));
             }
         }
     }
     Ok(stop)
 }
 
-fn server(arguments: &[String], launcher: Launcher) -> Result<ServerArguments, String> {
+fn server(arguments: &[String], launcher: Launcher) -> Result<ServerArguments, UsageError> {
     let mut server = ServerArguments { launcher, ..ServerArguments::default() };
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         match argument.as_str() {
             "--override" => {
-                let value = rest.next().ok_or("--override needs a value: --override name=value")?;
+                let value = rest.next().ok_or_else(|| UsageError::MissingValue(argument.clone()))?;
                 server.overrides.push(value.clone());
             }
             flag if flag.starts_with("--override=") => {
                 server.overrides.push(flag["--override=".len()..].to_owned());
             }
             flag if flag.starts_with('-') => {
-                return Err(format!("unknown option '{flag}' of ottla server\n\n{SERVER_USAGE}"));
+                return Err(UsageError::UnknownServerOption(flag.to_owned()));
             }
             file if server.file.is_none() => server.file = Some(file.to_owned()),
             extra => {
-                return Err(format!("unexpected argument '{extra}': only one properties file is allowed"));
+                return Err(UsageError::SecondFile(extra.to_owned()));
             }
         }
     }

@@ -13,6 +13,7 @@ use serde_json::{Value as Json, json};
 use service::http::{self, Method};
 
 use crate::arguments::ServerArguments;
+use crate::error::{CommandError, SettingsError, UsageError};
 use crate::node::{Settings, logging, start_with_services};
 
 /// Runs the subcommand that the first argument names.
@@ -31,20 +32,14 @@ pub fn run(name: &str, arguments: &[String]) -> ExitCode {
     if name != "connect" || helps {
         return ExitCode::from(cli::connect::run(name, arguments, Arc::new(LogLevels::default())));
     }
-    match with_node(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(sentence) => {
-            eprintln!("ottla: {sentence}");
-            ExitCode::FAILURE
-        }
-    }
+    crate::exit_code(with_node(arguments))
 }
 
-fn new_plugin(arguments: &[String]) -> Result<(), String> {
+fn new_plugin(arguments: &[String]) -> Result<(), CommandError> {
     let (is_rust, arguments): (Vec<_>, Vec<_>) =
         arguments.iter().map(String::as_str).partition(|word| *word == "--rust");
     let [kind @ ("source" | "sink"), directory] = arguments[..] else {
-        return Err("usage: ottla connect new source|sink DIRECTORY [--rust]".to_owned());
+        return Err(UsageError::ConnectNew.into());
     };
     let (path, is_source) = (Path::new(directory), kind == "source");
     let (class, file, next) = match is_rust.is_empty() {
@@ -59,10 +54,7 @@ fn new_plugin(arguments: &[String]) -> Result<(), String> {
             "Test and build it there with: cargo test && cargo build --release",
         ),
     };
-    println!(
-        "Created the connector {} in {directory}/{file}. {next}",
-        class.map_err(|error| error.to_string())?
-    );
+    println!("Created the connector {} in {directory}/{file}. {next}", class?);
     Ok(())
 }
 
@@ -77,20 +69,19 @@ struct Arguments {
 }
 
 impl Arguments {
-    fn parse(arguments: &[String]) -> Result<Self, String> {
+    fn parse(arguments: &[String]) -> Result<Self, CommandError> {
         let (mut parsed, mut rest) = (Self::default(), arguments.iter());
         while let Some(argument) = rest.next() {
-            let mut value =
-                || rest.next().ok_or_else(|| format!("{argument} needs a value: {argument} name=value"));
+            let mut value = || rest.next().ok_or_else(|| UsageError::MissingValue(argument.clone()));
             match argument.as_str() {
                 "--override" => parsed.node.overrides.push(value()?.clone()),
                 "--worker" => {
                     let (name, value) =
-                        properties::parse_override(value()?).map_err(|error| error.to_string())?;
+                        properties::parse_override(value()?).map_err(SettingsError::Config)?;
                     parsed.worker.insert(name, value);
                 }
                 flag if flag.starts_with('-') => {
-                    return Err(format!("unknown option '{flag}' of ottla connect"));
+                    return Err(UsageError::UnknownConnectOption(flag.to_owned()).into());
                 }
                 file => parsed.files.push(file.to_owned()),
             }
@@ -100,7 +91,7 @@ impl Arguments {
 }
 
 /// Submits the connectors to the `ottla` that runs on this machine, or else to a node that is started for them.
-fn with_node(arguments: &[String]) -> Result<(), String> {
+fn with_node(arguments: &[String]) -> Result<(), CommandError> {
     const RUNNING: &str = "127.0.0.1:8083";
     let Arguments { node, worker, files } = Arguments::parse(arguments)?;
     if node.overrides.is_empty()
@@ -119,10 +110,10 @@ fn with_node(arguments: &[String]) -> Result<(), String> {
     settings.services.transient_connectors = true;
     let (node, services) = start_with_services(settings)?;
     let url = services.context.url("connect").expect("it was added");
-    if let Err(message) = submit(&url, &files) {
+    if let Err(error) = submit(&url, &files) {
         drop(services);
         node.stop();
-        return Err(message);
+        return Err(error);
     }
     println!(
         "Ottla {}, Apache Kafka on {} with Kafka Connect on {}; data in {}",
@@ -137,8 +128,9 @@ fn with_node(arguments: &[String]) -> Result<(), String> {
 }
 
 /// Creates or updates the connector of each file.
-fn submit(url: &str, files: &[String]) -> Result<(), String> {
+fn submit(url: &str, files: &[String]) -> Result<(), CommandError> {
     let client = http::client();
+    let failed = |error| CommandError::ConnectRequest(http::describe(error));
     let request = async |method, path: &str, body: String| {
         let response = client
             .request(method, format!("{url}/connectors{path}"))
@@ -146,21 +138,20 @@ fn submit(url: &str, files: &[String]) -> Result<(), String> {
             .body(body)
             .send()
             .await
-            .map_err(http::describe)?;
+            .map_err(failed)?;
         let status = response.status();
-        let body: Json =
-            serde_json::from_slice(&response.bytes().await.map_err(http::describe)?).unwrap_or_default();
+        let body: Json = serde_json::from_slice(&response.bytes().await.map_err(failed)?).unwrap_or_default();
         if status.is_success() {
             Ok(body)
         } else {
-            Err(body["message"].as_str().map_or_else(|| status.to_string(), str::to_owned))
+            let message = body["message"].as_str().map_or_else(|| status.to_string(), str::to_owned);
+            Err(CommandError::ConnectRequest(message))
         }
     };
     crate::sql::runtime()?.block_on(async {
         let existing = request(Method::GET, "", String::new()).await?;
         for file in files {
-            let connector =
-                connect::files::read_connector(Path::new(file)).map_err(|error| error.to_string())?;
+            let connector = connect::files::read_connector(Path::new(file))?;
             let result = if existing.as_array().is_some_and(|names| names.contains(&json!(connector.name))) {
                 request(
                     Method::PUT,
@@ -178,7 +169,10 @@ fn submit(url: &str, files: &[String]) -> Result<(), String> {
                 )
                 .await
             };
-            result.map_err(|message| format!("{file}: {message}"))?;
+            result.map_err(|source| CommandError::SubmitConnector {
+                file: file.clone(),
+                source: Box::new(source),
+            })?;
         }
         Ok(())
     })

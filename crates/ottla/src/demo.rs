@@ -11,6 +11,8 @@ pub fn run(arguments: &[String]) -> ExitCode {
             crate::connect::run("connect-distributed", std::slice::from_ref(file))
         }
         [word, rest @ ..] if word == cli::demo::SHOP.0 => crate::sql::shop(rest),
-        _ => ExitCode::from(cli::demo::run_with(arguments, crate::services::web::beside_demo)),
+        _ => ExitCode::from(cli::demo::run_with(arguments, |servers, connect_url| {
+            crate::services::web::beside_demo(servers, connect_url).map_err(|error| error.to_string())
+        })),
     }
 }

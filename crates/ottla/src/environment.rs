@@ -8,6 +8,7 @@
 mod bitnami;
 mod confluent;
 mod defaults;
+mod error;
 mod listeners;
 mod storage;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use base::ids::NodeId;
 use base::text::decode;
 
 use crate::node::logging;
+pub use error::{EnvironmentError, FormatError};
 use variables::Variables;
 
 /// Set by Ottla's image: listen on all interfaces unless listeners are configured.
@@ -42,8 +44,12 @@ trait Files {
     fn exists(&self, path: &str) -> bool;
 
     /// Reads a text file without its final line break. `variable` is named in the error.
-    fn text(&self, variable: &str, path: &str) -> Result<String, String> {
-        let bytes = self.read(path).map_err(|error| format!("{variable}: cannot read {path}: {error}"))?;
+    fn text(&self, variable: &str, path: &str) -> Result<String, EnvironmentError> {
+        let bytes = self.read(path).map_err(|source| EnvironmentError::UnreadableFile {
+            variable: variable.to_owned(),
+            path: path.to_owned(),
+            source,
+        })?;
         Ok(decode(&bytes).trim_end_matches(['\r', '\n']).to_owned())
     }
 }
@@ -82,7 +88,7 @@ impl Deployment {
     ///
     /// # Errors
     /// Names the variable or file that cannot be used.
-    pub fn load(overrides: Properties) -> Result<Self, String> {
+    pub fn load(overrides: Properties) -> Result<Self, EnvironmentError> {
         let mut variables = Variables::new(
             std::env::vars_os().map(|(name, value)| (decode(name.as_bytes()), decode(value.as_bytes()))),
         );
@@ -99,11 +105,15 @@ impl Deployment {
     ///
     /// # Errors
     /// A directory is not writable, holds other data, or belongs to another cluster. Nothing has been changed then.
-    pub fn prepare_storage(&self, config: &NodeConfig) -> Result<(), String> {
+    pub fn prepare_storage(&self, config: &NodeConfig) -> Result<(), FormatError> {
         self.format.as_ref().map_or(Ok(()), |options| storage::prepare(options, config))
     }
 
-    fn resolve(mut variables: Variables, overrides: Properties, files: &dyn Files) -> Result<Self, String> {
+    fn resolve(
+        mut variables: Variables,
+        overrides: Properties,
+        files: &dyn Files,
+    ) -> Result<Self, EnvironmentError> {
         bitnami::read_file_variables(&mut variables, files)?;
         let bitnami_file = bitnami::mounted_file(&variables, "server.properties", files);
         let is_bitnami = bitnami_file.is_some() || bitnami::is_used(&variables);
@@ -176,17 +186,25 @@ fn set_log_level(variables: &Variables) {
     }
 }
 
-fn read_properties(path: &str, files: &dyn Files) -> Result<Properties, String> {
-    let bytes = files.read(path).map_err(|error| format!("cannot read {path}: {error}"))?;
-    properties::read(&bytes).map_err(|error| format!("{path}: {error}"))
+fn read_properties(path: &str, files: &dyn Files) -> Result<Properties, EnvironmentError> {
+    let bytes = files
+        .read(path)
+        .map_err(|source| EnvironmentError::UnreadableProperties { path: path.to_owned(), source })?;
+    properties::read(&bytes)
+        .map_err(|source| EnvironmentError::InvalidProperties { path: path.to_owned(), source })
 }
 
 /// Returns the variable that sets the cluster id, and its value.
-fn cluster_id(variables: &Variables) -> Result<Option<(&'static str, String)>, String> {
+fn cluster_id(variables: &Variables) -> Result<Option<(&'static str, String)>, EnvironmentError> {
     let mut set = CLUSTER_IDS.into_iter().filter_map(|name| Some((name, variables.get(name)?.trim())));
     let Some((name, id)) = set.next() else { return Ok(None) };
     match set.find(|(_, other)| *other != id) {
-        Some((second, other)) => Err(format!("{name}={id} and {second}={other} differ; remove one of them")),
+        Some((other_name, other_id)) => Err(EnvironmentError::TwoClusterIds {
+            name,
+            id: id.to_owned(),
+            other_name,
+            other_id: other_id.to_owned(),
+        }),
         None => Ok(Some((name, id.to_owned()))),
     }
 }

@@ -22,6 +22,7 @@ mod connect;
 #[cfg(feature = "services")]
 mod demo;
 mod environment;
+mod error;
 mod heap;
 mod memory_limit;
 mod node;
@@ -40,6 +41,7 @@ use std::process::ExitCode;
 
 use arguments::{Command, ServerArguments};
 use base::text::decode;
+use error::CommandError;
 #[cfg(feature = "services")]
 use services::standalone;
 #[cfg(not(feature = "services"))]
@@ -84,16 +86,20 @@ fn run(command: Command) -> ExitCode {
             std::thread::spawn(end_with_parent);
             node::run(&ServerArguments { file: Some(file), ..ServerArguments::default() })
         }
-        Command::ChildService(name) => exit_code(services::run_child(&name)),
+        Command::ChildService(name) => exit_code(services::run_child(&name).map_err(CommandError::Service)),
         Command::Cluster(arguments) => {
-            ExitCode::from(cli::cluster::run_with(&arguments, &services::beside_cluster))
+            ExitCode::from(cli::cluster::run_with(&arguments, &|servers, directory| {
+                services::beside_cluster(servers, directory).map_err(|error| error.to_string())
+            }))
         }
         Command::Daemon(server) => exit_code(server_scripts::start_daemon(&server)),
         Command::Stop(filter) => exit_code(server_scripts::stop(&filter)),
         Command::PrintConfig(server) => exit_code(print_config(&server)),
         Command::Registry(arguments) => exit_code(standalone::registry(&arguments)),
         Command::Connect { name, arguments } => connect::run(&name, &arguments),
-        Command::Commands(arguments) => commands::run(&arguments, standalone::web),
+        Command::Commands(arguments) => commands::run(&arguments, |name, properties| {
+            standalone::web(name, properties).map_err(|error| error.to_string())
+        }),
         Command::Sql(arguments) => sql::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Tool { name, arguments } => ExitCode::from(cli::run(&name, &arguments)),
@@ -106,19 +112,19 @@ fn end_with_parent() {
     std::process::exit(1);
 }
 
-fn print_config(server: &ServerArguments) -> Result<(), String> {
+fn print_config(server: &ServerArguments) -> Result<(), CommandError> {
     node::logging::start();
     let deployment = node::Settings::configured(server)?;
     let pairs = deployment.properties.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     let text = base::config::properties::write(pairs);
-    std::io::stdout().write_all(text.as_bytes()).map_err(|error| format!("cannot print: {error}"))
+    std::io::stdout().write_all(text.as_bytes()).map_err(CommandError::Print)
 }
 
-fn exit_code(outcome: Result<(), String>) -> ExitCode {
+fn exit_code(outcome: Result<(), CommandError>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(message) => {
-            eprintln!("ottla: {message}");
+        Err(error) => {
+            eprintln!("ottla: {error}");
             ExitCode::FAILURE
         }
     }

@@ -47,6 +47,7 @@ use base::config::{NodeConfig, Properties, properties, unbuilt_security};
 
 use crate::arguments::ServerArguments;
 use crate::environment::{self, Deployment};
+use crate::error::{CommandError, SettingsError};
 use crate::services::{Plan, Services, take_prefixed};
 pub use startup_shutdown::Node;
 pub use systemd::NOTIFY_SOCKET;
@@ -72,43 +73,40 @@ pub fn run(arguments: &ServerArguments) -> ExitCode {
     if *arguments == ServerArguments::default() && std::env::var_os("OTTLA_LOG").is_none() {
         logging::set_filter("warn".to_owned());
     }
-    let outcome = Settings::of(arguments).and_then(|settings| {
-        let (banner, node_id) = (settings.by_itself, settings.config.node_id);
-        let (node, services) = start_with_services(settings)?;
-        if arguments.logs_like_kafka() {
-            environment::log_started(node_id);
-        }
-        if arguments.reads_environment() {
-            environment::create_topics(node.address());
-        }
-        if banner {
-            print!("{}", welcome(&node));
-        }
-        services.print_addresses();
-        node.run_until_told(services);
-        Ok(())
-    });
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(sentence) => {
-            eprintln!("ottla: {sentence}");
-            ExitCode::FAILURE
-        }
+    crate::exit_code(serve(arguments))
+}
+
+fn serve(arguments: &ServerArguments) -> Result<(), CommandError> {
+    let settings = Settings::of(arguments)?;
+    let banner = settings.by_itself;
+    let node_id = settings.config.node_id;
+    let (node, services) = start_with_services(settings)?;
+    if arguments.logs_like_kafka() {
+        environment::log_started(node_id);
     }
+    if arguments.reads_environment() {
+        environment::create_topics(node.address());
+    }
+    if banner {
+        print!("{}", welcome(&node));
+    }
+    services.print_addresses();
+    node.run_until_told(services);
+    Ok(())
 }
 
 /// Starts a node and its services, which must be dropped before the node is stopped.
 ///
 /// # Errors
 /// The node or a service failed to start.
-pub fn start_with_services(mut settings: Settings) -> Result<(Node, Services), String> {
+pub fn start_with_services(mut settings: Settings) -> Result<(Node, Services), CommandError> {
     let plan = std::mem::take(&mut settings.services);
     let node = Node::start(settings)?;
     match Services::start(plan, node.context()) {
         Ok(services) => Ok((node, services)),
-        Err(message) => {
+        Err(error) => {
             node.stop();
-            Err(message)
+            Err(error.into())
         }
     }
 }
@@ -118,17 +116,17 @@ impl Settings {
     ///
     /// # Errors
     /// A file, a variable or an override cannot be read.
-    pub fn configured(arguments: &ServerArguments) -> Result<Deployment, String> {
+    pub fn configured(arguments: &ServerArguments) -> Result<Deployment, SettingsError> {
         let mut given = match &arguments.file {
             None => Properties::new(),
             Some(file) => read(Path::new(file))?,
         };
         for argument in &arguments.overrides {
-            let (name, value) = properties::parse_override(argument).map_err(|error| error.to_string())?;
+            let (name, value) = properties::parse_override(argument)?;
             given.insert(name, value);
         }
         if arguments.reads_environment() {
-            Deployment::load(given)
+            Ok(Deployment::load(given)?)
         } else {
             Ok(Deployment::without_environment(given))
         }
@@ -139,10 +137,10 @@ impl Settings {
     ///
     /// # Errors
     /// A message that names the invalid setting and its value.
-    pub fn of(arguments: &ServerArguments) -> Result<Self, String> {
+    pub fn of(arguments: &ServerArguments) -> Result<Self, SettingsError> {
         let deployment = Self::configured(arguments)?;
         let mut given = ::security::providers::resolve_file(&deployment.properties, net::system::SYSTEM)
-            .map_err(|error| error.to_string())?;
+            .map_err(SettingsError::Provider)?;
         environment::zookeeper::refuse_cluster(&given)?;
         let is_plain = arguments.file.is_none()
             && !given.contains_key("listeners")
@@ -160,17 +158,21 @@ impl Settings {
     ///
     /// # Errors
     /// A message that names the invalid setting and its value.
-    pub fn parse(mut given: Properties, set: &BTreeSet<String>, by_itself: bool) -> Result<Self, String> {
+    pub fn parse(
+        mut given: Properties,
+        set: &BTreeSet<String>,
+        by_itself: bool,
+    ) -> Result<Self, SettingsError> {
         let http = take_prefixed(&mut given, "ottla.http.");
         balancer::configure(&given)?;
-        let mut config = NodeConfig::parse(given).map_err(|error| error.to_string())?;
+        let mut config = NodeConfig::parse(given)?;
         if config.needs_host_name()
             && let Some(name) = listeners::host_name()
         {
             config.host_name = name;
         }
         if let Some(sentence) = unbuilt_security(&config).into_iter().next() {
-            return Err(sentence);
+            return Err(SettingsError::NotBuilt(sentence));
         }
         for warning in config.warnings() {
             tracing::warn!("{warning}");
@@ -197,10 +199,10 @@ impl Settings {
 }
 
 /// Reads a properties file.
-pub fn read(path: &Path) -> Result<Properties, String> {
+pub fn read(path: &Path) -> Result<Properties, SettingsError> {
     let file = std::fs::read(path)
-        .map_err(|error| format!("the configuration {} cannot be read: {error}", path.display()))?;
-    properties::read(&file).map_err(|error| format!("{}: {error}", path.display()))
+        .map_err(|source| SettingsError::UnreadableFile { path: path.to_owned(), source })?;
+    properties::read(&file).map_err(|source| SettingsError::InvalidFile { path: path.to_owned(), source })
 }
 
 fn welcome(node: &Node) -> String {

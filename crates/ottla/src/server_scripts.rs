@@ -10,12 +10,13 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::arguments::{Command, ServerArguments, StopArguments};
 use crate::environment::variables::Variables;
+use crate::error::CommandError;
 
 /// Starts `kafka-server-start` in the background, with its output in `$LOG_DIR/kafkaServer.out`.
 ///
 /// # Errors
 /// The configuration cannot be read, or the log file or the process cannot be created.
-pub fn start_daemon(server: &ServerArguments) -> Result<(), String> {
+pub fn start_daemon(server: &ServerArguments) -> Result<(), CommandError> {
     if let Some(file) = &server.file {
         crate::node::read(Path::new(file))?;
     }
@@ -24,7 +25,7 @@ pub fn start_daemon(server: &ServerArguments) -> Result<(), String> {
     let log = std::fs::create_dir_all(&directory)
         .and_then(|()| std::fs::File::options().create(true).append(true).open(&path))
         .and_then(|log| Ok((log.try_clone()?, log)))
-        .map_err(|error| format!("cannot write {}: {error}; set LOG_DIR", path.display()))?;
+        .map_err(|source| CommandError::DaemonLog { path, source })?;
     let spawned = std::env::current_exe().and_then(|program| {
         process::Command::new(program)
             .arg("kafka-server-start")
@@ -36,16 +37,15 @@ pub fn start_daemon(server: &ServerArguments) -> Result<(), String> {
             .process_group(0)
             .spawn()
     });
-    spawned.map(drop).map_err(|error| format!("cannot start the node: {error}"))
+    spawned.map(drop).map_err(CommandError::SpawnDaemon)
 }
 
 /// Sends SIGTERM to the matching nodes that run this executable.
 ///
 /// # Errors
 /// There is no such node, or it cannot be signaled.
-pub fn stop(filter: &StopArguments) -> Result<(), String> {
-    let own = executable(Path::new("/proc/self"))
-        .ok_or("cannot list processes without /proc: send SIGTERM to the node")?;
+pub fn stop(filter: &StopArguments) -> Result<(), CommandError> {
+    let own = executable(Path::new("/proc/self")).ok_or(CommandError::NoProcessList)?;
     let mut has_stopped = false;
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?)) else {
@@ -57,11 +57,11 @@ pub fn stop(filter: &StopArguments) -> Result<(), String> {
             && matches(filter, &configuration(&process, &server))
         {
             kill_process(pid, Signal::TERM)
-                .map_err(|error| format!("cannot stop process {}: {error}", pid.as_raw_nonzero()))?;
+                .map_err(|source| CommandError::Stop { pid: pid.as_raw_nonzero().get(), source })?;
             has_stopped = true;
         }
     }
-    if has_stopped { Ok(()) } else { Err("No kafka server to stop".to_owned()) }
+    if has_stopped { Ok(()) } else { Err(CommandError::NothingToStop) }
 }
 
 /// Returns the path of a process's executable, even if an upgrade has replaced the file.

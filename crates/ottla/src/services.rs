@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 use service::http::{Access, Settings, Url, Users};
 use service::supervisor::{Service, Supervisor};
 
+use crate::error::{ServiceError, SettingsError};
 use monitor::Monitor;
 use process::{ChildProcess, Limits};
 pub use process::{ThreadEvent, UserHost, run_child};
@@ -46,7 +47,7 @@ pub struct Kind {
     /// The prefix of the settings of its Kafka clients.
     client_prefix: &'static str,
     /// Returns the settings of its listeners.
-    access: fn(&Properties) -> Result<Settings, String>,
+    access: fn(&Properties) -> Result<Settings, ServiceError>,
     /// Whether it logs in to Kafka with the credentials of its users, so that the node need not check them.
     acts_as_user: bool,
     /// Its part of the services' memory, relative to the others. It may use more while they use less.
@@ -60,8 +61,15 @@ pub struct Kind {
     build: Build,
 }
 
+impl Kind {
+    /// Adds the service's title to an error.
+    fn failure(&self, error: impl Into<ServiceError>) -> ServiceError {
+        ServiceError::Named { title: self.title, source: Box::new(error.into()) }
+    }
+}
+
 /// Checks a service's properties, without contacting the cluster.
-type Build = fn(&Context, Properties, Access) -> Result<Box<dyn Service>, String>;
+type Build = fn(&Context, Properties, Access) -> Result<Box<dyn Service>, ServiceError>;
 
 /// In start order: each may use those before it.
 #[cfg(feature = "services")]
@@ -85,7 +93,7 @@ impl Plan {
     ///
     /// # Errors
     /// An unknown service, or one that this build lacks.
-    pub fn take(properties: &mut Properties, all_by_default: bool) -> Result<Self, String> {
+    pub fn take(properties: &mut Properties, all_by_default: bool) -> Result<Self, SettingsError> {
         #[cfg(not(feature = "services"))]
         crate::without_services::refuse_settings(properties)?;
         let named = properties
@@ -97,9 +105,7 @@ impl Plan {
         if let Some(name) =
             named.iter().find(|name| **name != "all" && KINDS.iter().all(|kind| kind.name != **name))
         {
-            return Err(format!(
-                "ottla.services: '{name}' is not one of registry, connect, sql, proxy, console, all and none"
-            ));
+            return Err(SettingsError::UnknownService((*name).to_owned()));
         }
         let mut plan = Self {
             limits: Limits::parse(take_prefixed(properties, Limits::PREFIX))?,
@@ -144,7 +150,7 @@ fn can_identify_users(context: &Context, own: &Properties) -> bool {
 }
 
 /// The listener settings of services that use Confluent's names.
-fn confluent_access(properties: &Properties) -> Result<Settings, String> {
+fn confluent_access(properties: &Properties) -> Result<Settings, ServiceError> {
     let mut settings = Settings::new(properties.clone());
     settings.retain(Access::is_setting);
     Ok(settings)
@@ -257,12 +263,12 @@ impl Context {
     }
 
     /// Returns the rules of a service's listeners, before any is bound.
-    fn rules(&self, kind: &Kind, properties: &Properties) -> Result<Access, String> {
+    fn rules(&self, kind: &Kind, properties: &Properties) -> Result<Access, ServiceError> {
         let mut properties = properties.clone();
         let is_default = properties.remove("listeners").is_none();
         let client = take_client(self, &mut properties.clone(), kind.client_prefix)?;
         let rules = Self { users: self.users.clone().filter(|_| !kind.acts_as_user), ..self.clone() };
-        let access = rules.access((kind.access)(&properties)?, &client).map_err(|error| error.to_string())?;
+        let access = rules.access((kind.access)(&properties)?, &client)?;
         Ok(access.local_names_only(is_default))
     }
 
@@ -272,7 +278,7 @@ impl Context {
         kind: &Kind,
         mut properties: Properties,
         access: Access,
-    ) -> Result<Box<dyn Service>, String> {
+    ) -> Result<Box<dyn Service>, ServiceError> {
         let is_for_clients = |name: &str| {
             kind.client_prefix.is_empty() && name.starts_with("ssl.") && !name.starts_with("ssl.client.auth")
         };
@@ -286,10 +292,9 @@ impl Context {
         &mut self,
         kind: &'static Kind,
         properties: Properties,
-    ) -> Result<(TcpListener, Box<dyn Service>), String> {
-        let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", kind.title);
+    ) -> Result<(TcpListener, Box<dyn Service>), ServiceError> {
         let configured = properties.get("listeners").map(String::as_str);
-        let mut access = self.rules(kind, &properties).map_err(|error| failed(&error))?;
+        let mut access = self.rules(kind, &properties).map_err(|error| kind.failure(error))?;
         let listener = match access.listen(configured.unwrap_or(&format!("127.0.0.1:{}", kind.port))) {
             Err(error @ security::Error::Unavailable(_)) if configured.is_none() => {
                 tracing::warn!("{} uses another port: {error}", kind.title);
@@ -297,13 +302,13 @@ impl Context {
             }
             bound => bound,
         };
-        let listener = listener.map_err(|error| failed(&error))?;
+        let listener = listener.map_err(|error| kind.failure(error))?;
         let private = if self.has_companions && !kind.acts_as_user {
-            access.listen_privately().map_err(|error| failed(&error))?
+            access.listen_privately().map_err(|error| kind.failure(error))?
         } else {
             None
         };
-        let address = listener.local_addr().map_err(|error| failed(&error))?;
+        let address = listener.local_addr().map_err(|error| kind.failure(error))?;
         let has_own_key =
             properties.keys().any(|name| name.contains("ssl.keystore.") && !name.starts_with("kafkastore."));
         let host = configured.filter(|_| access.scheme() == "https").and_then(|listeners| {
@@ -313,9 +318,9 @@ impl Context {
         self.bound.push(Bound { name, title, scheme, address, host, private });
         #[cfg(feature = "analytics")]
         if kind.name == sql::KIND.name {
-            access = sql::bind_postgres(self, &properties, access).map_err(|error| failed(&error))?;
+            access = sql::bind_postgres(self, &properties, access).map_err(|error| kind.failure(error))?;
         }
-        Ok((listener, self.build(kind, properties, access).map_err(|error| failed(&error))?))
+        Ok((listener, self.build(kind, properties, access).map_err(|error| kind.failure(error))?))
     }
 }
 
@@ -342,7 +347,7 @@ impl Services {
     ///
     /// # Errors
     /// An invalid setting, or a configured address that cannot be bound.
-    pub fn start(plan: Plan, context: Context) -> Result<Self, String> {
+    pub fn start(plan: Plan, context: Context) -> Result<Self, ServiceError> {
         let mut services = Self {
             context: Context {
                 transient_connectors: plan.transient_connectors,
@@ -376,7 +381,7 @@ impl Services {
                 ChildProcess::new(kind, &services.context, properties, plan.limits, directory_lock.clone());
             services.supervisors.push(
                 Supervisor::with_runner(kind.name, listener, service, Box::new(child))
-                    .map_err(|error| format!("{}: {error}", kind.title))?,
+                    .map_err(|error| kind.failure(error))?,
             );
         }
         Ok(services)
@@ -402,7 +407,10 @@ impl Drop for Services {
 ///
 /// # Errors
 /// Those of [`Services::start`].
-pub fn beside_cluster(servers: &str, directory: &std::path::Path) -> Result<Box<dyn std::any::Any>, String> {
+pub fn beside_cluster(
+    servers: &str,
+    directory: &std::path::Path,
+) -> Result<Box<dyn std::any::Any>, ServiceError> {
     crate::node::logging::start();
     crate::node::logging::follow(&[("root", "WARN"), ("client", "ERROR")].into());
     let mut context = Context::new(servers, &directory.join("services").to_string_lossy(), true);
@@ -417,10 +425,10 @@ pub fn beside_cluster(servers: &str, directory: &std::path::Path) -> Result<Box<
 }
 
 /// Returns the users of a cluster that runs in other processes.
-fn kafka_users(context: &Context) -> Result<Arc<dyn Users>, String> {
+fn kafka_users(context: &Context) -> Result<Arc<dyn Users>, ServiceError> {
     let client = take_client(context, &mut Properties::new(), "")?;
-    let users = service::http::KafkaUsers::new(&client, &Settings::default());
-    Ok(Arc::new(users.map_err(|error| error.to_string())?))
+    let users = service::http::KafkaUsers::new(&client, &Settings::default())?;
+    Ok(Arc::new(users))
 }
 
 /// Keeps the client settings that say where a cluster is and how to trust it.
@@ -450,22 +458,30 @@ async fn topic_exists(client: &Secured, topic: &str) -> bool {
 }
 
 /// Builds a service's Kafka client options: the context's settings, then those of `properties` with this prefix, which are removed.
-fn take_client(context: &Context, properties: &mut Properties, prefix: &str) -> Result<Secured, String> {
+fn take_client(
+    context: &Context,
+    properties: &mut Properties,
+    prefix: &str,
+) -> Result<Secured, SettingsError> {
+    let rejected = |name: &str, error: client::Error| SettingsError::Rejected {
+        name: name.to_owned(),
+        source: error.into(),
+    };
     let mut client = Secured::from(ClientOptions::new(""));
     for (name, value) in &context.client {
-        client.set(name, value).map_err(|error| format!("{name}: {error}"))?;
+        client.set(name, value).map_err(|error| rejected(name, error))?;
     }
     for (name, value) in properties.clone() {
         let Some(key) = name.strip_prefix(prefix) else { continue };
         let value = if key == "bootstrap.servers" { without_protocols(&value) } else { value };
-        if client.set(key, &value).map_err(|error| format!("{name}: {error}"))? {
+        if client.set(key, &value).map_err(|error| rejected(&name, error))? {
             properties.remove(&name);
         }
     }
     for (name, value) in
         properties.iter().filter_map(|(name, value)| Some((name.strip_prefix("ksql.streams.")?, value)))
     {
-        client.security.set(name, value).map_err(|error| format!("ksql.streams.{name}: {error}"))?;
+        client.security.set(name, value).map_err(|error| rejected(&format!("ksql.streams.{name}"), error))?;
     }
     Ok(client)
 }

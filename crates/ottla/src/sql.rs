@@ -10,6 +10,7 @@ use base::config::node::DATA;
 use sql::prompt::{self, Arguments};
 
 use crate::arguments::ServerArguments;
+use crate::error::{CommandError, StartError, UsageError};
 use crate::node::{Settings, start_with_services};
 use crate::services::{Context, Plan, Services};
 
@@ -49,8 +50,8 @@ fn command(arguments: &[String]) -> ExitCode {
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(sentence) => {
-            eprintln!("ottla: {sentence}");
+        Err(error) => {
+            eprintln!("ottla: {error}");
             ExitCode::FAILURE
         }
     }
@@ -62,13 +63,13 @@ pub fn listens(address: &str) -> bool {
         .is_ok_and(|address| TcpStream::connect_timeout(&address, Duration::from_millis(300)).is_ok())
 }
 
-pub fn runtime() -> Result<tokio::runtime::Runtime, String> {
+pub fn runtime() -> Result<tokio::runtime::Runtime, StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_stack_size(sql::STACK_BYTES)
         .enable_all()
         .build();
-    runtime.map_err(|error| format!("cannot spawn threads: {error}"))
+    runtime.map_err(StartError::spawning("threads"))
 }
 
 /// `ottla demo shop [SERVER]`.
@@ -94,18 +95,19 @@ pub fn shop(arguments: &[String]) -> ExitCode {
     }) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(sentence) => {
-            eprintln!("ottla: {sentence}");
+        Err(error) => {
+            eprintln!("ottla: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn ask(arguments: &[String]) -> Result<bool, String> {
+fn ask(arguments: &[String]) -> Result<bool, CommandError> {
     let mut arguments = arguments.to_vec();
     let connection = commands::SqlConnection::take(&mut arguments);
-    let arguments = Arguments::parse(&arguments)?;
-    let server = connection.server(arguments.server.clone()).map_err(|error| error.message)?;
+    let arguments = Arguments::parse(&arguments).map_err(UsageError::Sql)?;
+    let server =
+        connection.server(arguments.server.clone()).map_err(|error| UsageError::Sql(error.message))?;
     with_server(server, false, async |server: &str| prompt::run(arguments, server).await)
 }
 
@@ -114,7 +116,7 @@ fn with_server(
     server: Option<String>,
     prints_addresses: bool,
     does: impl AsyncFnOnce(&str) -> bool,
-) -> Result<bool, String> {
+) -> Result<bool, CommandError> {
     let runtime = runtime()?;
     if let Some(server) = server {
         return Ok(runtime.block_on(does(&server)));

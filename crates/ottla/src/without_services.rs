@@ -4,32 +4,36 @@
 
 use base::config::Properties;
 
+use crate::error::{CommandError, SettingsError};
+
 /// Fails if `ottla.services` names a service, or if a service has a setting.
-pub fn refuse_settings(properties: &Properties) -> Result<(), String> {
+pub fn refuse_settings(properties: &Properties) -> Result<(), SettingsError> {
     const PREFIXES: [&str; 5] =
         ["ottla.registry.", "ottla.connect.", "ottla.sql.", "ottla.proxy.", "ottla.console."];
     let is_none = |name: &str| ["", "none"].contains(&name.trim());
     for (name, value) in properties {
         if name == "ottla.services" && !value.to_lowercase().split(',').all(is_none) {
-            return Err(commands::needs_services(format_args!("{name}={value}")).message);
+            return Err(SettingsError::NotBuilt(
+                commands::needs_services(format_args!("{name}={value}")).message,
+            ));
         }
         if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-            return Err(commands::needs_services(name).message);
+            return Err(SettingsError::NotBuilt(commands::needs_services(name).message));
         }
     }
     Ok(())
 }
 
-fn refuse(command: &str) -> Result<(), String> {
-    Err(commands::needs_services(format_args!("ottla {command}")).message)
+fn refuse(command: &str) -> Result<(), CommandError> {
+    Err(SettingsError::NotBuilt(commands::needs_services(format_args!("ottla {command}")).message).into())
 }
 
 pub mod standalone {
-    pub fn registry(_: &[String]) -> Result<(), String> {
+    pub fn registry(_: &[String]) -> Result<(), super::CommandError> {
         super::refuse("registry")
     }
 
-    pub fn web(name: &str, _: super::Properties) -> Result<(), String> {
+    pub fn web(name: &str, _: super::Properties) -> Result<(), super::CommandError> {
         super::refuse(name)
     }
 }

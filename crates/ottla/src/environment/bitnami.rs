@@ -6,7 +6,7 @@ use security::sasl::scram::Hash;
 
 use super::storage::ScramUser;
 use super::variables::Variables;
-use super::{Files, list, listeners, set_default};
+use super::{EnvironmentError, Files, list, listeners, set_default};
 
 pub(super) const PREFIX: &str = "KAFKA_CFG_";
 pub(super) const INITIAL_CONTROLLERS: &str = "KAFKA_INITIAL_CONTROLLERS";
@@ -57,7 +57,10 @@ pub(super) fn is_used(variables: &Variables) -> bool {
 }
 
 /// Replaces each variable by the contents of the file that its `_FILE` variant names.
-pub(super) fn read_file_variables(variables: &mut Variables, files: &dyn Files) -> Result<(), String> {
+pub(super) fn read_file_variables(
+    variables: &mut Variables,
+    files: &dyn Files,
+) -> Result<(), EnvironmentError> {
     for name in VARIABLES {
         let file_variable = format!("{name}_FILE");
         if let Some(path) = variables.get(&file_variable) {
@@ -80,19 +83,18 @@ pub(super) fn add_tls(
     variables: &Variables,
     given: &mut Properties,
     files: &dyn Files,
-) -> Result<(), String> {
+) -> Result<(), EnvironmentError> {
     let tls_listeners = listeners::with_protocol(given, SecurityProtocol::has_tls);
     if tls_listeners.is_empty() {
         return Ok(());
     }
     let kind = variables.get("KAFKA_TLS_TYPE").unwrap_or("JKS").to_lowercase();
     if kind != "jks" && kind != "pem" {
-        return Err(format!("KAFKA_TLS_TYPE is {kind}; expected JKS or PEM"));
+        return Err(EnvironmentError::InvalidTlsType(kind));
     }
     let find = |name: &str| {
-        mounted_file(variables, &format!("certs/{name}"), files).ok_or_else(|| {
-            format!("a listener uses TLS, but {name} is not mounted in /bitnami/kafka/config/certs")
-        })
+        mounted_file(variables, &format!("certs/{name}"), files)
+            .ok_or_else(|| EnvironmentError::MissingCertificate(name.to_owned()))
     };
     if !given.keys().any(|key| key.ends_with("ssl.keystore.location") || key.ends_with("ssl.keystore.key")) {
         let keystore = find(&format!("kafka.keystore.{kind}"))?;
@@ -145,7 +147,7 @@ pub(super) fn add_sasl(
     given: &mut Properties,
     files: &dyn Files,
     warnings: &mut Vec<String>,
-) -> Result<Vec<ScramUser>, String> {
+) -> Result<Vec<ScramUser>, EnvironmentError> {
     let sasl_listeners = listeners::with_protocol(given, SecurityProtocol::has_sasl);
     let has_own_jaas_file = variables.get("KAFKA_OPTS").is_some_and(|it| it.contains(jaas::FILE_PROPERTY));
     if sasl_listeners.is_empty() {
@@ -253,7 +255,7 @@ impl Role {
         Some((user.to_owned(), password.to_owned()))
     }
 
-    fn clients(self, variables: &Variables) -> Result<Vec<Login>, String> {
+    fn clients(self, variables: &Variables) -> Result<Vec<Login>, EnvironmentError> {
         if self == Self::Controller {
             return Ok(Vec::new());
         }
@@ -264,10 +266,7 @@ impl Role {
         let users = words("KAFKA_CLIENT_USERS", "user");
         let passwords = words("KAFKA_CLIENT_PASSWORDS", DEFAULT_PASSWORD);
         if users.len() != passwords.len() {
-            let (users, passwords) = (users.len(), passwords.len());
-            return Err(format!(
-                "KAFKA_CLIENT_USERS has {users} entries, but KAFKA_CLIENT_PASSWORDS has {passwords}"
-            ));
+            return Err(EnvironmentError::PasswordCount { users: users.len(), passwords: passwords.len() });
         }
         Ok(users.into_iter().zip(passwords).collect())
     }
@@ -301,12 +300,17 @@ fn entry(module: &str, own: Option<&Login>, users: &[Login]) -> String {
 }
 
 /// Returns a listener's entry for a login module in a mounted `kafka_jaas.conf`. A module that is not there accepts no PLAIN user.
-fn mounted_entry(path: &str, listener: &str, module: &str, files: &dyn Files) -> Result<String, String> {
-    let mut sections =
-        jaas::parse_file(&files.text("JAAS file", path)?).map_err(|error| format!("{path}: {error}"))?;
+fn mounted_entry(
+    path: &str,
+    listener: &str,
+    module: &str,
+    files: &dyn Files,
+) -> Result<String, EnvironmentError> {
+    let mut sections = jaas::parse_file(&files.text("JAAS file", path)?)
+        .map_err(|source| EnvironmentError::InvalidJaas { path: path.to_owned(), source })?;
     let own = sections.remove(&format!("{}.KafkaServer", listener.to_lowercase()));
     let modules = own.or_else(|| sections.remove("KafkaServer"));
-    let modules = modules.ok_or_else(|| format!("{path} has no KafkaServer section"))?;
+    let modules = modules.ok_or_else(|| EnvironmentError::NoJaasSection(path.to_owned()))?;
     Ok(render(module, modules.into_iter().filter(|it| it.class == module).flat_map(|it| it.options)))
 }
 

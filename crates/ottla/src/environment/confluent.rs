@@ -3,7 +3,7 @@
 use base::config::{Properties, SecurityProtocol};
 
 use super::variables::Variables;
-use super::{Files, listeners, set_default};
+use super::{EnvironmentError, Files, listeners, set_default};
 
 const SECRETS: &str = "/etc/kafka/secrets";
 const STORES: [(&str, &str); 2] = [
@@ -25,7 +25,7 @@ pub(super) fn add_tls(
     variables: &Variables,
     given: &mut Properties,
     files: &dyn Files,
-) -> Result<(), String> {
+) -> Result<(), EnvironmentError> {
     if listeners::with_protocol(given, SecurityProtocol::has_tls).is_empty() {
         return Ok(());
     }

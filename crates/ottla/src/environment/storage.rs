@@ -2,7 +2,6 @@
 //!
 //! Invariant: directories are formatted only if all of them are new and writable.
 
-use std::io;
 use std::net::{ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 
@@ -17,7 +16,7 @@ use security::sasl::scram::{Credential, Hash, ITERATIONS};
 use storage::disk::os::OsDisk;
 use storage::meta_properties::MetaProperties;
 
-use super::bitnami::INITIAL_CONTROLLERS;
+use super::{EnvironmentError, FormatError};
 
 /// The default of Apache's image, with which nodes that set no id form one cluster.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
@@ -41,7 +40,7 @@ pub(super) struct ScramUser {
 }
 
 /// Parses `ID@HOST:PORT:DIRECTORY_ID,…`.
-pub(super) fn parse_controllers(text: &str) -> Result<Vec<Voter>, String> {
+pub(super) fn parse_controllers(text: &str) -> Result<Vec<Voter>, EnvironmentError> {
     let parse = |entry: &str| {
         let (voter, directory) = entry.rsplit_once(':')?;
         let voter = listener::voter(voter).ok()?;
@@ -51,11 +50,11 @@ pub(super) fn parse_controllers(text: &str) -> Result<Vec<Voter>, String> {
         Some(Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS })
     };
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
-    let invalid = |entry| format!("{INITIAL_CONTROLLERS}: '{entry}' is not ID@HOST:PORT:DIRECTORY_ID");
+    let invalid = |entry: &str| EnvironmentError::InvalidController(entry.to_owned());
     entries.map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()
 }
 
-pub(super) fn prepare(options: &FormatOptions, config: &NodeConfig) -> Result<(), String> {
+pub(super) fn prepare(options: &FormatOptions, config: &NodeConfig) -> Result<(), FormatError> {
     // The metadata directory comes first: after an interruption, the node formats the others by itself.
     let metadata_dir = PathBuf::from(&config.metadata_log_dir);
     let others = config.log_dirs.iter().map(PathBuf::from).filter(|path| *path != metadata_dir);
@@ -89,15 +88,13 @@ pub(super) fn prepare(options: &FormatOptions, config: &NodeConfig) -> Result<()
         ignore_formatted: true,
     };
     let (users, now) = (users.collect::<Vec<_>>(), SystemClock::start().now().wall);
-    format
-        .run_with_users(&users, &OsDisk, now, &mut SystemRandom, &mut drop)
-        .map_err(|error| error.to_string())?;
+    format.run_with_users(&users, &OsDisk, now, &mut SystemRandom, &mut drop)?;
     tracing::info!(path = config.log_dirs.join(","), cluster = format.cluster_id, "formatted");
     Ok(())
 }
 
 /// Whether any directory is formatted. The node reports directories that cannot be read.
-fn is_formatted(options: &FormatOptions, directories: &[PathBuf]) -> Result<bool, String> {
+fn is_formatted(options: &FormatOptions, directories: &[PathBuf]) -> Result<bool, FormatError> {
     let mut is_formatted = false;
     for path in directories {
         let meta = MetaProperties::read(&OsDisk, path);
@@ -105,61 +102,51 @@ fn is_formatted(options: &FormatOptions, directories: &[PathBuf]) -> Result<bool
         if let (Ok(Some(meta)), Some((variable, wanted))) = (meta, &options.cluster_id)
             && let Some(stored) = meta.cluster_id.filter(|stored| stored != wanted)
         {
-            return Err(format!(
-                "{variable} is {wanted}, but {} belongs to the cluster {stored}. Set {variable}={stored} or use an empty \
-                 volume. No data was changed.",
-                path.display()
-            ));
+            return Err(FormatError::OtherCluster {
+                variable,
+                wanted: wanted.clone(),
+                stored,
+                path: path.clone(),
+            });
         }
     }
     Ok(is_formatted)
 }
 
 /// Checks the directory, or the parent in which it would be created.
-fn check_writable(path: &Path) -> Result<(), String> {
+fn check_writable(path: &Path) -> Result<(), FormatError> {
     use rustix::fs::{Access, access};
     let existing = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
     if !existing.is_dir() {
-        return Err(format!(
-            "the log directory {} cannot be used: {} is a file",
-            path.display(),
-            existing.display()
-        ));
+        return Err(FormatError::NotDirectory { path: path.to_owned(), file: existing.to_owned() });
     }
-    access(existing, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
-        format!(
-            "the log directory {} is not writable: {}. Give user {} write access to {}, or set KAFKA_LOG_DIRS.",
-            path.display(),
-            io::Error::from(error),
-            rustix::process::getuid().as_raw(),
-            existing.display()
-        )
+    access(existing, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| FormatError::NotWritable {
+        path: path.to_owned(),
+        existing: existing.to_owned(),
+        user: rustix::process::getuid().as_raw(),
+        source: error.into(),
     })
 }
 
 /// Refuses a directory with subdirectories, except those of the file system and of an interrupted format.
-fn check_new(path: &Path) -> Result<(), String> {
+fn check_new(path: &Path) -> Result<(), FormatError> {
     let entries = |path: &Path| std::fs::read_dir(path).into_iter().flatten().flatten();
     for entry in entries(path).filter(|entry| entry.path().is_dir()) {
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_interrupted = name == "__cluster_metadata-0"
             && entries(&entry.path()).all(|file| file.file_name() == *SnapshotId::BOOTSTRAP.file_name());
         if name != "lost+found" && !is_interrupted {
-            return Err(format!(
-                "{} contains {name} but no meta.properties, so it is not formatted. Use an empty directory, or restore \
-                 meta.properties. No data was changed.",
-                path.display()
-            ));
+            return Err(FormatError::NotEmpty { path: path.to_owned(), name });
         }
     }
     Ok(())
 }
 
-fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<InitialVoters, String> {
+fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<InitialVoters, FormatError> {
     if !config.voters.is_empty() {
         return match options.initial_controllers.is_empty() {
             true => Ok(InitialVoters::Configured),
-            false => Err(format!("{INITIAL_CONTROLLERS} and controller.quorum.voters cannot both be set")),
+            false => Err(FormatError::TwoVoterLists),
         };
     }
     if !config.roles.controller {
@@ -187,11 +174,7 @@ fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<Initia
     if config.broker.controller_quorum_auto_join_enable {
         return Ok(InitialVoters::Unknown);
     }
-    Err(format!(
-        "controller.quorum.bootstrap.servers names other controllers, so the first voters are unknown. For a new cluster, \
-         set KAFKA_CONTROLLER_QUORUM_VOTERS or {INITIAL_CONTROLLERS}. To join a running one, set \
-         KAFKA_CONTROLLER_QUORUM_AUTO_JOIN_ENABLE=true."
-    ))
+    Err(FormatError::UnknownVoters)
 }
 
 /// Whether `controller.quorum.bootstrap.servers` names this node and no other.

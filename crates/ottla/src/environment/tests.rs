@@ -18,7 +18,7 @@ fn pairs(text: &str) -> impl Iterator<Item = (String, String)> {
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
-fn resolve(variables: &str, files: &[(&str, &str)]) -> Result<Deployment, String> {
+fn resolve(variables: &str, files: &[(&str, &str)]) -> Result<Deployment, EnvironmentError> {
     Deployment::resolve(Variables::new(pairs(variables)), Properties::new(), &Mounted(files))
 }
 
@@ -35,7 +35,7 @@ fn check(variables: &str, files: &[(&str, &str)], expected: &str) -> Deployment 
 
 #[track_caller]
 fn check_error(variables: &str, expected: &str) {
-    let error = resolve(variables, &[]).err().expect("an error");
+    let error = resolve(variables, &[]).err().expect("an error").to_string();
     assert!(error.contains(expected), "{error}");
 }
 

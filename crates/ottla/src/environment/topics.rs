@@ -2,15 +2,17 @@
 
 use std::io;
 
+use super::EnvironmentError;
+
 pub(super) const VARIABLE: &str = "KAFKA_CREATE_TOPICS";
 
 /// Returns the arguments of `kafka-topics --create` for each topic.
-pub(super) fn parse(text: &str) -> Result<Vec<Vec<String>>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<Vec<String>>, EnvironmentError> {
     let topic = |entry: &str| {
         let fields: Vec<_> = entry.split(':').collect();
         let is_count = |field: &&str| field.parse::<u16>().is_ok_and(|count| count > 0);
         if fields.len() > 4 || fields[0].is_empty() || !fields.iter().skip(1).take(2).all(is_count) {
-            return Err(format!("{VARIABLE}: '{entry}' is not NAME:PARTITIONS:REPLICAS[:CLEANUP_POLICY]"));
+            return Err(EnvironmentError::InvalidTopic(entry.to_owned()));
         }
         let flags = ["--topic=", "--partitions=", "--replication-factor=", "--config=cleanup.policy="];
         Ok(flags.iter().zip(fields).map(|(flag, field)| format!("{flag}{field}")).collect())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base::config::{NodeConfig, Properties};
 
-use super::{CLUSTER_IDS, LOG_LEVEL, bitnami, confluent, listeners, topics};
+use super::{CLUSTER_IDS, EnvironmentError, LOG_LEVEL, bitnami, confluent, listeners, topics};
 
 /// Variables that are read elsewhere or only describe the installation.
 const NOT_CONFIGS: [&str; 4] = ["KAFKA_OPTS", "KAFKA_HOME", "KAFKA_VERSION", "KAFKA_TOOLS_LOG4J_LOGLEVEL"];
@@ -62,7 +62,7 @@ impl Variables {
     ///
     /// # Errors
     /// A variable asks for a command to be run.
-    pub fn apply(&self, given: &mut Properties, warnings: &mut Vec<String>) -> Result<(), String> {
+    pub fn apply(&self, given: &mut Properties, warnings: &mut Vec<String>) -> Result<(), EnvironmentError> {
         let configs = self.configs(warnings);
         for key in ["listeners", "advertised.listeners", "listener.security.protocol.map"] {
             if let Some((_, value)) = configs.get(key) {
@@ -71,13 +71,15 @@ impl Variables {
         }
         let listener_names = listeners::names(given);
         let has_zookeeper = configs.contains_key("zookeeper.connect");
-        let mut probe = NodeConfig::parse(NodeConfig::complete(Properties::new()).0)
-            .map_err(|error| error.to_string())?;
+        let mut probe = NodeConfig::parse(NodeConfig::complete(Properties::new()).0)?;
         for (key, (name, value)) in configs {
             let key = restore_listener_name(key, &listener_names);
             if ["node.id.command", "broker.id.command", "controller.quorum.voters.command"].contains(&&*key) {
                 let variable = name.trim_end_matches("_COMMAND");
-                return Err(format!("{name} is not supported: Ottla runs no commands; set {variable}"));
+                return Err(EnvironmentError::Command {
+                    name: name.to_owned(),
+                    variable: variable.to_owned(),
+                });
             }
             // Applications use KAFKA_PORT for their own purposes.
             if key == "port" && !has_zookeeper {

@@ -3,7 +3,7 @@
 use base::config::security::STANDARD_AUTHORIZER;
 use base::config::{Properties, zookeeper};
 
-use super::list;
+use super::{EnvironmentError, list};
 
 const OLD_AUTHORIZERS: [&str; 2] =
     ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
@@ -16,7 +16,7 @@ const REPLICA_COUNTS: [&str; 5] = [
 ];
 
 /// Replaces ZooKeeper-era settings by their current equivalents.
-pub(super) fn convert(given: &mut Properties, warnings: &mut Vec<String>) -> Result<(), String> {
+pub(super) fn convert(given: &mut Properties, warnings: &mut Vec<String>) -> Result<(), EnvironmentError> {
     refuse_cluster(given)?;
     if let Some(class) = given.get_mut("authorizer.class.name")
         && OLD_AUTHORIZERS.contains(&class.trim())
@@ -36,18 +36,9 @@ pub(super) fn convert(given: &mut Properties, warnings: &mut Vec<String>) -> Res
 ///
 /// # Errors
 /// The configuration is for one of several brokers. The message says how to convert it.
-pub fn refuse_cluster(given: &Properties) -> Result<(), String> {
+pub fn refuse_cluster(given: &Properties) -> Result<(), EnvironmentError> {
     let Some(evidence) = evidence_of_cluster(given) else { return Ok(()) };
-    Err(format!(
-        "this configuration is for a ZooKeeper cluster of several brokers ({evidence}). Ottla does not use ZooKeeper, \
-         so each broker would become a separate cluster. To convert it, on every broker:
-  1. remove zookeeper.connect (KAFKA_ZOOKEEPER_CONNECT)
-  2. set process.roles=broker,controller (KAFKA_PROCESS_ROLES) and controller.listener.names=CONTROLLER
-  3. add CONTROLLER://:9093, or another free port, to listeners, and CONTROLLER:PLAINTEXT to listener.security.protocol.map
-  4. set controller.quorum.voters=1@HOST1:9093,2@HOST2:9093,3@HOST3:9093 (KAFKA_CONTROLLER_QUORUM_VOTERS) with the brokers' ids
-  5. use empty log directories and one cluster id: set CLUSTER_ID, or with a file run `ottla storage format`
-If this is the only broker, do step 1 only, and use replication factors of 1."
-    ))
+    Err(EnvironmentError::ZooKeeperCluster { evidence })
 }
 
 fn evidence_of_cluster(given: &Properties) -> Option<String> {

@@ -11,6 +11,7 @@ use operations::balance::Balancer;
 use operations::{Session, Target};
 use tokio::sync::{Notify, oneshot};
 
+use crate::error::{SettingsError, StartError};
 use crate::services::take_prefixed;
 
 const PREFIX: &str = "ottla.balancer.";
@@ -28,9 +29,10 @@ pub struct BalancerThread {
 ///
 /// # Errors
 /// An unknown setting or an invalid value.
-pub fn configure(configs: &Properties) -> Result<Option<Balancer>, String> {
-    Balancer::configure(take_prefixed(&mut configs.clone(), PREFIX))
-        .map_err(|error| format!("ottla.balancer: {error}"))
+pub fn configure(configs: &Properties) -> Result<Option<Balancer>, SettingsError> {
+    Balancer::configure(take_prefixed(&mut configs.clone(), PREFIX)).map_err(|source| {
+        SettingsError::Rejected { name: "ottla.balancer".to_owned(), source: source.into() }
+    })
 }
 
 impl BalancerThread {
@@ -38,11 +40,10 @@ impl BalancerThread {
     ///
     /// # Errors
     /// The thread cannot be created, or the client settings are invalid.
-    pub fn start(broker: &Arc<Broker>, client: &Properties) -> Result<Self, String> {
-        let failed = |error: &dyn std::fmt::Display| format!("the balancer cannot start: {error}");
-        let target = Target::take(&mut client.clone()).map_err(|error| failed(&error))?;
+    pub fn start(broker: &Arc<Broker>, client: &Properties) -> Result<Self, StartError> {
+        let target = Target::take(&mut client.clone()).map_err(|error| StartError::Balancer(error.into()))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| failed(&error))?;
+        let runtime = runtime.map_err(|error| StartError::Balancer(error.into()))?;
         let (configured, (stop, stopped)) = (Arc::new(Notify::new()), oneshot::channel());
         let (notify, broker) = (configured.clone(), broker.clone());
         broker.on_configured(Box::new(move |_, _| notify.notify_one()));
@@ -55,7 +56,7 @@ impl BalancerThread {
                 }
             });
         });
-        Ok(Self { stop, thread: thread.map_err(|error| failed(&error))? })
+        Ok(Self { stop, thread: thread.map_err(|error| StartError::Balancer(error.into()))? })
     }
 
     /// Stops the balancer. Reassignments in flight continue.
@@ -77,7 +78,7 @@ async fn run(broker: &Broker, target: &Target, configured: &Notify) {
         let wanted = match configure(&applied) {
             Ok(Some(wanted)) => wanted,
             other => {
-                let mut found = Vec::from_iter(other.err());
+                let mut found = Vec::from_iter(other.err().map(|error| error.to_string()));
                 let interrupted = kept.take().filter(Balancer::is_interrupted);
                 let is_unfinished = interrupted.is_some() || has_unfinished_round(broker);
                 if is_unfinished {

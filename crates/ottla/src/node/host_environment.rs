@@ -156,7 +156,7 @@ impl Host for Machine {
     }
 
     fn open_tiered_storage(&mut self, settings: RemoteSettings) -> Result<Arc<TieredStorage>, String> {
-        let (threads, tiers) = RemoteThreads::open(settings)?;
+        let (threads, tiers) = RemoteThreads::open(settings).map_err(|error| error.to_string())?;
         self.remote = Some(threads);
         Ok(tiers)
     }

@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 
 use super::connection_admission::Admission;
 use super::security::NodeSecurity;
+use crate::error::StartError;
 
 /// A bound listener that does not accept connections yet.
 pub struct Bound {
@@ -62,7 +63,7 @@ const BACKLOG_MIN: u32 = 4096;
 ///
 /// # Errors
 /// A message that names the listener and the remedy.
-pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, String> {
+pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, StartError> {
     let backlog = u32::try_from(config.broker.socket_listen_backlog_size).unwrap_or(0).max(BACKLOG_MIN);
     let (mut all, options) = (Vec::new(), socket_options(config, "socket.receive.buffer.bytes"));
     for listener in &config.listeners {
@@ -70,15 +71,15 @@ pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, String> {
         let address = resolve(listener)?;
         let socket = match bind(address, backlog)
             .and_then(|socket| options.apply(&socket).map(|()| socket))
-            .map_err(|error| why_not(listener, address, &error))
+            .map_err(|error| bind_error(listener, address, error))
         {
             Ok(socket) => socket,
             // A combined node reaches its controller in process, so it can run without this listener.
-            Err(why) if is_controller && config.roles.broker => {
-                tracing::info!("{why}. Until then no other node can join this one");
+            Err(error) if is_controller && config.roles.broker => {
+                tracing::info!("{error}. Until then no other node can join this one");
                 continue;
             }
-            Err(why) => return Err(why),
+            Err(error) => return Err(error),
         };
         let advertised = Advertised::of(listener, config.advertised_listeners.as_deref());
         let context = Arc::new(ListenerContext { name: listener.name.clone(), advertised, is_controller });
@@ -118,20 +119,19 @@ pub async fn serve_all(bound: Bound, connections: Connections, service: Service)
     .await;
 }
 
-fn resolve(listener: &Listener) -> Result<SocketAddr, String> {
+fn resolve(listener: &Listener) -> Result<SocketAddr, StartError> {
     let Some(host) = &listener.host else {
         return Ok(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), listener.port));
     };
     let unknown =
-        |why: String| format!("listener {}: the host '{host}' cannot be resolved: {why}", listener.name);
-    let addresses =
-        (host.as_str(), listener.port).to_socket_addrs().map_err(|error| unknown(error.to_string()))?;
+        |source| StartError::Resolve { listener: listener.name.clone(), host: host.clone(), source };
+    let addresses = (host.as_str(), listener.port).to_socket_addrs().map_err(unknown)?;
     // Prefer IPv4 if the name resolves to both address families, as Java does.
-    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| unknown("it has no address".to_owned()))
+    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| unknown(io::Error::other("it has no address")))
 }
 
-fn why_not(listener: &Listener, address: SocketAddr, error: &io::Error) -> String {
-    let advice = match error.kind() {
+fn bind_error(listener: &Listener, address: SocketAddr, source: io::Error) -> StartError {
+    let advice = match source.kind() {
         io::ErrorKind::AddrInUse => {
             "the port is in use by another process: stop it or choose another port in `listeners`"
         }
@@ -141,5 +141,5 @@ fn why_not(listener: &Listener, address: SocketAddr, error: &io::Error) -> Strin
         io::ErrorKind::AddrNotAvailable => "this machine has no such address: correct `listeners`",
         _ => "correct `listeners`",
     };
-    format!("listener {} cannot bind {address}: {error}; {advice}", listener.name)
+    StartError::Bind { listener: listener.name.clone(), address, source, advice }
 }

@@ -18,6 +18,7 @@ use base::config::Properties;
 use client::{ClientOptions, Secured};
 
 use super::http::Observed;
+use crate::error::StartError;
 use exporter_names::Naming;
 pub use page::Format;
 use page::Page;
@@ -33,10 +34,10 @@ impl Exporter {
     ///
     /// # Errors
     /// An invalid setting.
-    pub fn new(namings: Option<&str>, client: &Properties) -> Result<Self, String> {
+    pub fn new(namings: Option<&str>, client: &Properties) -> Result<Self, StartError> {
         let mut options = Secured::from(ClientOptions::new(""));
         for (name, value) in client {
-            options.set(name, value).map_err(|error| error.to_string())?;
+            options.set(name, value).map_err(|error| StartError::Metrics(error.into()))?;
         }
         options.client_id = "ottla-metrics".to_owned();
         Ok(Self {

@@ -43,6 +43,7 @@ use super::share_groups::ShareThreads;
 use super::signals::StopSignals;
 use super::systemd;
 use super::tiered_storage::RemoteThreads;
+use crate::error::{SettingsError, StartError};
 use crate::services::Context;
 
 /// The default address of `/metrics` and `/healthz`. It is not an error if this port is in use.
@@ -87,30 +88,28 @@ impl Node {
     ///
     /// # Errors
     /// A message that gives the cause and the remedy.
-    pub fn start(settings: Settings) -> Result<Self, String> {
+    pub fn start(settings: Settings) -> Result<Self, StartError> {
         let clock = SystemClock::start();
         let config = settings.config;
         let budget = Budget::claim();
-        let runtime =
-            runtime(&config).map_err(|error| format!("cannot spawn the network threads: {error}"))?;
+        let runtime = runtime(&config).map_err(StartError::spawning("the network threads"))?;
         limit_cold_reads(usize::try_from(config.broker.num_io_threads).unwrap_or(1));
         read_aside(aside);
         let entered = runtime.enter();
-        let security =
-            runtime.block_on(NodeSecurity::load(&config, clock)).map_err(|error| error.to_string())?;
+        let security = runtime.block_on(NodeSecurity::load(&config, clock))?;
         let bound = listeners::bind_all(&config)?;
         let max_idle_ms = config.broker.connections_max_idle_ms;
         let mut machine =
             Machine::new(clock, runtime.handle().clone(), max_idle_ms, budget.files, security.clone());
         machine.peer_sockets = listeners::socket_options(&config, "replica.socket.receive.buffer.bytes");
         let node::Node { broker, dirs, metadata } =
-            node::start(&config, registered(&config, &bound), &mut machine)?;
+            node::start(&config, registered(&config, &bound), &mut machine).map_err(StartError::Open)?;
         broker.access().set_host(security.clone());
         if settings.by_itself {
             broker.wait_for_created_topics();
         }
         runtime.spawn(security.clone().watch(broker.clone()));
-        let threads = |error: io::Error| format!("cannot spawn the log directory threads: {error}");
+        let threads = StartError::spawning("the log directory threads");
         let movers = MoverThreads::start(&broker, clock).map_err(threads)?;
         let (serving, served) = oneshot::channel();
         let (syncs, parking) = (machine.syncs.clone(), &machine.parking);
@@ -122,9 +121,7 @@ impl Node {
         service.of_controllers.set_descriptor_budget(budget.controller_connections);
         service.listen(&runtime, controllers);
         let mut signals = match settings.handles_signals {
-            true => {
-                StopSignals::install().map_err(|error| format!("cannot install signal handlers: {error}"))?
-            }
+            true => StopSignals::install().map_err(StartError::Signals)?,
             false => StopSignals::default(),
         };
         runtime.block_on(until_served(served, &mut signals))?;
@@ -135,7 +132,7 @@ impl Node {
         let cleaned = Arc::new(CleanerMetrics::default());
         let Machine { bell, groups, transactions, shares, mut remote, shards, .. } = machine;
         let cleaner = CleanerThreads::start(bell, broker.clone(), dirs.clone(), clock, cleaned.clone())
-            .map_err(|error| format!("cannot spawn the log cleaner threads: {error}"))?;
+            .map_err(StartError::spawning("the log cleaner threads"))?;
         let scrubber = ScrubberThread::start(broker.clone(), clock).map_err(threads)?;
         let address = clients.first().map_or_else(String::new, address_of);
         let mut for_services = Context::new(&address, &config.log_dirs.join(","), settings.by_itself);
@@ -150,8 +147,7 @@ impl Node {
             clients.iter().find(|bound| bound.context.name == config.inter_broker_listener)
             && (for_services.users.is_some() || security.current().is_secured)
         {
-            for_services.client =
-                super::security::client_settings(&config).map_err(|error| error.to_string())?;
+            for_services.client = super::security::client_settings(&config)?;
             for_services.client.insert("bootstrap.servers".to_owned(), address_of(internal));
         }
         // Users log in to the first SASL listener, if there is one.
@@ -170,9 +166,7 @@ impl Node {
             for_services.user_client = crate::services::without_credentials(settings.collect());
         }
         if let Some(remote) = &mut remote {
-            remote
-                .start(&broker, clock, &for_services.client)
-                .map_err(|error| format!("tiered storage cannot start: {error}"))?;
+            remote.start(&broker, clock, &for_services.client).map_err(StartError::TieredStorage)?;
         }
         let balancer = match for_services.broker {
             Some(_) => Some(BalancerThread::start(&broker, &for_services.client)?),
@@ -200,7 +194,7 @@ impl Node {
             .broker
             .then(start_mirrors)
             .transpose()
-            .map_err(|error| format!("cannot spawn the mirror thread: {error}"))?;
+            .map_err(StartError::spawning("the mirror thread"))?;
         drop(entered);
         let data = config.log_dirs.join(", ");
         tracing::info!(node = %config.node_id, %address, cluster = dirs.cluster_id(), "serving");
@@ -288,12 +282,12 @@ impl Node {
 }
 
 /// Waits until the node has joined the cluster; for a broker, until it is registered and unfenced.
-async fn until_served(served: oneshot::Receiver<()>, signals: &mut StopSignals) -> Result<(), String> {
+async fn until_served(served: oneshot::Receiver<()>, signals: &mut StopSignals) -> Result<(), StartError> {
     tokio::select! {
         served = served => {
-            served.map_err(|_| "the node stopped before it joined the cluster".to_owned())
+            served.map_err(|_| StartError::Stopped)
         }
-        () = signals.received() => Err("stopped before this node joined the cluster".to_owned()),
+        () = signals.received() => Err(StartError::Interrupted),
     }
 }
 
@@ -350,7 +344,7 @@ impl Serving {
         mut settings: Properties,
         context: &Context,
         cleaner: Arc<CleanerMetrics>,
-    ) -> Result<(), String> {
+    ) -> Result<(), StartError> {
         self.ready.store(true, Ordering::Release);
         let observed = Observed {
             broker: self.service.broker.clone(),
@@ -368,19 +362,23 @@ impl Serving {
         };
         let address = settings.remove("address");
         if let Some(name) = settings.keys().find(|name| !Access::is_setting(name)) {
-            return Err(format!("ottla.http.{name} is not a setting"));
+            return Err(SettingsError::UnknownHttpSetting(name.clone()).into());
         }
         let access = context.access(security::Settings::new(settings), &ClientOptions::new("").into());
-        let mut access =
-            access.map_err(|error| format!("ottla.http: {error}"))?.local_names_only(address.is_none());
+        let mut access = access
+            .map_err(|source| SettingsError::Rejected {
+                name: "ottla.http".to_owned(),
+                source: source.into(),
+            })?
+            .local_names_only(address.is_none());
         match (access.listen(address.as_deref().unwrap_or(HTTP)), address) {
             (Ok(listener), _) => {
-                let listener =
-                    tokio::net::TcpListener::from_std(listener).map_err(|error| error.to_string())?;
+                let listener = tokio::net::TcpListener::from_std(listener)
+                    .map_err(|error| StartError::Metrics(error.into()))?;
                 runtime.spawn(http::serve(listener, observed, access));
             }
-            (Err(error), Some(address)) => {
-                return Err(format!("ottla.http.address={address} cannot be used: {error}"));
+            (Err(source), Some(address)) => {
+                return Err(StartError::HttpAddress { address, source });
             }
             (Err(_), None) => {
                 tracing::info!("no metrics page: {HTTP} is taken; set ottla.http.address for another one")

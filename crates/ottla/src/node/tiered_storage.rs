@@ -16,6 +16,7 @@ use operations::{Session, Target};
 use tokio::runtime::Runtime;
 
 use super::thread_wakers::Parking;
+use crate::error::StartError;
 
 /// Tiered storage on this machine.
 pub struct RemoteThreads {
@@ -32,7 +33,7 @@ impl RemoteThreads {
     ///
     /// # Errors
     /// The remote storage or its runtime cannot be set up.
-    pub fn open(settings: RemoteSettings) -> Result<(Self, Arc<TieredStorage>), String> {
+    pub fn open(settings: RemoteSettings) -> Result<(Self, Arc<TieredStorage>), StartError> {
         settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let threads =
             std::thread::available_parallelism().map_or(1, |cores| (usize::from(cores) / 2).clamp(1, 4));
@@ -48,9 +49,9 @@ impl RemoteThreads {
             })
             .enable_all()
             .build()
-            .map_err(|error| format!("cannot spawn the tiered storage threads: {error}"))?;
-        let store =
-            ObjectStorage::open(&settings, runtime.handle().clone()).map_err(|error| error.to_string())?;
+            .map_err(StartError::spawning("the tiered storage threads"))?;
+        let store = ObjectStorage::open(&settings, runtime.handle().clone())
+            .map_err(|error| StartError::ObjectStore(error.into()))?;
         let own = Self {
             runtime,
             store,

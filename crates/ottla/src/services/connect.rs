@@ -12,6 +12,7 @@ use service::supervisor::{Service, Step};
 
 use super::{Context, Kind};
 use crate::connect::LogLevels;
+use crate::error::ServiceError;
 
 pub const KIND: Kind = Kind {
     name: "connect",
@@ -25,8 +26,8 @@ pub const KIND: Kind = Kind {
     build,
 };
 
-fn access(properties: &Properties) -> Result<service::http::Settings, String> {
-    connect::rest::access_settings(properties).map_err(|error| error.to_string())
+fn access(properties: &Properties) -> Result<service::http::Settings, ServiceError> {
+    connect::rest::access_settings(properties).map_err(|error| ServiceError::Failed(error.to_string()))
 }
 
 /// Without `connector.allowed.paths`, connectors may create files beside the denied ones, which the kernel cannot tell apart.
@@ -67,7 +68,11 @@ struct Connect {
     is_transient: bool,
 }
 
-fn build(context: &Context, mut properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+fn build(
+    context: &Context,
+    mut properties: Properties,
+    access: Access,
+) -> Result<Box<dyn Service>, ServiceError> {
     if let Some(url) = context.url("registry") {
         properties.entry("schema.registry.url".to_owned()).or_insert(url);
     }

@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use base::config::Properties;
 
+use crate::error::SettingsError;
 pub use child::run_child;
 pub use parent::ChildProcess;
 pub use thread_events::Event as ThreadEvent;
@@ -44,13 +45,11 @@ impl Limits {
 
     /// # Errors
     /// An unknown setting, or an invalid value.
-    pub fn parse(mut settings: Properties) -> Result<Self, String> {
-        let mut number = |name: &str, least: u64| {
+    pub fn parse(mut settings: Properties) -> Result<Self, SettingsError> {
+        let mut number = |name: &'static str, least: u64| {
             let parse = |text: String| {
                 let number = text.trim().parse().ok().filter(|number| *number >= least);
-                number.ok_or_else(|| {
-                    format!("{}{name}={text} must be a number of at least {least}", Self::PREFIX)
-                })
+                number.ok_or(SettingsError::InvalidLimit { name, text, least })
             };
             settings.remove(name).map(parse).transpose()
         };
@@ -59,10 +58,7 @@ impl Limits {
             stall_timeout: number(STALL_TIMEOUT, 1000)?.map(Duration::from_millis),
         };
         match settings.keys().next() {
-            Some(name) => Err(format!(
-                "{}{name} is not a setting; there are {MEMORY} and {STALL_TIMEOUT}",
-                Self::PREFIX
-            )),
+            Some(name) => Err(SettingsError::UnknownLimit(name.clone())),
             None => Ok(limits),
         }
     }

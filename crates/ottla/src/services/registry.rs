@@ -6,6 +6,7 @@ use service::http::Access;
 use service::supervisor::Service;
 
 use super::{Context, Kind, routes};
+use crate::error::{ServiceError, SettingsError};
 
 pub const KIND: Kind = Kind {
     name: "registry",
@@ -19,11 +20,15 @@ pub const KIND: Kind = Kind {
     build,
 };
 
-fn build(context: &Context, mut properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+fn build(
+    context: &Context,
+    mut properties: Properties,
+    access: Access,
+) -> Result<Box<dyn Service>, ServiceError> {
     let (mut options, mut level) =
         (super::take_client(context, &mut properties, KIND.client_prefix)?.map(Options::new), None);
     for (name, value) in properties {
-        let invalid = || format!("invalid value {value} for {name}");
+        let invalid = || SettingsError::InvalidValue { name: name.clone(), value: value.clone() };
         let restricts =
             ["authentication.", "resource.extension", "rest.servlet.", "confluent.schema.registry.auth"]
                 .iter()
@@ -46,7 +51,7 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
                 tracing::warn!("{name} has no effect: the registry does not store data encryption keys")
             }
             _ if restricts && !["", "none", "false"].contains(&&*value.to_lowercase()) => {
-                return Err(format!("{name} is not supported and cannot be ignored safely"));
+                return Err(SettingsError::Unsupported(name).into());
             }
             _ => tracing::warn!("the schema registry's setting {name} has no effect"),
         }
@@ -54,8 +59,9 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
     Ok(routes::service(access, move || open(options.clone(), level)))
 }
 
-async fn open(options: client::Secured<Options>, level: Option<Level>) -> Result<axum::Router, String> {
-    let registry = SchemaRegistry::open(options).await.map_err(|error| error.message)?;
+async fn open(options: client::Secured<Options>, level: Option<Level>) -> Result<axum::Router, ServiceError> {
+    let registry =
+        SchemaRegistry::open(options).await.map_err(|error| ServiceError::Failed(error.message))?;
     if let Some(level) = level {
         registry.set_default_level(level);
     }

@@ -4,6 +4,8 @@ use axum::Router;
 use service::http::{self, Access};
 use service::supervisor::{Service, Step};
 
+use crate::error::ServiceError;
+
 struct Routes<F> {
     open: F,
     access: Access,
@@ -13,7 +15,7 @@ struct Routes<F> {
 pub(super) fn service<F, R>(access: Access, open: F) -> Box<dyn Service>
 where
     F: Fn() -> R + Send + 'static,
-    R: Future<Output = Result<Router, String>> + 'static,
+    R: Future<Output = Result<Router, ServiceError>> + 'static,
 {
     Box::new(Routes { open, access })
 }
@@ -21,7 +23,7 @@ where
 impl<F, R> Service for Routes<F>
 where
     F: Fn() -> R + Send + 'static,
-    R: Future<Output = Result<Router, String>> + 'static,
+    R: Future<Output = Result<Router, ServiceError>> + 'static,
 {
     fn access(&self) -> &Access {
         &self.access
@@ -33,7 +35,8 @@ where
 
     fn start(&self, listener: tokio::net::TcpListener) -> Step<'_, Result<Step<'static, ()>, String>> {
         Box::pin(async {
-            let server = tokio::spawn(http::serve(listener, (self.open)().await?, self.access.clone()));
+            let router = (self.open)().await.map_err(|error| error.to_string())?;
+            let server = tokio::spawn(http::serve(listener, router, self.access.clone()));
             Ok(Box::pin(async move { server.abort() }) as Step<'static, ()>)
         })
     }

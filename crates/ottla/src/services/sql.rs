@@ -8,6 +8,7 @@ use service::supervisor::{Service, Step};
 use sql::{Options, Server};
 
 use super::{Context, Kind};
+use crate::error::ServiceError;
 
 pub const KIND: Kind = Kind {
     name: "sql",
@@ -67,7 +68,11 @@ struct Sql {
     is_only: bool,
 }
 
-fn build(context: &Context, mut properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+fn build(
+    context: &Context,
+    mut properties: Properties,
+    access: Access,
+) -> Result<Box<dyn Service>, ServiceError> {
     let client = super::take_client(context, &mut properties, KIND.client_prefix)?;
     let mut options = Options::new(client.options.clone());
     options.properties.extend(client.security.properties().clone());
@@ -93,7 +98,7 @@ fn build(context: &Context, mut properties: Properties, access: Access) -> Resul
         options.service_id.clone_from(id);
     }
     options.properties.extend(properties);
-    options.check().map_err(|error| error.to_string())?;
+    options.check().map_err(|error| ServiceError::Failed(error.to_string()))?;
     Ok(Box::new(Sql { options, client, access, is_only: context.is_only }))
 }
 

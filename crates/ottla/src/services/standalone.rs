@@ -6,12 +6,13 @@ use base::config::Properties;
 use base::config::node::DATA;
 
 use super::{Context, Kind, registry, sql, web};
+use crate::error::{CommandError, ServiceError, SettingsError, UsageError};
 
 /// Runs `ottla registry [FILE | HOST:PORT] [--listen HOST:PORT] [--set NAME=VALUE]…`.
 ///
 /// # Errors
 /// Why it cannot start.
-pub fn registry(arguments: &[String]) -> Result<(), String> {
+pub fn registry(arguments: &[String]) -> Result<(), CommandError> {
     let (properties, _) = parse(arguments, "kafkastore.bootstrap.servers", registry::KIND.port)?;
     run(vec![(&registry::KIND, properties)])
 }
@@ -20,7 +21,7 @@ pub fn registry(arguments: &[String]) -> Result<(), String> {
 ///
 /// # Errors
 /// Why it cannot start.
-pub fn sql(arguments: &[String]) -> Result<(), String> {
+pub fn sql(arguments: &[String]) -> Result<(), CommandError> {
     let (properties, listen) = parse(arguments, "bootstrap.servers", sql::KIND.port)?;
 
     let mut services = Vec::new();
@@ -49,7 +50,7 @@ pub fn sql(arguments: &[String]) -> Result<(), String> {
 ///
 /// # Errors
 /// Why it cannot start.
-pub fn web(name: &str, properties: Properties) -> Result<(), String> {
+pub fn web(name: &str, properties: Properties) -> Result<(), CommandError> {
     run(vec![(if name == web::PROXY.name { &web::PROXY } else { &web::CONSOLE }, properties)])
 }
 
@@ -58,24 +59,21 @@ fn parse(
     arguments: &[String],
     servers_key: &str,
     default_port: u16,
-) -> Result<(Properties, Option<String>), String> {
+) -> Result<(Properties, Option<String>), CommandError> {
     let (mut properties, mut overrides, mut registry, mut rest) =
         (Properties::new(), Vec::new(), None, arguments.iter());
     while let Some(argument) = rest.next() {
-        let mut address =
-            || rest.next().cloned().ok_or_else(|| format!("{argument} needs an address, HOST:PORT"));
+        let mut address = || rest.next().cloned().ok_or_else(|| UsageError::MissingAddress(argument.clone()));
         match argument.as_str() {
             "--listen" => overrides.push(("listeners".to_owned(), address()?)),
             "--registry" if default_port == sql::KIND.port => registry = Some(address()?),
             "--set" => {
                 let (name, value) =
-                    rest.next().and_then(|pair| pair.split_once('=')).ok_or("--set needs NAME=VALUE")?;
+                    rest.next().and_then(|pair| pair.split_once('=')).ok_or(UsageError::MissingSetting)?;
                 overrides.push((name.to_owned(), value.to_owned()));
             }
             flag if flag.starts_with('-') => {
-                return Err(format!(
-                    "unknown option {flag}; there are --listen and --set, and --registry for sql server"
-                ));
+                return Err(UsageError::UnknownServiceOption(flag.to_owned()).into());
             }
             file if file.ends_with(".properties") || Path::new(file).is_file() => {
                 properties.extend(crate::node::read(Path::new(file))?)
@@ -86,17 +84,17 @@ fn parse(
     properties.extend(overrides);
     if properties.contains_key(security::providers::SETTING) {
         properties = security::providers::resolve_file(&properties, net::system::SYSTEM)
-            .map_err(|error| error.to_string())?;
+            .map_err(SettingsError::Provider)?;
         properties.retain(|name, _| !name.starts_with(security::providers::SETTING));
     }
     if !properties.contains_key("listeners") {
         service::http::bind(&format!("127.0.0.1:{default_port}"))
-            .map_err(|error| format!("cannot bind 127.0.0.1:{default_port}: {error}"))?;
+            .map_err(|source| ServiceError::Bind { port: default_port, source })?;
     }
     Ok((properties, registry))
 }
 
-fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), String> {
+fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
     crate::node::logging::start();
     let mut context = Context::new("127.0.0.1:9092", DATA, false);
     context.has_companions = services.len() > 1;
@@ -114,11 +112,8 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), String> {
     let result = runtime.block_on(async {
         let mut running = Vec::new();
         for (listener, service) in prepared {
-            running.push(
-                service
-                    .start(tokio::net::TcpListener::from_std(listener).map_err(|error| error.to_string())?)
-                    .await?,
-            );
+            let listener = tokio::net::TcpListener::from_std(listener).map_err(ServiceError::Io)?;
+            running.push(service.start(listener).await.map_err(ServiceError::Failed)?);
         }
         let addresses: String = context
             .bound
@@ -133,7 +128,7 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), String> {
         for stop in running.into_iter().rev() {
             tokio::time::timeout(std::time::Duration::from_secs(30), stop)
                 .await
-                .map_err(|_| "the service did not stop in time")?;
+                .map_err(|_| ServiceError::StopTimeout)?;
         }
         Ok(())
     });

@@ -11,6 +11,7 @@ use service::http::Access;
 use service::supervisor::Service;
 
 use super::{Context, Kind, Plan, Services, routes};
+use crate::error::{ServiceError, SettingsError};
 
 pub const CONSOLE: Kind = Kind {
     name: "console",
@@ -25,12 +26,20 @@ pub const CONSOLE: Kind = Kind {
 };
 pub const PROXY: Kind = Kind { name: "proxy", title: "REST proxy", port: 8082, build: proxy, ..CONSOLE };
 
-fn console(context: &Context, properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+fn console(
+    context: &Context,
+    properties: Properties,
+    access: Access,
+) -> Result<Box<dyn Service>, ServiceError> {
     let options = options(&CONSOLE, context, properties, webconsole::Options::take)?;
     Ok(routes::service(access, move || ready(Ok(webconsole::router(options.clone())))))
 }
 
-fn proxy(context: &Context, properties: Properties, access: Access) -> Result<Box<dyn Service>, String> {
+fn proxy(
+    context: &Context,
+    properties: Properties,
+    access: Access,
+) -> Result<Box<dyn Service>, ServiceError> {
     let options = options(&PROXY, context, properties, restproxy::Options::take)?;
     Ok(routes::service(access, move || ready(Ok(restproxy::router(options.clone())))))
 }
@@ -40,7 +49,7 @@ fn options<T>(
     context: &Context,
     own: Properties,
     take: fn(&mut Properties) -> operations::Result<T>,
-) -> Result<T, String> {
+) -> Result<T, ServiceError> {
     let urls =
         [("registry", Beside::Registry), ("connect", Beside::Connect), ("sql", Beside::Sql)].into_iter();
     let urls =
@@ -49,13 +58,13 @@ fn options<T>(
     if let Some(servers) = properties.get_mut("bootstrap.servers") {
         *servers = super::without_protocols(servers);
     }
-    let options = take(&mut properties).map_err(|error| error.message)?;
+    let options = take(&mut properties).map_err(|error| ServiceError::Failed(error.message))?;
     for name in properties.keys() {
         if ["auth", "extension", "security", "principal", "mask", "servlet"]
             .iter()
             .any(|part| name.contains(part))
         {
-            return Err(format!("{name} is not supported and cannot be ignored safely"));
+            return Err(SettingsError::Unsupported(name.clone()).into());
         }
         tracing::warn!("{}: the setting {name} has no effect", kind.title);
     }
@@ -66,7 +75,7 @@ fn options<T>(
 ///
 /// # Errors
 /// Those of [`Services::start`].
-pub fn beside_demo(servers: &str, connect_url: Option<&str>) -> Result<Box<dyn Any>, String> {
+pub fn beside_demo(servers: &str, connect_url: Option<&str>) -> Result<Box<dyn Any>, ServiceError> {
     let properties =
         connect_url.map(|url| (Beside::Connect.setting().to_owned(), url.to_owned())).into_iter().collect();
     let plan = Plan { services: vec![(&CONSOLE, properties)], ..Plan::default() };

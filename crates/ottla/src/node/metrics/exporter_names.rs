@@ -9,6 +9,7 @@ use metadata::image::{Image, Partition};
 
 use super::page::{Family, Page};
 use super::topics::{Gauge, add_partitions};
+use crate::error::SettingsError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Naming {
@@ -93,7 +94,7 @@ const OF_PARTITIONS: [OfPartition; 5] = [
 ];
 
 impl Naming {
-    pub(super) fn parse_list(text: &str) -> Result<Vec<Self>, String> {
+    pub(super) fn parse_list(text: &str) -> Result<Vec<Self>, SettingsError> {
         let all = [
             ("kafka_exporter", Self::KafkaExporter),
             ("strimzi", Self::Strimzi),
@@ -106,9 +107,7 @@ impl Naming {
         if namings.len() < named.len()
             || (namings.contains(&Self::Strimzi) && namings.contains(&Self::Confluent))
         {
-            return Err(format!(
-                "ottla.http.metrics.compatibility={text}: use kafka_exporter, one of strimzi and confluent, or both"
-            ));
+            return Err(SettingsError::MetricNames(text.to_owned()));
         }
         Ok(namings)
     }

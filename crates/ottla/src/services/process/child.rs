@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use super::messages::{Current, Launch, Order, REPORT_MAX, Report, encode, receive_descriptors};
 use super::thread_events::{self, Event};
 use super::users::{ParentUsers, UserSource};
+use crate::error::ServiceError;
 use crate::node::logging;
 use crate::services::{KINDS, Kind, kafka_users};
 
@@ -35,8 +36,9 @@ impl Parent {
         line.len() <= REPORT_MAX && self.socket.lock().write_all(&line).is_ok()
     }
 
-    fn exit(&self, outcome: Result<(), String>) -> ! {
-        let Err(mut message) = outcome else { std::process::exit(0) };
+    fn exit(&self, outcome: Result<(), ServiceError>) -> ! {
+        let Err(error) = outcome else { std::process::exit(0) };
+        let mut message = error.to_string();
         message.truncate(message.floor_char_boundary(FAILURE_MAX));
         self.send(&Report::Failed(message));
         std::process::exit(1)
@@ -60,10 +62,12 @@ impl Parent {
 ///
 /// # Errors
 /// The parent is not a node.
-pub fn run_child(name: &str) -> Result<(), String> {
-    let kind =
-        KINDS.into_iter().find(|kind| kind.name == name).ok_or_else(|| format!("{name} is not a service"))?;
-    serve(kind).map_err(|error| format!("the service {name} has no connection to a node: {error}"))
+pub fn run_child(name: &str) -> Result<(), ServiceError> {
+    let kind = KINDS
+        .into_iter()
+        .find(|kind| kind.name == name)
+        .ok_or_else(|| ServiceError::Unknown(name.to_owned()))?;
+    serve(kind).map_err(|source| ServiceError::NoParent { name: kind.name, source })
 }
 
 fn serve(kind: &'static Kind) -> io::Result<()> {
@@ -107,7 +111,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
         Ok(false) => {
             tracing::info!(service = kind.name, "the service is not confined: Landlock is unavailable")
         }
-        Err(error) => parent.exit(Err(format!("Landlock cannot confine it: {error}"))),
+        Err(error) => parent.exit(Err(ServiceError::Sandbox(error.into()))),
     }
     let users = ParentUsers::new(&launch.users, parent.clone());
     let (own, own_users, sockets) =
@@ -118,8 +122,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
         let built = tracing::subscriber::with_default(silent, || build(kind, launch, own_users, sockets));
         tracing::callsite::rebuild_interest_cache();
         own.exit(built.and_then(|(listener, service)| {
-            supervisor::run(kind.name, &*service, &listener, own.told_to_stop())
-                .map_err(|error| error.to_string())
+            supervisor::run(kind.name, &*service, &listener, own.told_to_stop()).map_err(ServiceError::Io)
         }))
     })?;
     let mut trimmer = crate::heap::Trimmer::new();
@@ -149,7 +152,7 @@ fn build(
     launch: Launch,
     users: Option<Arc<ParentUsers>>,
     mut sockets: Vec<TcpListener>,
-) -> Result<(TcpListener, Box<dyn Service>), String> {
+) -> Result<(TcpListener, Box<dyn Service>), ServiceError> {
     let Launch { mut context, properties, .. } = launch;
     context.users = match launch.users {
         UserSource::None => None,
@@ -157,10 +160,10 @@ fn build(
         UserSource::Parent(_) => Some(users.expect("they were created from the same source")),
     };
     if sockets.is_empty() {
-        return Err("it inherited no listener".to_owned());
+        return Err(ServiceError::NoListener);
     }
     let (listener, mut access) = (sockets.remove(0), context.rules(kind, &properties)?);
-    access.take_over(launch.listeners, sockets).map_err(|error| error.to_string())?;
+    access.take_over(launch.listeners, sockets)?;
     Ok((listener, context.build(kind, properties, access)?))
 }
 
