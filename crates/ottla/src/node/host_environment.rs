@@ -8,8 +8,8 @@ use base::config::remote::RemoteSettings;
 use base::time::Now;
 use broker::broker::{CoordinatorQueues, Random};
 use broker::coordinator::CoordinatorSettings;
-use broker::hosting::CreateLogs;
 use broker::remote::TieredStorage;
+use broker::replica_manager::CreateLogs;
 use broker::shard::ShardQueue;
 use broker::share::Shares;
 use commands::random::SystemRandom;
@@ -156,7 +156,7 @@ impl Host for Machine {
     }
 
     fn open_tiered_storage(&mut self, settings: RemoteSettings) -> Result<Arc<TieredStorage>, String> {
-        let (threads, tiers) = RemoteThreads::open(settings)?;
+        let (threads, tiers) = RemoteThreads::open(settings).map_err(|error| error.to_string())?;
         self.remote = Some(threads);
         Ok(tiers)
     }

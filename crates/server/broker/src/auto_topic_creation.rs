@@ -3,12 +3,13 @@
 //! At most one CreateTopics request per topic is in flight: `AutoCreation::create` drops the others.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use base::config::remote::{METADATA_TOPIC, MetadataTopic};
 use base::config::{BrokerConfig, Layers};
 use base::error_code::ErrorCode;
-use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use base::sync::{Mutex, MutexGuard};
+use metadata::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
 use metadata::image::Image;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreateTopicsResponse;
@@ -53,7 +54,7 @@ impl AutoCreation {
         &self,
         broker: &Broker,
         mut topics: Vec<CreatableTopic>,
-        request: impl FnOnce(ControllerVerb) -> ControllerRequest,
+        request: impl FnOnce(ControllerRequestBody) -> ControllerRequest,
     ) {
         topics.retain(|topic| self.in_flight().insert(topic.name.clone()));
         if topics.is_empty() {
@@ -71,7 +72,7 @@ impl AutoCreation {
             timeout_ms: broker.config().request_timeout_ms,
             validate_only: false,
         };
-        broker.controller().submit(request(ControllerVerb::CreateTopics(topics)), on_reply);
+        broker.controller().submit(request(ControllerRequestBody::CreateTopics(topics)), on_reply);
     }
 
     pub(crate) fn enable_waiting(&self) {
@@ -88,7 +89,7 @@ impl AutoCreation {
     /// Registers a response for [`Self::release`].
     pub(crate) fn hold(&self, response: &Arc<dyn Expire>, names: BTreeSet<String>) {
         if let Some(waiting) = self.waiting.get() {
-            waiting.lock().unwrap_or_else(PoisonError::into_inner).push((Arc::downgrade(response), names));
+            waiting.lock().push((Arc::downgrade(response), names));
         }
     }
 
@@ -98,14 +99,13 @@ impl AutoCreation {
         let is_over = |(response, names): &mut Waiting| {
             response.strong_count() == 0 || names.iter().all(|name| image.topic_by_name(name).is_some())
         };
-        let released: Vec<_> =
-            waiting.lock().unwrap_or_else(PoisonError::into_inner).extract_if(.., is_over).collect();
+        let released: Vec<_> = waiting.lock().extract_if(.., is_over).collect();
         released.iter().filter_map(|(response, _)| response.upgrade()).for_each(|response| response.expire());
     }
 
     /// Returns why the last attempt to create a topic failed.
     pub(crate) fn failure(&self, topic: &str) -> Option<String> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
+        self.failures.lock().get(topic).cloned()
     }
 
     /// Describes the internal topics that were needed, and for which there are still too few brokers.
@@ -128,7 +128,7 @@ impl AutoCreation {
     }
 
     fn record_failures(&self, response: &CreateTopicsResponse) {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         if failures.len() > FAILURES_MAX {
             failures.clear();
         }
@@ -146,7 +146,7 @@ impl AutoCreation {
     }
 
     fn in_flight(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_flight.lock()
     }
 }
 

@@ -9,11 +9,12 @@
 //! unit test covers partitions that complete concurrently.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use base::error_code::ErrorCode;
 use base::ids::{Offset, PartitionIndex, Sequence, TopicId};
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use machine::Producer;
 use net::memory_permits::Permit;
@@ -24,7 +25,7 @@ use protocol::messages::produce_response::{
 };
 use replication::acks::Acks;
 use storage::append::{AppendRefusal, Appended};
-use storage::producers::Producers;
+use storage::producers::ProducerStateManager;
 
 use crate::broker::Broker;
 use crate::handler_context;
@@ -75,8 +76,8 @@ impl PendingProduce {
         self.context.header.api_version >= TOPIC_IDS_FROM
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, ProduceState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> base::sync::MutexGuard<'_, ProduceState> {
+        self.state.lock()
     }
 
     fn complete_partition(
@@ -218,7 +219,7 @@ impl ProducePart {
 
     /// Returns the error of an earlier batch of the same producer that was rejected and is still missing from
     /// the log.
-    pub(crate) fn earlier_rejection(&self, producers: &Producers, now: Now) -> Option<ErrorCode> {
+    pub(crate) fn earlier_rejection(&self, producers: &ProducerStateManager, now: Now) -> Option<ErrorCode> {
         let refused = &self.pending.broker.refused_batches;
         let (producer, sequence) = self.sequenced.filter(|_| !refused.is_empty(now.mono))?;
         let entry = producers.entry(producer.id).filter(|entry| entry.epoch() == producer.epoch);

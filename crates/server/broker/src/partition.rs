@@ -5,15 +5,16 @@
 //! that no fetch waits forever.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Waker;
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use base::sync::Mutex;
 use base::time::MonoTime;
 use metadata::image::Partition;
 use replication::acks::Durability;
-use replication::changed_partitions::News;
+use replication::changed_partitions::ChangedPartitions;
 use storage::error::ErrorKind;
 use storage::file_names::{DirKind, TopicPartition};
 use storage::inventory::Entry;
@@ -22,7 +23,7 @@ use storage::read::LogReader;
 
 use crate::log_dirs::LogDirState;
 use crate::repair_state::Repair;
-use crate::shard::ShardQueue;
+use crate::shard::{CheckEvent, Closed, ShardQueue, StoreCheck, WriteState};
 
 /// A partition's position in its shard. The generation distinguishes successive partitions in the same
 /// position.
@@ -56,8 +57,7 @@ pub struct PartitionHandle {
 
 /// A replica's leader and ISR state: its role and the epochs in which it has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(alias = "LeaderAndIsr")]
-pub struct Standing {
+pub struct LeaderAndIsr {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
     /// The partition epoch, which the controller bumps on every change to the partition.
@@ -97,7 +97,7 @@ pub enum Role {
     Follower,
 }
 
-impl Standing {
+impl LeaderAndIsr {
     /// Returns the state of `node`'s replica according to the metadata.
     pub fn of(partition: &Partition, node: NodeId, min_in_sync: i32) -> Self {
         let others = |nodes: &[NodeId]| nodes.iter().copied().filter(|other| *other != node).collect();
@@ -130,12 +130,12 @@ pub enum Health {
 }
 
 impl Health {
-    fn of(standing: &Standing) -> Self {
-        let Role::Leader { in_sync, replicas } = &standing.role else { return Self::Whole };
+    fn of(leader_and_isr: &LeaderAndIsr) -> Self {
+        let Role::Leader { in_sync, replicas } = &leader_and_isr.role else { return Self::Whole };
         match in_sync.len() + 1 {
-            count if count < standing.min_in_sync => Self::UnderMinIsr,
+            count if count < leader_and_isr.min_in_sync => Self::UnderMinIsr,
             _ if in_sync.len() >= replicas.len() => Self::Whole,
-            count if count == standing.min_in_sync => Self::AtMinIsr,
+            count if count == leader_and_isr.min_in_sync => Self::AtMinIsr,
             _ => Self::UnderReplicated,
         }
     }
@@ -154,8 +154,8 @@ pub struct PartitionShared {
     leader_epoch: AtomicI32,
     /// This node is the leader.
     leads: AtomicBool,
-    /// The log has the leader epochs of a mirror's source.
-    is_mirrored: AtomicBool,
+    writer: Mutex<Writer>,
+    store_check: Mutex<StoreCheck>,
     /// The log end offset at which a mirror's leader was elected, which its leader epoch cache does not have.
     pub(crate) elected_at: AtomicI64,
     /// [`Health`] as a number.
@@ -173,7 +173,7 @@ pub struct PartitionShared {
     /// Fetches that wait for the log end offset to advance.
     followers: Waiters,
     /// The followers' fetch sessions, which are notified of every change.
-    sessions: Mutex<Vec<Weak<News>>>,
+    sessions: Mutex<Vec<Weak<ChangedPartitions>>>,
     repair: Mutex<Repair>,
     /// An offset that the scrubber should verify ahead of its regular pass; negative if there is none.
     suspect: AtomicI64,
@@ -190,7 +190,6 @@ pub struct PartitionShared {
     pub(crate) traffic: OnceLock<Arc<crate::metrics::Traffic>>,
     /// The broker's tiered storage, if it has any.
     pub(crate) tiers: OnceLock<Arc<crate::remote::TieredStorage>>,
-    pub(crate) log_end_check: crate::remote::LogEndCheck,
 }
 
 /// The fetches that wait for one of a log's offsets to advance.
@@ -217,7 +216,7 @@ impl PartitionShared {
         topic_id: TopicId,
         topic: Arc<str>,
         index: PartitionIndex,
-        standing: &Standing,
+        leader_and_isr: &LeaderAndIsr,
         reader: Arc<LogReader>,
         log_dir: Arc<LogDirState>,
     ) -> Self {
@@ -227,16 +226,16 @@ impl PartitionShared {
             index,
             reader,
             log_dir: Mutex::new(log_dir),
-            leader_epoch: AtomicI32::new(standing.epoch.0),
-            leads: AtomicBool::new(standing.leads()),
-            health: AtomicU8::new(Health::of(standing) as u8),
+            leader_epoch: AtomicI32::new(leader_and_isr.epoch.0),
+            leads: AtomicBool::new(leader_and_isr.leads()),
+            health: AtomicU8::new(Health::of(leader_and_isr) as u8),
             lag: AtomicI64::new(0),
-            is_mirrored: AtomicBool::new(standing.writer == Writer::Mirror),
+            writer: Mutex::new(leader_and_isr.writer),
+            store_check: Mutex::default(),
             elected_at: AtomicI64::new(i64::MAX),
             is_move_paused: AtomicBool::new(false),
             traffic: OnceLock::new(),
             tiers: OnceLock::new(),
-            log_end_check: Default::default(),
             synced: AtomicBool::new(false),
             offline: AtomicBool::new(false),
             readers: Waiters::default(),
@@ -261,13 +260,32 @@ impl PartitionShared {
         TopicPartition::new(self.topic.as_ref(), self.index.0)
     }
 
+    /// Returns what closes the partition according to the latest metadata, which its shard may not have applied yet.
+    pub(crate) fn write_state(&self) -> WriteState {
+        // The role is read first, because an election requires its check before it publishes the role.
+        let leads = self.leads();
+        let writer = *self.writer.lock();
+        let is_restoring = self.reader.tiering().is_some_and(|tiering| tiering.is_restoring);
+        WriteState { leads, writer, is_restoring, store_check: self.store_check() }
+    }
+
+    pub(crate) fn store_check(&self) -> StoreCheck {
+        *self.store_check.lock()
+    }
+
+    /// Applies `event` at once. It also affects the appends that are already in the shard's queue.
+    pub(crate) fn advance_store_check(&self, event: CheckEvent) {
+        let mut check = self.store_check.lock();
+        *check = check.after(event);
+    }
+
     pub(crate) fn repair(&self) -> Repair {
-        *self.repair.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.repair.lock()
     }
 
     /// Changes the repair state if it is still `from`. Returns whether it did.
     pub(crate) fn advance_repair(&self, from: Repair, to: Repair) -> bool {
-        let mut repair = self.repair.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut repair = self.repair.lock();
         if *repair != from {
             return false;
         }
@@ -317,12 +335,12 @@ impl PartitionShared {
 
     /// Returns the log directory that holds the log.
     pub fn log_dir(&self) -> Arc<LogDirState> {
-        self.log_dir.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.log_dir.lock().clone()
     }
 
     /// Records that the log was moved to another directory.
     pub(crate) fn set_log_dir(&self, dir: Arc<LogDirState>) {
-        *self.log_dir.lock().unwrap_or_else(PoisonError::into_inner) = dir;
+        *self.log_dir.lock() = dir;
     }
 
     /// Reports a failed read and returns the error for the client. Corruption leaves the replica online; an
@@ -371,7 +389,7 @@ impl PartitionShared {
         LeaderEpoch(self.leader_epoch.load(Ordering::Acquire))
     }
 
-    /// Sets the leader epoch alone; [`PartitionShared::set_standing`] sets the role too.
+    /// Sets the leader epoch alone; [`PartitionShared::set_leader_and_isr`] sets the role too.
     pub fn set_leader_epoch(&self, epoch: LeaderEpoch) {
         self.leader_epoch.store(epoch.0, Ordering::Release);
     }
@@ -386,7 +404,7 @@ impl PartitionShared {
         let elected_at = || Offset(self.elected_at.load(Ordering::Acquire)).min(self.reader.ends().log_end);
         self.reader
             .start_of_epoch(self.leader_epoch())
-            .or_else(|| self.is_mirrored.load(Ordering::Acquire).then(elected_at))
+            .or_else(|| self.write_state().is(Closed::Mirrored).then(elected_at))
     }
 
     /// Returns the largest epoch up to `fetched` with its end offset, for the divergence check of a fetch. The follower
@@ -400,15 +418,15 @@ impl PartitionShared {
         };
         self.reader
             .end_offset_for_epoch(fetched)
-            .or_else(|| self.is_mirrored.load(Ordering::Acquire).then(latest))
+            .or_else(|| self.write_state().is(Closed::Mirrored).then(latest))
     }
 
     /// Publishes a new role, leader epoch and ISR state.
-    pub fn set_standing(&self, standing: &Standing) {
-        self.health.store(Health::of(standing) as u8, Ordering::Relaxed);
-        self.is_mirrored.store(standing.writer == Writer::Mirror, Ordering::Release);
-        self.leads.store(standing.leads(), Ordering::Release);
-        self.set_leader_epoch(standing.epoch);
+    pub fn set_leader_and_isr(&self, leader_and_isr: &LeaderAndIsr) {
+        self.health.store(Health::of(leader_and_isr) as u8, Ordering::Relaxed);
+        *self.writer.lock() = leader_and_isr.writer;
+        self.leads.store(leader_and_isr.leads(), Ordering::Release);
+        self.set_leader_epoch(leader_and_isr.epoch);
     }
 
     /// Returns the ISR state; always [`Health::Whole`] on a follower.
@@ -475,15 +493,15 @@ impl PartitionShared {
 
     /// Subscribes a follower's fetch session to this partition's changes. The caller must read the offsets
     /// again afterwards.
-    pub fn watch(&self, changes: &Arc<News>) {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn watch(&self, changes: &Arc<ChangedPartitions>) {
+        let mut sessions = self.sessions.lock();
         if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(changes)) {
             sessions.push(Arc::downgrade(changes));
         }
     }
 
     fn notify_sessions(&self, is_urgent: bool) {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.lock();
         sessions.retain(|session| {
             session.upgrade().map(|changes| changes.add(self.topic_id, self.index, is_urgent)).is_some()
         });
@@ -532,8 +550,8 @@ impl Waiters {
         reentrant.iter().for_each(|waiter| _ = waiter.add_bytes(WAKE_BYTES));
     }
 
-    fn list(&self) -> std::sync::MutexGuard<'_, Vec<Arc<FetchWaiter>>> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+    fn list(&self) -> base::sync::MutexGuard<'_, Vec<Arc<FetchWaiter>>> {
+        self.waiters.lock()
     }
 }
 

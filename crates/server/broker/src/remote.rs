@@ -27,12 +27,13 @@ mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use base::config::remote::RemoteSettings;
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset, PartitionIndex};
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use replication::throttle::Throttle;
 use storage::log::Log;
@@ -45,7 +46,6 @@ use crate::shard::Op;
 use chunk_cache::Cache;
 pub use executor::TieringWorker;
 use executor::{Clock, Permit, Permits, Signal, Task};
-pub(crate) use log_end::LogEndCheck;
 pub use log_end::ReadSavedEnd;
 use metadata_cache::Catalog;
 use ownership::{Lease, NotOwner};
@@ -185,10 +185,6 @@ struct Replica {
     epoch: LeaderEpoch,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl From<ErrorCode> for Failure {
     fn from(code: ErrorCode) -> Self {
         Self::Metadata(code.to_string())
@@ -226,22 +222,22 @@ impl TieredStorage {
 
     /// Returns the size of the cache in bytes.
     pub fn cached_bytes(&self) -> u64 {
-        lock(&self.cache).size()
+        self.cache.lock().size()
     }
 
     /// Returns a partition's uploaded segments, or `None` until the metadata topic has been read once.
     pub fn remote_log(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
-        lock(&self.catalog).uploaded(partition)
+        self.catalog.lock().uploaded(partition)
     }
 
     /// Returns the end of the last recorded deletion of segments that starts below `limit`.
     fn deleted_end(&self, partition: TopicIdPartition, limit: Offset) -> Offset {
-        lock(&self.catalog).deleted_end(partition, limit)
+        self.catalog.lock().deleted_end(partition, limit)
     }
 
     /// Stores the problems of the last backup for `ottla status`, and logs the new ones.
     pub fn set_backup_problems(&self, problems: Vec<String>) {
-        let mut known = lock(&self.backup_problems);
+        let mut known = self.backup_problems.lock();
         problems
             .iter()
             .filter(|problem| !known.contains(problem))
@@ -250,7 +246,7 @@ impl TieredStorage {
     }
 
     pub(crate) fn backup_problems(&self) -> Vec<String> {
-        lock(&self.backup_problems).clone()
+        self.backup_problems.lock().clone()
     }
 
     pub(crate) fn settings(&self) -> &RemoteSettings {
@@ -275,11 +271,11 @@ impl TieredStorage {
         activity: Activity,
         task: impl FnOnce(Context) -> F + Send + 'static,
     ) {
-        if lock(&self.running).insert(activity) {
+        if self.running.lock().insert(activity) {
             self.spawn(move |context| async move {
                 let tiers = context.tiers.clone();
                 task(context).await;
-                lock(&tiers.running).remove(&activity);
+                tiers.running.lock().remove(&activity);
             });
         }
     }
@@ -288,14 +284,14 @@ impl TieredStorage {
     fn record_outcome<T>(&self, shared: &PartitionShared, kind: Kind, outcome: &Result<T, Failure>) {
         let (key, partition) = ((shared.replica(), kind), shared.name());
         match outcome {
-            Ok(_) if lock(&self.failures).remove(&key).is_some() => {
+            Ok(_) if self.failures.lock().remove(&key).is_some() => {
                 tracing::info!(%partition, "tiered storage can {} again", kind.verb())
             }
             Ok(_) | Err(Failure::Obsolete | Failure::NotOwner(NotOwner::Unclaimed)) => {}
             // It is reported once, and not for each task.
             Err(Failure::NotOwner(_)) if !matches!(kind, Kind::CheckOwner | Kind::CheckLogEnd) => {}
             Err(failure) => {
-                if lock(&self.failures).insert(key, failure.to_string()).is_none() {
+                if self.failures.lock().insert(key, failure.to_string()).is_none() {
                     tracing::warn!(%partition, "tiered storage cannot {}; retrying: {failure}", kind.verb());
                 }
             }
@@ -351,11 +347,11 @@ impl Context {
     async fn throttle(&self, throttle: &Mutex<Throttle>, bytes: usize, rate: impl Fn(&Broker) -> i64) {
         loop {
             let rate = Some(rate(&self.broker)).filter(|rate| *rate < i64::MAX);
-            let next_check = lock(throttle).next_check(rate, self.now());
+            let next_check = throttle.lock().next_check(rate, self.now());
             match next_check {
                 Some(at) => self.clock.sleep_until(at).await,
                 None => {
-                    return rate.into_iter().for_each(|rate| lock(throttle).take(bytes, rate, self.now()));
+                    return rate.into_iter().for_each(|rate| throttle.lock().take(bytes, rate, self.now()));
                 }
             }
         }
@@ -402,14 +398,14 @@ impl Replica {
         if error.is_gone() { Failure::Obsolete } else { error.into() }
     }
 
-    /// Runs `visit` on the log's shard. An error of `visit` takes the log offline.
-    async fn visit<T: Send + 'static>(
+    /// Runs `operation` on the log's shard. An error of `operation` takes the log offline.
+    async fn with_log<T: Send + 'static>(
         &self,
-        visit: impl FnOnce(&mut Log, Now) -> Result<T, storage::Error> + Send + 'static,
+        operation: impl FnOnce(&mut Log, Now) -> Result<T, storage::Error> + Send + 'static,
     ) -> Result<T, Failure> {
         let (sender, receiver) = futures_channel::oneshot::channel();
-        let visit = move |log: &mut Log, now| visit(log, now).map(|result| _ = sender.send(result));
-        self.handle.shard.submit_one(Op::Visit(self.handle.slot, Box::new(visit)));
+        let operation = move |log: &mut Log, now| operation(log, now).map(|result| _ = sender.send(result));
+        self.handle.shard.submit_one(Op::WithLog(self.handle.slot, Box::new(operation)));
         receiver.await.map_err(|_| Failure::Obsolete)
     }
 }

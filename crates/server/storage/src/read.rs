@@ -6,15 +6,16 @@
 //! corruption itself.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::ids::{LeaderEpoch, Offset};
+use base::sync::{Mutex, MutexGuard};
 use wire::piece::Piece;
 
 use crate::error::Error;
 use crate::file_names::TopicPartition;
-use crate::leader_epochs::Epochs;
+use crate::leader_epochs::LeaderEpochCache;
 use crate::location::LogLocation;
 use crate::log::Checkpoint;
 use crate::segment::Segment;
@@ -33,7 +34,7 @@ const CRC_SAMPLE_INTERVAL: u32 = 64;
 pub struct LogReader {
     location: Mutex<Arc<LogLocation>>,
     view: Mutex<View>,
-    epochs: Mutex<Epochs>,
+    epochs: Mutex<LeaderEpochCache>,
     /// The number of reads that missed the cache of recent batches.
     uncached_reads: AtomicU32,
 }
@@ -84,7 +85,7 @@ struct ReadPlan {
 }
 
 impl LogReader {
-    pub(crate) fn new(location: Arc<LogLocation>, view: View, epochs: Epochs) -> Arc<Self> {
+    pub(crate) fn new(location: Arc<LogLocation>, view: View, epochs: LeaderEpochCache) -> Arc<Self> {
         let (view, epochs) = (Mutex::new(view), Mutex::new(epochs));
         Arc::new(Self { location: Mutex::new(location), view, epochs, uncached_reads: AtomicU32::new(0) })
     }
@@ -190,19 +191,19 @@ impl LogReader {
 
     /// Points the reader at another directory, after a move between log directories.
     pub(crate) fn set_location(&self, location: Arc<LogLocation>) {
-        *self.location.lock().unwrap_or_else(PoisonError::into_inner) = location;
+        *self.location.lock() = location;
     }
 
     pub(crate) fn location(&self) -> Arc<LogLocation> {
-        self.location.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.location.lock().clone()
     }
 
     pub(crate) fn view(&self) -> MutexGuard<'_, View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+        self.view.lock()
     }
 
-    pub(crate) fn epochs(&self) -> MutexGuard<'_, Epochs> {
-        self.epochs.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn epochs(&self) -> MutexGuard<'_, LeaderEpochCache> {
+        self.epochs.lock()
     }
 
     fn start(&self, from: Offset, up_to: Offset) -> Result<ReadPlan, ReadError> {

@@ -1,9 +1,8 @@
 //! `log.cleaner.io.max.bytes.per.second`, for all threads together. A new rate applies to the compaction in progress.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
-use storage::clean::Pace;
+use storage::clean::Throttler;
 
 use super::Cleaner;
 
@@ -13,13 +12,13 @@ const WAIT_MIN: Duration = Duration::from_millis(20);
 /// Throttles the I/O of one cleaner thread.
 pub(super) struct Throttled<'a>(pub(super) &'a Cleaner);
 
-impl Pace for Throttled<'_> {
-    fn go_on(&mut self, mut bytes: usize) -> bool {
+impl Throttler for Throttled<'_> {
+    fn throttle(&mut self, mut bytes: usize) -> bool {
         let Cleaner { broker, bell, clock, throttle, .. } = self.0;
         loop {
             let rate = broker.config().log_cleaner_io_max_bytes_per_second.ceil() as i64;
             let (rate, now) = (Some(rate).filter(|rate| (1..i64::MAX).contains(rate)), clock.now());
-            let mut throttle = throttle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut throttle = throttle.lock();
             if let Some(rate) = rate {
                 throttle.take(std::mem::take(&mut bytes), rate, now);
             }

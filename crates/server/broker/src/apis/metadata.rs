@@ -1,10 +1,11 @@
 //! Metadata: brokers, topics and partition leaders. May auto-create missing topics.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, TopicId};
+use base::sync::Mutex;
 use base::time::Now;
 use metadata::image::{Image, Partition, Topic};
 use net::session::Close;
@@ -47,7 +48,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.answer(&topic_ids_unsupported(&request));
     }
     let rights = call.rights();
-    let is_librdkafka = call.gathered.software.as_deref().is_some_and(is_librdkafka);
+    let is_librdkafka = call.connection_state.software.as_deref().is_some_and(is_librdkafka);
     let (response, missing) =
         describe(call.broker, &call.context, &rights, &request, is_librdkafka, call.now);
     let awaits_topics = call.broker.auto_creation().is_awaited(&missing);
@@ -87,7 +88,7 @@ struct DelayedResponse<F>(Mutex<Option<F>>);
 
 impl<F: FnOnce(()) + Send> Expire for DelayedResponse<F> {
     fn expire(&self) {
-        let respond = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let respond = self.0.lock().take();
         respond.into_iter().for_each(|respond| respond(()));
     }
 }

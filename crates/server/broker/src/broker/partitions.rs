@@ -2,15 +2,15 @@
 //!
 //! Invariant: `insert_partition` is called only for a topic id and partition index that the table does not
 //! have. Replacing an entry would leave the old log open in its shard, with no handle to release it.
-//! `Hosting::host` checks the table before a log is created or adopted, and `insert_partition` asserts it in
+//! `ReplicaManager::host` checks the table before a log is created or adopted, and `insert_partition` asserts it in
 //! debug builds only.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, PartitionIndex, TopicId};
+use base::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use storage::log::Checkpoint;
 
 use super::Broker;
@@ -40,11 +40,11 @@ impl Partitions {
 
 impl Stripe {
     fn read(&self) -> RwLockReadGuard<'_, HashMap<TopicIdPartition, PartitionHandle>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, HashMap<TopicIdPartition, PartitionHandle>> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.0.write()
     }
 }
 

@@ -2,14 +2,15 @@
 //! leader epochs that they were elected for.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, PartitionIndex, TopicId};
+use base::sync::Mutex;
 use machine::Shard;
 use metadata::image::Image;
 
-use super::{CoordinatorQueue, Event, Lead, Logged, OnEffect};
+use super::{CoordinatorQueue, Election, Event, Logged, OnEffect};
 use crate::broker::Broker;
 
 /// The handle to one internal topic's coordinators. Each metadata update elects and resigns them, so that
@@ -47,12 +48,12 @@ impl<M: Logged> Leading<M> {
         partition: PartitionIndex,
         operation: impl FnOnce(Result<&Shard<M>, ErrorCode>) + Send + 'static,
     ) {
-        self.queue.submit_one(Event::Look(partition, Box::new(operation)));
+        self.queue.submit_one(Event::Read(partition, Box::new(operation)));
     }
 
     /// Returns the partitions that this broker coordinates.
     pub(crate) fn partitions(&self) -> Vec<PartitionIndex> {
-        self.led.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
+        self.led.lock().keys().copied().collect()
     }
 
     /// Returns the election and resignation events that bring the coordinators in line with `image`. `make`
@@ -69,7 +70,7 @@ impl<M: Logged> Leading<M> {
             let own = topic.partitions.iter().filter(|(_, partition)| partition.leader == broker.node());
             leads.extend(own.map(|(index, partition)| (*index, (topic.id, partition.leader_epoch))));
         }
-        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut led = self.led.lock();
         let resigned = led.keys().filter(|index| !leads.contains_key(index));
         let mut events: Vec<_> = resigned.map(|index| Event::Resign(*index)).collect();
         led.retain(|index, _| leads.contains_key(index));
@@ -80,7 +81,7 @@ impl<M: Logged> Leading<M> {
             // An offline partition is retried on the next metadata update.
             let Ok(handle) = broker.led(topic, partition) else { continue };
             let (machine, on_effect) = (make(), on_effect.clone());
-            events.push(Event::Lead(Box::new(Lead { partition, epoch, handle, machine, on_effect })));
+            events.push(Event::Elected(Box::new(Election { partition, epoch, handle, machine, on_effect })));
             led.insert(partition, (topic, epoch));
         }
         events

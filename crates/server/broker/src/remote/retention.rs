@@ -80,14 +80,14 @@ impl Context {
         let (remote, shared) = (self.remote_log(replica.shared())?, replica.handle.shared.clone());
         let is_due =
             shared.reader().is_tiered_retention_due_below(&remote, shared.leads(), confirmed_end, self.now());
-        if shared.log_end_check.is_pending() && shared.leads()
+        if shared.write_state().awaits_log_end_check()
             || !is_due.map_err(|error| replica.local_failure(error))?
         {
             return Ok(());
         }
         let log_start = shared.reader().ends().log_start;
         replica
-            .visit(move |log, now| {
+            .with_log(move |log, now| {
                 log.apply_tiered_retention_below(&remote, shared.leads(), confirmed_end, now)
             })
             .await?;

@@ -8,18 +8,19 @@
 //! top-level error; a newer assignment of the same replica replaces the retried one.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, DirectoryId, TopicId};
+use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
-use metadata::controller::{ControllerReply, ControllerRequest, ControllerVerb};
+use metadata::controller::{ControllerReply, ControllerRequest, ControllerRequestBody};
 use protocol::messages::assign_replicas_to_dirs_request::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
 
 use crate::broker::Broker;
-use crate::controller_channel::Answer;
+use crate::controller_channel::ControllerResponse;
 use crate::partition::TopicIdPartition;
 
 /// The maximum number of replicas per request, as in Apache Kafka.
@@ -85,8 +86,8 @@ impl Assignments {
             request(&self.broker, &state.in_flight)
         };
         let state = self.state.clone();
-        let on_reply = Box::new(move |result: Answer| {
-            let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        let on_reply = Box::new(move |result: ControllerResponse| {
+            let mut state = state.lock();
             let in_flight = std::mem::take(&mut state.in_flight);
             match result {
                 Ok(ControllerReply::AssignReplicasToDirs(response))
@@ -100,12 +101,12 @@ impl Assignments {
                 }
             }
         });
-        let verb = ControllerVerb::AssignReplicasToDirs(request);
-        self.broker.controller().submit(ControllerRequest::internal(verb), on_reply);
+        let body = ControllerRequestBody::AssignReplicasToDirs(request);
+        self.broker.controller().submit(ControllerRequest::internal(body), on_reply);
     }
 
     fn state(&self) -> MutexGuard<'_, AssignmentState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
