@@ -7,7 +7,7 @@ use base::config::remote::METADATA_TOPIC;
 use base::time::WallTime;
 use broker::broker::Broker;
 use net::clock::SystemClock;
-use operations::tiers::{ObjectStorage, backup_time};
+use recovery::{ObjectStorage, backup_time};
 
 /// The longest pause while the backup is overdue.
 const RETRY_MS: i64 = 5_000;

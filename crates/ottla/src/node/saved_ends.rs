@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::{Offset, TopicId};
 use broker::remote::ReadSavedEnd;
-use operations::tiers::{ObjectStorage, SavedEnds, saved_ends};
+use recovery::{ObjectStorage, SavedEnds, saved_ends};
 use storage::remote::StoreError;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;

@@ -11,8 +11,8 @@ use base::config::remote::{Backend, RemoteSettings};
 use broker::broker::Broker;
 use broker::remote::{TieredStorage, TieringWorker};
 use net::clock::SystemClock;
-use operations::tiers::{Backup, ObjectStorage};
 use operations::{Session, Target};
+use recovery::{Backup, ObjectStorage};
 use tokio::runtime::Runtime;
 
 use super::thread_wakers::Parking;

@@ -9,6 +9,7 @@ use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use serde_json::{Value as Json, json};
+pub(crate) use session::configs::value;
 
 use crate::snapshot::{self, Topics};
 use crate::{Error, Result, Session, time};
@@ -48,10 +49,6 @@ const COMMON: [&str; 7] = [
     "compression.type",
     "remote.storage.enable",
 ];
-
-pub(crate) fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
-    configs.iter().find(|entry| entry.name == name)?.value.as_deref()
-}
 
 fn units(name: &str) -> Option<&'static Units> {
     match name.rsplit('.').next()? {

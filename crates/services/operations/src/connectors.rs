@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use service::http::Method;
 
 use crate::Service::Connect;
-use crate::session::{items, segment};
+use crate::rest::{items, segment};
 use crate::{Error, ErrorKind, Result, Session};
 
 /// Lists the connectors. One with a failed task has the state `FAILED`, and one with a task that its owner may not run `PAUSED`.

@@ -4,7 +4,6 @@
 //!
 //! Invariant: an operation uses only the [`Session`] that it is given, so the cluster's ACLs for that session's principal apply to it.
 
-pub mod access;
 #[cfg(feature = "services")]
 pub mod attention;
 pub mod balance;
@@ -13,7 +12,6 @@ pub mod configs;
 #[cfg(feature = "services")]
 pub mod connectors;
 pub mod dead_letter_redrive;
-mod error;
 pub mod groups;
 #[cfg(feature = "services")]
 pub mod lineage;
@@ -23,15 +21,16 @@ pub mod offset_snapshot;
 pub mod queries;
 pub mod records;
 #[cfg(feature = "services")]
+mod rest;
+#[cfg(feature = "services")]
 pub mod schemas;
-mod session;
-pub mod tiers;
-pub mod time;
 pub mod topics;
 
 // Earlier names of public modules.
 pub use self::dead_letter_redrive as queues;
 pub use self::offset_snapshot as snapshot;
 
-pub use error::{Error, ErrorKind, Result, needs_services};
-pub use session::{Service, Session, Target, resolve_providers, take_flag};
+pub use session::{
+    Error, ErrorKind, Result, Service, Session, Target, access, needs_services, resolve_providers, take_flag,
+    time,
+};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value as Json, json};
 
-use crate::session::items;
+use crate::rest::items;
 use crate::snapshot::{self, Backlog, Group};
 use crate::{Result, Service, Session, connectors, queries};
 

@@ -6,7 +6,7 @@ use sql::script::Dialect;
 pub use sql::script::Effect;
 
 use crate::Service::Sql;
-use crate::session::items;
+use crate::rest::items;
 use crate::{Error, Result, Session};
 
 /// Splits a script into statements. The last one needs no semicolon.

@@ -17,7 +17,6 @@ mod limits;
 mod partitioning;
 #[cfg(feature = "services")]
 mod portable_schemas;
-mod reader;
 #[cfg(feature = "services")]
 mod registry;
 mod replay;
@@ -40,10 +39,10 @@ pub use encode::{Choice, ProtoFile};
 pub use format::Format;
 pub use frame::Parts;
 pub use partitioning::Partitioner;
-pub(crate) use reader::Reader;
-pub use reader::Span;
 pub use replay::Replay;
 pub use scan::{Query, Scan, Start};
+pub use session::reader::Span;
+use session::reader::{self, Reader};
 #[cfg(not(feature = "services"))]
 use without_services::{filter, portable_schemas, registry};
 pub use write::Writer;

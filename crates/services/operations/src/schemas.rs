@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 use service::http::Method;
 
 use crate::Service::Registry;
-use crate::session::{items, segment};
+use crate::rest::{items, segment};
 use crate::{Error, Result, Session};
 
 /// Lists the subjects with their latest version.

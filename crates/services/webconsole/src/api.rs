@@ -15,7 +15,7 @@ use operations::balance::{Goal, Plan};
 use operations::records::{Destination, parse_partitions};
 use operations::{
     Error, ErrorKind, Result, Service, Session, access, attention, cluster, configs, connectors, groups,
-    lineage, queries, schemas, tiers, topics,
+    lineage, queries, schemas, topics,
 };
 use serde_json::{Value as Json, json};
 use service::http::{BodyError, RequestBody, Reservation, abort_when};
@@ -190,8 +190,8 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         "attention" => without_secrets(attention::list(session).await),
         "moves.list" => cluster::moves(session).await?.into(),
         "moves.plan" => Plan::new(session.admin().await?, &Goal::Balance, Duration::ZERO).await?.to_json(),
-        "tiers.list" => tiers::status(session.admin().await?, &[]).await?.into(),
-        "tiers.backup" => tiers::last_backup(session.admin().await?).await?.into(),
+        "tiers.list" => recovery::status(session.admin().await?, &[]).await?.into(),
+        "tiers.backup" => recovery::last_backup(session.admin().await?).await?.into(),
         "brokers.configs" => configs::list(session, ResourceType::Broker, name()?).await?.into(),
         "brokers.config_effect" => {
             configs::effect(session, ResourceType::Broker, name()?, &params.map("configs")).await?

@@ -6,8 +6,8 @@ use base::config::remote::{Backend, RemoteSettings};
 use base::config::{NodeConfig, Properties, properties};
 use base::ids::TopicId;
 use clap::Args;
-use operations::tiers::{self, LostOffsets, ObjectStorage, Restore};
 use operations::{Error, Result, Session};
+use recovery::{LostOffsets, ObjectStorage, Restore};
 use serde_json::{Value as Json, json};
 use terminal::progress::format_bytes;
 
@@ -61,7 +61,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     }
     if command.claim {
         output.confirm("Another cluster that owns the store can no longer upload to it. Take the store?")?;
-        let is_new = tiers::claim(session, store, &settings, progress).await?;
+        let is_new = recovery::claim(session, store, &settings, progress).await?;
         let text = if is_new {
             "This cluster owns the store now.\n"
         } else {

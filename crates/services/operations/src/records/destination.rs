@@ -9,6 +9,7 @@ use std::sync::Arc;
 use client::admin::ResourceType;
 use client::{Record, RecordHeader};
 use serde_json::{Value as Json, json};
+use session::record_line;
 
 use super::encode::{Encoder, Encoding, Printed};
 use super::frame::{Frame, Parts, part_name};
@@ -299,7 +300,7 @@ impl<'a> Destination<'a> {
                 "null is how a tombstone is printed. Copy records with `consume -o json` and --file, or choose --value-format text.",
             ));
         }
-        if is_open && (super::export::is_line(line) || super::envelope::is_line(line)) {
+        if is_open && (record_line::is_line(line) || super::envelope::is_line(line)) {
             return Err(Error::invalid(
                 "It is a whole record. Import it with --file -, or store it as a value with --value-format json.",
             ));

@@ -14,8 +14,9 @@ use std::str::FromStr;
 use client::Record;
 pub use formats::codec::json::compact;
 use serde_json::value::RawValue;
+use session::record_line;
 
-use super::{Destination, envelope, export};
+use super::{Destination, envelope};
 use crate::{Error, Result};
 pub use column_types::ColumnTypes;
 
@@ -95,7 +96,7 @@ pub fn records(destination: &mut Destination<'_>, bytes: &[u8], mut options: Opt
     let is_text = options.file_type == Some(FileType::Text);
     match values
         .first()
-        .map(|(_, first)| (export::is_line(first), envelope::is_line(first)))
+        .map(|(_, first)| (record_line::is_line(first), envelope::is_line(first)))
         .filter(|_| !is_text)
     {
         Some((true, _) | (_, true)) if options.key_field.is_some() => {

@@ -41,7 +41,7 @@ impl Sample {
         let (starts, ends) =
             (reader.consumer.beginning_offsets(&led).await?, reader.consumer.end_offsets(&led).await?);
         let logs = led.iter().map(|one| Span::new(one.partition.0, starts[one].0, ends[one].0));
-        let (logs, mut sample) = (Vec::from_iter(logs.filter(|log| log.len() > 0)), Self::default());
+        let (logs, mut sample) = (Vec::from_iter(logs.filter(|log| !log.is_empty())), Self::default());
         let mut affordable = usize::MAX;
         for wanted in WINDOWS {
             let window = wanted.min(affordable);
@@ -63,7 +63,7 @@ impl Sample {
             }
             sample.is_complete = led.len() == topic.partitions.len()
                 && reader.open.is_empty()
-                && unread.iter().all(|log| log.len() == 0);
+                && unread.iter().all(|log| log.is_empty());
             affordable = window * BYTES_WANTED / bytes.max(1);
             let has_values = sample.with(false).next().is_some();
             if sample.is_complete

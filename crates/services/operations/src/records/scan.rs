@@ -8,10 +8,10 @@ use std::str::FromStr;
 
 use client::{Admin, ConsumerRecord, OffsetSpec};
 use serde_json::{Value as Json, json};
+use session::reader::{Reader, Span, UNBOUNDED};
 use tokio::sync::watch::Receiver;
 
 use super::filter::Filter;
-use super::reader::{Reader, Span, UNBOUNDED};
 use super::registry::Typed;
 use super::sample::Sample;
 use super::search::Search;
@@ -153,7 +153,7 @@ impl Scan {
         if query.follow {
             queued.iter_mut().for_each(|span| span.to = UNBOUNDED);
         }
-        queued.retain(|span| span.len() > 0);
+        queued.retain(|span| !span.is_empty());
         let total = length(&queued);
         if let Some(count) =
             limit.filter(|count| is_one_each && !query.follow && (newest || *count <= SORTED_MAX))
@@ -274,7 +274,7 @@ impl Scan {
     /// The offsets that have not been read.
     pub fn remaining(&self) -> Vec<Span> {
         if let Some(search) = &self.search {
-            return search.remaining().filter(|span| span.len() > 0).collect();
+            return search.remaining().filter(|span| !span.is_empty()).collect();
         }
         self.reader
             .open
@@ -282,7 +282,7 @@ impl Scan {
             .chain(&self.queued)
             .chain(&self.beyond)
             .copied()
-            .filter(|span| span.len() > 0)
+            .filter(|span| !span.is_empty())
             .collect()
     }
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 
 use client::ConsumerRecord;
+use session::reader::{Reader, Span};
 
-use super::reader::{Reader, Span};
 use crate::Result;
 
 const FIRST_WINDOW: i64 = 1000;
@@ -53,7 +53,7 @@ impl Partition {
     }
 
     fn needs_reading(&self) -> bool {
-        self.matches.is_empty() && self.unread.len() > 0
+        self.matches.is_empty() && !self.unread.is_empty()
     }
 }
 

@@ -1,13 +1,13 @@
 //! `ottla cluster tiers`.
 
-use operations::{Result, Session, tiers};
+use operations::{Result, Session};
 use serde_json::{Value as Json, json};
 use terminal::progress::format_bytes;
 
 use crate::output::{Output, offsets, strings, table};
 
 pub(super) async fn run(topics: &[String], session: &Session, output: &Output) -> Result<()> {
-    output.print(tiers::status(session.admin().await?, topics).await?, |rows| {
+    output.print(recovery::status(session.admin().await?, topics).await?, |rows| {
         let rows = rows.as_array().map_or(&[][..], Vec::as_slice);
         if rows.is_empty() {
             return "No topic is tiered. Set remote.storage.enable=true on a topic.\n".to_owned();

@@ -16,8 +16,6 @@ use client::admin::{
 use client::{ConsumerRecord, Record, TopicPartition};
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
-use operations::tiers::{ClusterApi, Reply};
-use operations::{Error, ErrorKind, Result, Session};
 use protocol::api::ApiKey;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{
@@ -33,7 +31,9 @@ use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::request::{Request, Response, decode_response_header};
+use recovery::{ClusterApi, Reply};
 use serde_json::Value as Json;
+use session::{Error, ErrorKind, Result, Session};
 use wire::batch::Batch;
 use wire::builder::BatchBuilder;
 use wire::compress::{Compression, Decompressors};

@@ -8,7 +8,7 @@ use base::config::NodeConfig;
 use base::config::remote::RemoteSettings;
 use client::TopicPartition;
 use client::admin::ConfigChange;
-use operations::tiers::{ClusterApi, Restore};
+use recovery::{ClusterApi, Restore};
 use serde_json::Value as Json;
 use storage::disk::remove_dir_with_files;
 
@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Runs `ottla restore` once, and returns its report.
-    fn try_restore(&mut self, cluster: usize, api: &Api) -> Checked<operations::Result<Json>> {
+    fn try_restore(&mut self, cluster: usize, api: &Api) -> Checked<session::Result<Json>> {
         let config =
             NodeConfig::parse(self.plan.properties(1).into_iter().collect()).expect("brokers start with it");
         let settings =

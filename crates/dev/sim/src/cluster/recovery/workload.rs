@@ -7,7 +7,7 @@ use base::ids::NodeId;
 use bytes::Bytes;
 use client::admin::{NewTopic, OffsetSpec};
 use client::{ConsumerRecord, Record, TopicPartition};
-use operations::tiers::{Backup, ClusterApi};
+use recovery::{Backup, ClusterApi};
 
 use super::api::Api;
 use super::model::{TABLE, table};
@@ -40,7 +40,7 @@ impl World {
     pub(super) fn expect<T>(
         &mut self,
         what: &str,
-        request: impl Future<Output = operations::Result<T>>,
+        request: impl Future<Output = session::Result<T>>,
     ) -> Checked<T> {
         let result = self.scheduler.block_on(what, request)?;
         result.or_else(|error| broken("every client is served", format!("{what}: {error}")))

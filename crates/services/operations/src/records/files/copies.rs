@@ -4,12 +4,13 @@ use std::collections::HashMap;
 
 use client::{Record, RecordHeader};
 use serde_json::Value as Json;
+use session::record_line;
 
 use crate::records::encode::Printed;
 use crate::records::frame::{Parts, header_name, part_name};
 use crate::records::partitioning::Partitioning;
 use crate::records::portable_schemas::Importer;
-use crate::records::{Destination, Format, envelope, export};
+use crate::records::{Destination, Format, envelope};
 use crate::{Error, Result};
 
 /// Adds the place of the record with this index to an error.
@@ -28,7 +29,7 @@ pub(super) fn of_export(
     for (index, (_, text)) in lines.iter().enumerate() {
         let line: Json =
             serde_json::from_str(text).map_err(|error| at(index, Error::invalid(error.to_string())))?;
-        let record = export::record_of(&destination.topic, &line).map_err(|error| at(index, error))?;
+        let record = record_line::record_of(&destination.topic, &line).map_err(|error| at(index, error))?;
         if !destination.options.raw {
             importer.add(&line, &record).map_err(|error| at(index, error))?;
         }

@@ -1,0 +1,363 @@
+//! Saves what the segments in the store do not tell: topics, configs, ACLs, quotas, group offsets and compacted topics.
+
+mod groups_and_rules;
+mod set_aside;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
+use base::config::remote::{METADATA_TOPIC, RESTORE};
+use base::ids::NodeId;
+use client::TopicPartition;
+use client::admin::{ConfigEntry, ConfigSource, OffsetSpec, TopicDescription};
+use session::{Error, Result, Session};
+use storage::remote::{Owner, RemoteStore, StoreError, StoredObject};
+use wire::crc::crc32c;
+
+use super::backup_format::{Cluster, Configs, Folder, Partition, Piece, Topic};
+use super::cluster::{ClusterApi, Connected};
+use super::compacted::{Continuity, Place};
+use super::store::ObjectStorage;
+use super::{incarnation, journal, takeover, value};
+use groups_and_rules::{check_coordinators, save_groups, save_rules};
+
+/// A piece that no backup names is deleted after this long. Another broker may be about to name it.
+const UNUSED_MS: i64 = 600_000;
+
+/// How many generations of a backup are kept.
+const GENERATIONS: usize = 5;
+
+/// The backup task of one broker. Only the live broker with the lowest id writes.
+pub struct Backup {
+    store: Arc<dyn RemoteStore>,
+    prefix: String,
+    broker: NodeId,
+    compacted_max_bytes: i64,
+    interval_ms: i64,
+    excluded: Vec<String>,
+    /// The time of the last backup that this task wrote.
+    written: AtomicI64,
+}
+
+impl Backup {
+    /// `compacted_max_bytes` is the largest partition of a compacted topic that is saved.
+    pub fn new(store: ObjectStorage, prefix: String, broker: NodeId, compacted_max_bytes: i64) -> Self {
+        Self::of_store(Arc::new(store), prefix, broker, compacted_max_bytes)
+    }
+
+    /// Like [`Backup::new`], for any store.
+    pub fn of_store(
+        store: Arc<dyn RemoteStore>,
+        prefix: String,
+        broker: NodeId,
+        compacted_max_bytes: i64,
+    ) -> Self {
+        let (excluded, written) = (Vec::new(), AtomicI64::new(0));
+        Self { store, prefix, broker, compacted_max_bytes, interval_ms: 0, excluded, written }
+    }
+
+    /// Saves these compacted topics without their records. A name that ends in `*` is a prefix.
+    #[must_use]
+    pub fn without_records_of(self, excluded: Vec<String>) -> Self {
+        Self { excluded, ..self }
+    }
+
+    /// Records the time between two backups, from which a restore learns how long a running cluster can be silent.
+    #[must_use]
+    pub fn with_interval_ms(self, interval_ms: i64) -> Self {
+        Self { interval_ms, ..self }
+    }
+
+    /// Saves the cluster, if that is this broker's turn and the cluster owns the store. Returns what was left out.
+    ///
+    /// # Errors
+    /// The cluster or the store is unavailable, or another cluster owns the store. The previous backup stays.
+    pub async fn run(&self, session: &Session) -> Result<Vec<String>> {
+        self.run_on(&Connected::new(session)).await
+    }
+
+    /// Like [`Backup::run`], for any cluster.
+    ///
+    /// # Errors
+    /// Those of [`Backup::run`].
+    pub async fn run_on(&self, api: &dyn ClusterApi) -> Result<Vec<String>> {
+        let (time, (cluster_id, brokers)) = (api.now_ms(), api.brokers().await?);
+        let topics = if brokers.first() == Some(&self.broker) { api.topics().await? } else { Vec::new() };
+        let Some(incarnation) = incarnation(&topics) else { return Ok(Vec::new()) };
+        let (folder, own) =
+            (Folder::of(&self.prefix, incarnation), takeover::identity(cluster_id.clone(), &topics));
+        self.check_owner(&own).await?;
+        check_coordinators(&topics)?;
+        let journal = journal::Journal::read(api, &topics).await?;
+        let mut cluster = Cluster {
+            cluster_id,
+            time,
+            interval_ms: self.interval_ms,
+            is_restore_unfinished: journal.is_unfinished(),
+            restored_from: journal.last_backup.map(|id| id.0.to_string()),
+            topics: saved_topics(api, topics).await?,
+            ..Cluster::default()
+        };
+        if let Some((name, _)) = cluster.topics.iter().find(|(_, topic)| topic.configs.contains_key(RESTORE))
+        {
+            return Ok(vec![format!(
+                "everything while a restore is incomplete: topic {name} is still closed"
+            )]);
+        }
+        for (name, topic) in &mut cluster.topics {
+            let matches = |entry: &String| {
+                entry.strip_suffix('*').map_or(entry == name, |prefix| name.starts_with(prefix))
+            };
+            topic.is_compacted &= !self.excluded.iter().any(matches);
+        }
+        let previous = match folder.read(&*self.store).await {
+            Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => Cluster::default(),
+            read => read?.0,
+        };
+        // Offsets come before records, so that none is ahead of what is saved of a compacted topic.
+        if let Some(session) = api.session() {
+            save_groups(session.admin().await?, &mut cluster, &previous).await?;
+            save_rules(session, &mut cluster).await?;
+        }
+        let objects = self.store.list(&folder.0).await?;
+        let mut left_out = save_offsets(api, &mut cluster, &previous).await?;
+        left_out.extend(cluster.is_restore_unfinished.then(|| {
+            format!(
+                "what `ottla restore` has not restored; run it again, or delete the topic {} to do without",
+                journal::TOPIC
+            )
+        }));
+        let stored = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
+        let mut lost = self.vanished_topics(&cluster, &previous).await?;
+        left_out
+            .extend(self.save_compacted(api, &folder, (&mut cluster, &previous), &stored, &mut lost).await?);
+        self.check_owner(&own).await?;
+        cluster.set_aside = self.still_set_aside(&previous, &journal).await?;
+        if !lost.is_empty() {
+            cluster.set_aside.push(self.set_aside(incarnation, &previous, lost).await?);
+        }
+        left_out.extend(cluster.set_aside.iter().map(|set_aside| self.describe(set_aside)));
+        folder.write(&*self.store, &cluster).await?;
+        self.written.store(cluster.time, Relaxed);
+        self.delete_unused(&folder, &cluster, &objects).await?;
+        Ok(left_out)
+    }
+
+    async fn check_owner(&self, own: &Owner) -> Result<()> {
+        match Owner::current(&*self.store, &self.prefix).await? {
+            Some((_, owner)) if own.shares_topic(&owner) => Ok(()),
+            Some(_) => Err(Error::invalid("another cluster owns the store")),
+            None => Err(Error::invalid("the store lacks this cluster's marker")),
+        }
+    }
+
+    /// Deletes the oldest generations, and the pieces that no other needs. `objects` was listed before `latest` was written.
+    async fn delete_unused(&self, folder: &Folder, latest: &Cluster, objects: &[StoredObject]) -> Result<()> {
+        let mut used =
+            BTreeSet::from_iter(folder.pieces_of(latest).into_iter().chain([folder.cluster_key()]));
+        for (age, key) in folder.generations(objects).into_iter().enumerate() {
+            if age + 1 >= GENERATIONS {
+                self.store.delete(&key).await?;
+            } else {
+                match Folder::read_file(&*self.store, key.clone()).await {
+                    Ok(earlier) => used.extend(folder.pieces_of(&earlier)),
+                    Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            used.insert(key);
+        }
+        for object in objects
+            .iter()
+            .filter(|object| !used.contains(&object.key) && object.modified.0 < latest.time - UNUSED_MS)
+        {
+            self.store.delete(&object.key).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns what was left out. Adds the topics that have lost saved records to `lost`.
+    async fn save_compacted(
+        &self,
+        api: &dyn ClusterApi,
+        folder: &Folder,
+        (cluster, previous): (&mut Cluster, &Cluster),
+        stored: &BTreeMap<&str, u64>,
+        lost: &mut BTreeSet<String>,
+    ) -> Result<Vec<String>> {
+        if !cluster.topics.values().any(|topic| topic.is_compacted) {
+            return Ok(Vec::new());
+        }
+        let (mut left_out, too_large) = (Vec::new(), api.topics_larger_than(self.compacted_max_bytes).await?);
+        // Each backup reads one piece of the one before.
+        let pieces = folder.pieces_of(previous);
+        let sample = pieces.get(crc32c(&cluster.time.to_be_bytes()) as usize % pieces.len().max(1));
+        let round = Round { api, time: cluster.time, stored, sample };
+        for (name, topic) in cluster.topics.iter_mut().filter(|(_, topic)| topic.is_compacted) {
+            let is_too_large = too_large.contains(name.as_str());
+            left_out.extend(is_too_large.then(|| {
+                format!(
+                    "new records of {name}: a partition is larger than ottla.backup.compacted.max.bytes; raise that, or name \
+                     the topic in ottla.backup.compacted.exclude"
+                )
+            }));
+            let before = previous.topics.get(name).filter(|before| before.id == topic.id);
+            for (index, partition) in topic.partitions.iter_mut().enumerate() {
+                let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
+                let before = before.and_then(|before| before.partitions.get(index));
+                if !is_too_large {
+                    match round.update(&place, before, partition.clone(), topic.tombstone_retention_ms).await
+                    {
+                        Ok((updated, continuity)) => {
+                            *partition = updated;
+                            lost.extend((continuity == Continuity::Lost).then(|| name.clone()));
+                            continue;
+                        }
+                        Err(error) => left_out.push(format!("new records of {name}-{index}: {error}")),
+                    }
+                }
+                before.into_iter().for_each(|before| partition.keep_records_of(before));
+                // The next backup must compare the log again.
+                partition.leader_epoch = -1;
+            }
+        }
+        Ok(left_out)
+    }
+}
+
+/// What the compacted partitions of one backup share.
+struct Round<'a> {
+    api: &'a dyn ClusterApi,
+    time: i64,
+    /// The size of each object in the backup's folder.
+    stored: &'a BTreeMap<&'a str, u64>,
+    /// The key of the piece whose checksum is verified.
+    sample: Option<&'a String>,
+}
+
+impl Round<'_> {
+    /// Saves a partition's new records, or all of them if the earlier pieces are damaged or of another history.
+    async fn update(
+        &self,
+        place: &Place<'_>,
+        before: Option<&Partition>,
+        mut updated: Partition,
+        tombstone_retention_ms: i64,
+    ) -> Result<(Partition, Continuity)> {
+        let mut continuity = Continuity::Unknown;
+        if let Some(before) = before {
+            let is_listed =
+                |piece: &Piece| self.stored.get(place.key(piece).as_str()) == Some(&(piece.size as u64));
+            let mut is_intact = before.pieces.iter().all(is_listed);
+            if let Some(piece) = before.pieces.iter().find(|piece| Some(&place.key(piece)) == self.sample) {
+                is_intact &= !place.is_damaged(piece).await?;
+            }
+            continuity = place.continuity(self.api, before, &updated).await?;
+            if is_intact && continuity == Continuity::Same {
+                updated.keep_records_of(before);
+            }
+        }
+        place.save(self.api, &mut updated, self.time, tombstone_retention_ms).await?;
+        Ok((updated, continuity))
+    }
+}
+
+async fn saved_topics(
+    api: &dyn ClusterApi,
+    mut topics: Vec<TopicDescription>,
+) -> Result<BTreeMap<String, Topic>> {
+    topics.retain(|topic| !topic.internal && ![METADATA_TOPIC, journal::TOPIC].contains(&&*topic.name));
+    let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
+    let configs = api.topic_configs(&names).await?;
+    let saved = topics.iter().zip(configs).map(|(topic, configs)| {
+        let mut own = overrides(&configs, ConfigSource::DynamicTopic);
+        // The next cluster may have other defaults, with which it would delete restored records.
+        let inherited = configs.iter().filter(|entry| {
+            ["cleanup.policy", "retention.ms", "retention.bytes"].contains(&entry.name.as_str())
+                && entry.source != ConfigSource::Default
+        });
+        own.extend(inherited.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))));
+        let is_tiered = value(&configs, "remote.storage.enable") == Some("true");
+        let saved = Topic {
+            id: topic.id.0.to_string(),
+            replication_factor: topic
+                .partitions
+                .iter()
+                .map(|partition| partition.replicas.len())
+                .min()
+                .unwrap_or(1),
+            leader_epoch: topic
+                .partitions
+                .iter()
+                .map(|partition| partition.leader_epoch.0)
+                .max()
+                .unwrap_or(0),
+            is_tiered,
+            is_compacted: !is_tiered
+                && value(&configs, "cleanup.policy").is_some_and(|policy| policy.contains("compact")),
+            tombstone_retention_ms: value(&configs, "delete.retention.ms")
+                .and_then(|ms| ms.parse().ok())
+                .unwrap_or(0),
+            is_in_no_backup: false,
+            configs: own,
+            partitions: (topic.partitions.iter())
+                .map(|partition| Partition { leader_epoch: partition.leader_epoch.0, ..Partition::default() })
+                .collect(),
+        };
+        (topic.name.to_string(), saved)
+    });
+    Ok(saved.collect())
+}
+
+/// The configs that were set at one level. Throttles belong to a reassignment of this cluster.
+fn overrides(configs: &[ConfigEntry], source: ConfigSource) -> Configs {
+    let set = configs
+        .iter()
+        .filter(|entry| entry.source == source && !entry.name.contains(".replication.throttled."));
+    set.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))).collect()
+}
+
+/// Notes where partitions begin and end. One without a leader keeps what the previous backup says.
+async fn save_offsets(
+    api: &dyn ClusterApi,
+    cluster: &mut Cluster,
+    previous: &Cluster,
+) -> Result<Vec<String>> {
+    let partitions = |is_chosen: fn(&Topic) -> bool| -> Vec<TopicPartition> {
+        let chosen = cluster.topics.iter().filter(|(_, topic)| is_chosen(topic));
+        chosen
+            .flat_map(|(name, topic)| {
+                (0..topic.partitions.len()).map(|index| TopicPartition::new(name.as_str(), index as i32))
+            })
+            .collect()
+    };
+    let (all, tiered) = (partitions(|_| true), partitions(|topic| topic.is_tiered));
+    let last_uploaded = api.offsets(&tiered, OffsetSpec::LatestTiered).await?;
+    let (starts, ends) =
+        (api.offsets(&all, OffsetSpec::Earliest).await?, api.offsets(&all, OffsetSpec::Latest).await?);
+    let mut left_out = Vec::new();
+    for (name, topic) in &mut cluster.topics {
+        let before = previous.topics.get(name).filter(|before| before.id == topic.id);
+        for (index, partition) in topic.partitions.iter_mut().enumerate() {
+            let (key, before) = (
+                TopicPartition::new(name.as_str(), index as i32),
+                before.and_then(|before| before.partitions.get(index)),
+            );
+            (partition.start, partition.end) = match (starts.get(&key), ends.get(&key)) {
+                (Some(start), Some(end)) => (*start, *end),
+                _ => {
+                    left_out.push(format!("the offsets of {key}, which is unavailable"));
+                    before.map_or((0, 0), |before| (before.start, before.end))
+                }
+            };
+            // A replica that has lost its log reports a lower end until it has read this one.
+            partition.end = before
+                .filter(|_| topic.is_tiered)
+                .map_or(partition.end, |before| before.end.max(partition.end));
+            let earlier = before.filter(|_| topic.is_tiered).map_or(0, |before| before.uploaded);
+            partition.uploaded = last_uploaded.get(&key).map_or(earlier, |last| last + 1);
+        }
+    }
+    Ok(left_out)
+}

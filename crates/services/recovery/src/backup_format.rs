@@ -1,0 +1,237 @@
+//! The backup of a cluster in the store, format 1:
+//!
+//! ```text
+//! <key.prefix>ottla-backup/<incarnation>/cluster.json                              {"format": 1, "crc32c": …, "cluster": {…}}
+//! <key.prefix>ottla-backup/<incarnation>/cluster-<time>.json                       the last generations of that file
+//! <key.prefix>ottla-backup/<incarnation>/<topic id>/<partition>-<from>-<to>-<crc>.jsonl   records of a compacted topic, as an export
+//! ```
+//! Each incarnation of a cluster has its own folder, so a new cluster never overwrites the backup that it is restored from.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::ids::TopicId;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use serde_json::value::RawValue;
+use session::{Error, Result};
+use storage::remote::{RemoteStore, StoreError, StoredObject};
+use wire::crc::crc32c;
+
+const FORMAT: u32 = 1;
+pub(super) const FOLDER: &str = storage::remote::BACKUP_FOLDER;
+const FILE: &str = "cluster.json";
+
+pub(super) type Configs = BTreeMap<String, String>;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Cluster {
+    pub(super) cluster_id: String,
+    /// When the backup began, in milliseconds since 1970.
+    pub(super) time: i64,
+    /// The time between two backups; 0 if an earlier release wrote this one.
+    #[serde(default)]
+    pub(super) interval_ms: i64,
+    pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) groups: BTreeMap<String, Group>,
+    pub(super) group_configs: BTreeMap<String, Configs>,
+    /// The dynamic defaults of all brokers, without secrets.
+    pub(super) broker_configs: Configs,
+    pub(super) acls: Vec<Json>,
+    pub(super) quotas: Vec<Json>,
+    /// What the cluster had and a restore cannot bring back, as a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) not_saved: Vec<String>,
+    /// The cluster's own restore had not finished, so this backup does not replace the one that it came from.
+    #[serde(default)]
+    pub(super) is_restore_unfinished: bool,
+    /// The id of the backup from which the cluster was restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) restored_from: Option<String>,
+    /// The backups with records that this cluster has lost, until they are restored or deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) set_aside: Vec<SetAside>,
+    /// This is such a backup. It has only those topics, and is restored only on request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_set_aside: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct SetAside {
+    pub(super) id: String,
+    pub(super) topics: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Topic {
+    pub(super) id: String,
+    pub(super) replication_factor: usize,
+    pub(super) leader_epoch: i32,
+    pub(super) is_tiered: bool,
+    pub(super) is_compacted: bool,
+    /// The effective `delete.retention.ms`. Only the running backup needs it.
+    #[serde(skip)]
+    pub(super) tombstone_retention_ms: i64,
+    /// Only a restore sets it, for a topic of which the store has only segments.
+    #[serde(skip)]
+    pub(super) is_in_no_backup: bool,
+    pub(super) configs: Configs,
+    pub(super) partitions: Vec<Partition>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Partition {
+    pub(super) start: i64,
+    pub(super) end: i64,
+    /// The offset after the uploaded segments of a tiered topic; 0 if an earlier release wrote this.
+    #[serde(default)]
+    pub(super) uploaded: i64,
+    /// The saved records of a compacted topic, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) pieces: Vec<Piece>,
+    /// The leader epoch when the backup began.
+    #[serde(default)]
+    pub(super) leader_epoch: i32,
+    /// The offset and the checksum of the last record in the pieces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_record: Option<(i64, u32)>,
+    /// How many of the pieces the last complete copy wrote.
+    #[serde(default)]
+    pub(super) base: usize,
+    /// When the pieces last had every record, in milliseconds since 1970; 0 if an earlier release wrote them.
+    #[serde(default)]
+    pub(super) complete_at: i64,
+}
+
+impl Partition {
+    pub(super) fn keep_records_of(&mut self, before: &Self) {
+        (self.pieces, self.base) = (before.pieces.clone(), before.base);
+        (self.complete_at, self.last_record) = (before.complete_at, before.last_record);
+    }
+
+    /// Returns whether the records of a compacted partition were left out.
+    pub(super) fn lacks_records(&self) -> bool {
+        self.pieces.is_empty() && self.start < self.end
+    }
+}
+
+/// The records of the offsets `from..to`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Piece {
+    pub(super) from: i64,
+    pub(super) to: i64,
+    pub(super) size: usize,
+    pub(super) crc32c: u32,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Group {
+    pub(super) is_share: bool,
+    /// Each with its topic and partition.
+    pub(super) offsets: Vec<(String, i32, i64)>,
+    /// Of a share group: how many records after each start offset were not completed, if that was known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) lags: Vec<Option<i64>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Envelope<'a> {
+    format: u32,
+    crc32c: u32,
+    #[serde(borrow)]
+    cluster: &'a RawValue,
+}
+
+/// The folder of one backup.
+#[derive(Clone, Debug)]
+pub(super) struct Folder(pub(super) String);
+
+impl Folder {
+    pub(super) fn of(prefix: &str, incarnation: TopicId) -> Self {
+        Self(format!("{prefix}{FOLDER}{}/", incarnation.0))
+    }
+
+    /// The incarnation whose backup has this key.
+    pub(super) fn incarnation(prefix: &str, key: &str) -> Option<TopicId> {
+        let (id, file) = key.strip_prefix(prefix)?.strip_prefix(FOLDER)?.split_once('/')?;
+        id.parse().ok().map(TopicId).filter(|_| file == FILE || generation_time(file).is_some())
+    }
+
+    pub(super) fn cluster_key(&self) -> String {
+        format!("{}{FILE}", self.0)
+    }
+
+    pub(super) fn piece_key(&self, topic_id: &str, partition: usize, piece: &Piece) -> String {
+        format!("{}{topic_id}/{partition}-{}-{}-{:08x}.jsonl", self.0, piece.from, piece.to, piece.crc32c)
+    }
+
+    fn generation_key(&self, time: i64) -> String {
+        format!("{}cluster-{time}.json", self.0)
+    }
+
+    /// Returns the keys of the generations in a listing, newest first.
+    pub(super) fn generations(&self, objects: &[StoredObject]) -> Vec<String> {
+        let time = |object: &StoredObject| generation_time(object.key.strip_prefix(&self.0)?);
+        let times: BTreeSet<i64> = objects.iter().filter_map(time).collect();
+        times.into_iter().rev().map(|time| self.generation_key(time)).collect()
+    }
+
+    /// Reads the backup, or else its newest readable generation. Also returns why it had to fall back.
+    pub(super) async fn read(
+        &self,
+        store: &dyn RemoteStore,
+    ) -> Result<(Cluster, Option<StoreError>), StoreError> {
+        let damage = match Self::read_file(store, self.cluster_key()).await {
+            Err(damage @ (StoreError::NotFound(_) | StoreError::Unusable { .. })) => damage,
+            read => return Ok((read?, None)),
+        };
+        for key in self.generations(&store.list(&self.0).await?) {
+            match Self::read_file(store, key).await {
+                Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => {}
+                read => return Ok((read?, Some(damage))),
+            }
+        }
+        Err(damage)
+    }
+
+    pub(super) async fn read_file(store: &dyn RemoteStore, key: String) -> Result<Cluster, StoreError> {
+        let bytes = store.get(&key, None).await?;
+        let parse = || {
+            let Envelope { format, crc32c: stored, cluster } =
+                serde_json::from_slice(&bytes).map_err(|error| error.to_string())?;
+            match format {
+                FORMAT if crc32c(cluster.get().as_bytes()) == stored => {
+                    serde_json::from_str(cluster.get()).map_err(|error| error.to_string())
+                }
+                FORMAT => Err("its checksum does not match".to_owned()),
+                _ => Err(format!("format {format} needs a later version of Ottla")),
+            }
+        };
+        parse().map_err(|reason| StoreError::Unusable { key, reason })
+    }
+
+    pub(super) async fn write(&self, store: &dyn RemoteStore, cluster: &Cluster) -> Result<()> {
+        let invalid = |error: serde_json::Error| Error::invalid(error.to_string());
+        let (time, cluster) = (cluster.time, serde_json::value::to_raw_value(cluster).map_err(invalid)?);
+        let envelope =
+            Envelope { format: FORMAT, crc32c: crc32c(cluster.get().as_bytes()), cluster: &cluster };
+        let bytes = Bytes::from(serde_json::to_vec(&envelope).map_err(invalid)?);
+        store.put(&self.generation_key(time), bytes.clone()).await?;
+        Ok(store.put(&self.cluster_key(), bytes).await?)
+    }
+
+    /// Returns the keys of the pieces that a backup needs.
+    pub(super) fn pieces_of(&self, cluster: &Cluster) -> Vec<String> {
+        let mut keys = Vec::new();
+        for topic in cluster.topics.values() {
+            for (index, partition) in topic.partitions.iter().enumerate() {
+                keys.extend(partition.pieces.iter().map(|piece| self.piece_key(&topic.id, index, piece)));
+            }
+        }
+        keys
+    }
+}
+
+fn generation_time(file: &str) -> Option<i64> {
+    file.strip_prefix("cluster-")?.strip_suffix(".json")?.parse().ok()
+}

@@ -1,0 +1,140 @@
+//! Tiered storage from outside the broker: its object store, the state of each partition, and the backup and restore of a cluster.
+
+mod backup;
+mod backup_format;
+mod backup_time;
+mod cluster;
+mod compacted;
+mod configs;
+mod inventory;
+mod journal;
+mod lost_offsets;
+mod restore;
+mod retrying_store;
+mod selection;
+mod service_records;
+mod store;
+mod takeover;
+
+use std::collections::BTreeMap;
+
+use base::config::health_keys;
+use base::config::remote::METADATA_TOPIC;
+use base::ids::{NodeId, TopicId};
+use client::Admin;
+use client::admin::{ConfigEntry, ResourceType, TopicDescription};
+use serde_json::{Value as Json, json};
+use session::configs::value;
+use session::{Error, ErrorKind, Result};
+
+pub use backup::Backup;
+pub use backup_time::{SavedEnds, backup_time, saved_ends};
+pub use cluster::{ClusterApi, Reply};
+pub use lost_offsets::LostOffsets;
+pub use restore::Restore;
+pub use store::ObjectStorage;
+pub use takeover::{claim, claim_on};
+
+/// Partitions in one request for their state.
+const STATUS_BATCH: usize = 1000;
+
+/// The state of every replica of the tiered topics among `names`, or of all tiered topics. A partition's leader comes first.
+///
+/// # Errors
+/// A topic does not exist or is not tiered, or the request is denied.
+pub async fn status(admin: &Admin, names: &[String]) -> Result<Vec<Json>> {
+    let topics = describe(admin, names).await?;
+    let all: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
+    let configs = configs(admin, ResourceType::Topic, &all).await?;
+    let mut tiered = Vec::new();
+    for (topic, configs) in topics.into_iter().zip(configs) {
+        if value(&configs, "remote.storage.enable").is_some_and(|value| value == "true") {
+            tiered.push(topic);
+        } else if !names.is_empty() {
+            return Err(Error::invalid(format!(
+                "Topic '{}' is not tiered. Set remote.storage.enable=true on it.",
+                topic.name
+            )));
+        }
+    }
+    status_of(admin, &tiered).await
+}
+
+async fn status_of(admin: &Admin, topics: &[TopicDescription]) -> Result<Vec<Json>> {
+    let mut replicas = Vec::new();
+    for (topic, partition) in
+        topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)))
+    {
+        let mut brokers = partition.replicas.clone();
+        brokers.sort_by_key(|broker| Some(*broker) != partition.leader);
+        let key = format!("{}{}-{}", health_keys::TIERS, topic.name, partition.index);
+        replicas.extend(brokers.into_iter().map(|broker| {
+            (broker, key.clone(), json!({"topic": &*topic.name, "partition": partition.index.0, "broker": broker.0, "leads": Some(broker) == partition.leader}))
+        }));
+    }
+    let mut states: BTreeMap<(NodeId, String), Json> = BTreeMap::new();
+    for broker in admin.describe_cluster().await?.brokers {
+        let keys: Vec<&str> =
+            replicas.iter().filter(|(id, ..)| *id == broker.id).map(|(_, key, _)| key.as_str()).collect();
+        for keys in keys.chunks(STATUS_BATCH) {
+            match admin.describe_broker_configs(broker.id, keys).await.map_err(Error::from) {
+                Ok(entries) => states.extend(entries.into_iter().filter_map(|entry| {
+                    Some(((broker.id, entry.name), serde_json::from_str(&entry.value?).ok()?))
+                })),
+                Err(error) if error.kind == ErrorKind::Unavailable => break,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    let rows = replicas.into_iter().map(|(broker, key, mut row)| {
+        let state = states
+            .remove(&(broker, key))
+            .unwrap_or_else(|| json!({"reason": "the broker is down or does not report it", "failures": []}));
+        state.as_object().into_iter().flatten().for_each(|(name, value)| row[name] = value.clone());
+        row
+    });
+    Ok(rows.collect())
+}
+
+/// The named topics, or all, in the order of their names.
+async fn describe(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescription>> {
+    let mut wanted = if names.is_empty() {
+        admin.list_topics(true).await?
+    } else {
+        names.iter().map(|name| name.as_str().into()).collect()
+    };
+    wanted.sort();
+    let described = admin.describe_topics(&wanted).await?.into_iter().zip(&wanted);
+    let described = described.map(|(topic, name)| topic.map_err(|error| Error::from(error).at(name)));
+    // A topic may be deleted after it was listed.
+    described
+        .filter(|topic| {
+            !names.is_empty() || !matches!(topic, Err(error) if error.kind == ErrorKind::NotFound)
+        })
+        .collect()
+}
+
+async fn configs(admin: &Admin, kind: ResourceType, names: &[&str]) -> Result<Vec<Vec<ConfigEntry>>> {
+    let mut all = Vec::new();
+    for names in names.chunks(STATUS_BATCH) {
+        for configs in admin.describe_configs(kind, names).await? {
+            all.push(configs?);
+        }
+    }
+    Ok(all)
+}
+
+/// The time of the newest backup in the store, if a broker knows of one.
+///
+/// # Errors
+/// The request is denied.
+pub async fn last_backup(admin: &Admin) -> Result<Option<i64>> {
+    let Some(broker) = admin.describe_cluster().await?.brokers.pop() else { return Ok(None) };
+    let entries = admin.describe_broker_configs(broker.id, &[health_keys::BACKUP]).await?;
+    Ok(value(&entries, health_keys::BACKUP).and_then(|time| time.parse().ok()))
+}
+
+/// What tells this cluster from an earlier one with the same cluster id: the id of its metadata topic.
+fn incarnation(topics: &[TopicDescription]) -> Option<TopicId> {
+    topics.iter().find(|topic| *topic.name == *METADATA_TOPIC).map(|topic| topic.id)
+}

@@ -1,0 +1,409 @@
+//! Rebuilds a cluster from the store. Tiered topics get their former ids, so their objects stay where they are.
+//!
+//! Invariant: another run replaces nothing that the cluster has, and repeats no step that the journal lists. So it finishes an
+//! interrupted restore, and undoes no later change.
+
+mod groups_and_rules;
+mod plan;
+mod report;
+mod segments;
+mod services;
+mod tables;
+mod verify;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use base::config::remote::{self, RESTORE, RemoteSettings};
+use base::ids::{ProducerId, TopicId};
+use base::time::WallTime;
+use client::TopicPartition;
+use client::admin::{ConfigChange, ConfigEntry, NewTopic, TopicDescription};
+use serde_json::Value as Json;
+use session::{Error, Result, Session, access};
+use storage::remote::{RemoteStore, TopicFolder};
+
+use super::backup_format::{Cluster, Folder, Topic};
+use super::cluster::{ClusterApi, Connected};
+use super::configs;
+use super::inventory::Extent;
+use super::journal::{Journal, JournalWriter};
+use super::takeover::{OtherBackup, Takeover};
+
+const POLL_INTERVAL_MS: i64 = 200;
+/// How long a partition may keep failing before the restore gives up on its topic.
+const FAILURE_PATIENCE_MS: i64 = 60_000;
+/// How long no partition may finish.
+const STALL_PATIENCE_MS: i64 = 1_800_000;
+
+const NOT_SAVED: &str = "its records were not saved: it is larger than ottla.backup.compacted.max.bytes, or no copy of it had succeeded";
+
+/// What a restore will do.
+pub struct Restore {
+    store: Arc<dyn RemoteStore>,
+    settings: RemoteSettings,
+    folder: Option<(TopicId, Folder)>,
+    saved: Cluster,
+    /// The stored partitions of each tiered topic.
+    extents: BTreeMap<String, BTreeMap<usize, Extent>>,
+    /// The tiered topics that the cluster has, and that take records.
+    open: BTreeSet<String>,
+    /// The topics in the backup whose later deletion is recorded in the store.
+    undeleted: Vec<TopicFolder>,
+    /// The other clusters that have a backup in the store.
+    others: Vec<OtherBackup>,
+    journal: Journal,
+    /// Damage that a restore works around, and a rehearsal must report.
+    damage: Vec<String>,
+    notes: Vec<String>,
+    differences: Vec<String>,
+    problems: Vec<String>,
+}
+
+/// How the former offsets of a partition map to its present ones.
+enum Offsets {
+    Same(Range<i64>),
+    /// The former offset of each record.
+    Renumbered(Vec<i64>),
+}
+
+/// What was done so far.
+#[derive(Default)]
+struct Outcome {
+    partitions: BTreeMap<(String, usize), Offsets>,
+    /// Topics whose segments this run did not restore: what follows their stored records is not abort markers.
+    already_open: Vec<String>,
+    notes: Vec<String>,
+    differences: Vec<String>,
+    problems: Vec<String>,
+    groups: usize,
+    connectors: services::SeenConnectors,
+    /// The records of a compacted topic have other offsets than before.
+    is_renumbered: bool,
+}
+
+impl Restore {
+    /// What would be restored.
+    pub fn to_json(&self) -> Json {
+        self.report(None)
+    }
+
+    /// Restores everything that it can. The report lists the rest under `problems`, and what the backup could not keep
+    /// under `differences`.
+    ///
+    /// # Errors
+    /// The cluster is unavailable, or another cluster still writes to the store.
+    pub async fn execute(&self, session: &Session, progress: impl Fn(&str)) -> Result<Json> {
+        self.execute_on(&Connected::new(session), &progress).await
+    }
+
+    /// Like [`Restore::execute`], for any cluster.
+    ///
+    /// # Errors
+    /// Those of [`Restore::execute`].
+    pub async fn execute_on(&self, cluster: &dyn ClusterApi, progress: &dyn Fn(&str)) -> Result<Json> {
+        let mut saved_connectors = self.saved_connectors(cluster).await?;
+        let (journal, mut outcome) = (self.take_store(cluster, progress).await?, Outcome::default());
+        if let Some(session) = cluster.session() {
+            self.restore_broker_configs(session.admin().await?, &journal, &mut outcome).await;
+        }
+        let (mut closed, mut connect_topics) = (Vec::new(), Vec::new());
+        for topic in self.create_topics(cluster, &mut outcome).await? {
+            let (name, saved) = (topic.name.to_string(), &self.saved.topics[&*topic.name]);
+            if saved.is_tiered && is_closed(&cluster.configs_of(&name).await?) {
+                closed.push(topic);
+            } else if let Some(connectors) = saved_connectors.remove(&name) {
+                // Groups are restored earlier, and need its offsets.
+                outcome.partitions.insert((name.clone(), 0), Offsets::Renumbered(Vec::new()));
+                connect_topics.push((name, connectors));
+            } else if saved.is_compacted {
+                progress(&format!("writing the records of {name}"));
+                let written = self.write_compacted(cluster, &name, &journal, &mut outcome).await;
+                outcome.note(topic_step(&name), written);
+            } else {
+                for index in 0..saved.partitions.len().min(topic.partitions.len()) {
+                    let layout = saved.is_tiered.then(|| self.layout(&name, index));
+                    let offsets = layout.map_or(0..0, |layout| layout.records.start..layout.next);
+                    outcome.partitions.insert((name.clone(), index), Offsets::Same(offsets));
+                }
+                // A client may have created the topic.
+                let configure = async {
+                    let changes = configs::changes_to(&cluster.configs_of(&name).await?, &saved.configs);
+                    if saved.is_tiered || changes.is_empty() {
+                        Ok(())
+                    } else {
+                        cluster.alter_topic(&name, &changes).await
+                    }
+                };
+                self.once(topic_step(&name), configure, &journal, &mut outcome).await;
+                outcome.already_open.push(name);
+            }
+        }
+        let ready = self.await_partitions(cluster, closed, &mut outcome, progress).await?;
+        if let Some(session) = cluster.session() {
+            self.restore_groups(session.admin().await?, &journal, &mut outcome).await;
+            self.restore_quotas(session, &journal, &mut outcome).await?;
+        }
+        for name in ready {
+            let opened = self.open(cluster, &name, &journal, &mut outcome).await;
+            outcome.note(topic_step(&name), opened);
+        }
+        // After the other topics of Connect, to which a worker writes as soon as it has a connector.
+        for (name, connectors) in connect_topics {
+            let restored = self.restore_connectors(cluster, &name, connectors, &journal, &mut outcome).await;
+            if restored.is_err() {
+                outcome.partitions.remove(&(name.clone(), 0));
+            }
+            outcome.note(topic_step(&name), restored);
+        }
+        outcome.differences.extend(outcome.connectors.describe_unprotected());
+        // Last, because they may take away this command's own rights.
+        if let Some(session) = cluster.session().filter(|_| !self.saved.acls.is_empty()) {
+            self.once(
+                "ACLs".to_owned(),
+                access::create_listed_acls(session, &self.saved.acls),
+                &journal,
+                &mut outcome,
+            )
+            .await;
+        }
+        if outcome.problems.is_empty() {
+            journal.record(super::journal::FINISHED, &[]).await?;
+        }
+        Ok(self.report(Some(&outcome)))
+    }
+
+    /// Makes the cluster the store's owner, and begins the journal.
+    async fn take_store<'a>(
+        &self,
+        cluster: &'a dyn ClusterApi,
+        progress: &dyn Fn(&str),
+    ) -> Result<JournalWriter<'a>> {
+        let prefix = &self.settings.key_prefix;
+        let takeover = Takeover::read(cluster, &*self.store, prefix).await?;
+        if takeover.is_fenced {
+            return Err(Error::invalid(
+                "Nothing was changed: another cluster has taken the store from this one. Restore into an empty cluster, or \
+                 take the store back with --claim.",
+            ));
+        }
+        if !takeover.is_owner {
+            takeover.check_others_stopped(&self.others, progress).await?;
+        }
+        let journal = JournalWriter::begin(cluster, self.backup()).await?;
+        // Before the brokers own the store, because they would then carry the deletions out.
+        for topic in self.undeleted.iter().filter(|topic| !self.is_done(&topic_step(&topic.name))) {
+            self.store.delete(&topic.deletion_key(prefix)).await?;
+        }
+        if !takeover.is_owner {
+            await_topics(cluster, &[super::journal::TOPIC.to_owned()]).await?;
+            takeover.claim().await?;
+        }
+        Ok(journal)
+    }
+
+    fn backup(&self) -> Option<TopicId> {
+        self.folder.as_ref().map(|(id, _)| *id)
+    }
+
+    fn is_done(&self, step: &str) -> bool {
+        self.journal.get(self.backup(), step).is_some()
+    }
+
+    /// Lets a tiered topic take records, and retention begin.
+    async fn open(
+        &self,
+        cluster: &dyn ClusterApi,
+        name: &str,
+        journal: &JournalWriter<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<()> {
+        let present = cluster.configs_of(name).await?;
+        let extents = self.extents.get(name).into_iter().flat_map(BTreeMap::values);
+        let (lifted, mut changes) = configs::lift_retention(&present, extents, cluster.now_ms());
+        changes.push((RESTORE.to_owned(), ConfigChange::Delete));
+        cluster.alter_topic(name, &changes).await?;
+        outcome.differences.extend(lifted.iter().map(|limit| limit.describe(name)));
+        journal.record(&topic_step(name), &[]).await
+    }
+
+    /// Returns the topics that are there now and can take their records.
+    async fn create_topics(
+        &self,
+        cluster: &dyn ClusterApi,
+        outcome: &mut Outcome,
+    ) -> Result<Vec<TopicDescription>> {
+        let (present, brokers) = (cluster.topics().await?, cluster.brokers().await?.1.len());
+        let producer_id = ProducerId::unused_at(WallTime(cluster.now_ms()));
+        let mut names = Vec::new();
+        for (name, topic) in &self.saved.topics {
+            let exists = present.iter().any(|other| *other.name == **name);
+            if !exists && self.is_done(&topic_step(name)) {
+                outcome
+                    .notes
+                    .push(format!("Topic {name} was restored before and deleted since. It stays deleted."));
+                continue;
+            }
+            let mut new = NewTopic {
+                configs: topic.configs.clone(),
+                ..NewTopic::new(name).partitions(topic.partitions.len() as i32)
+            };
+            new.replication_factor =
+                Some(topic.replication_factor.min(brokers) as i16).filter(|factor| *factor > 0);
+            if topic.is_compacted {
+                new.configs
+                    .extend(configs::WHILE_WRITING.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            }
+            let create = async {
+                if topic.is_tiered {
+                    let id = id_of(name, topic)?;
+                    self.prepare_segments(name, id, cluster.now_ms()).await?;
+                    let restore = remote::Restore::new(id, self.leader_epoch(name), producer_id);
+                    new = new.config("remote.storage.enable", "true").config(RESTORE, restore.to_string());
+                }
+                cluster.create_topic(new).await
+            };
+            let created = if exists { Ok(()) } else { create.await };
+            names.extend(created.is_ok().then(|| name.clone()));
+            outcome.note(topic_step(name), created);
+        }
+        let mut topics = await_topics(cluster, &names).await?;
+        topics.retain(|topic| {
+            let saved = &self.saved.topics[&*topic.name];
+            let is_other = (saved.is_tiered && topic.id.0.to_string() != saved.id)
+                || (!saved.is_tiered && topic.partitions.len() != saved.partitions.len());
+            outcome.problems.extend((is_other && !self.is_done(&topic_step(&topic.name))).then(|| {
+                format!(
+                    "topic {}: another topic has this name, perhaps created by a client; delete that one and run the restore again",
+                    topic.name
+                )
+            }));
+            !is_other
+        });
+        Ok(topics)
+    }
+
+    /// Waits until all in-sync replicas continue after the stored records. Returns the topics where they do.
+    async fn await_partitions(
+        &self,
+        cluster: &dyn ClusterApi,
+        mut waiting: Vec<TopicDescription>,
+        outcome: &mut Outcome,
+        progress: &dyn Fn(&str),
+    ) -> Result<Vec<String>> {
+        let (mut ready, mut failing, mut last_progress) =
+            (Vec::new(), BTreeMap::new(), (usize::MAX, cluster.now_ms()));
+        while !waiting.is_empty() {
+            let names: Vec<_> = waiting.iter().map(|topic| topic.name.to_string()).collect();
+            waiting = await_topics(cluster, &names).await?;
+            let (rows, now_ms, mut left) = (cluster.tier_states(&waiting).await?, cluster.now_ms(), 0);
+            for topic in std::mem::take(&mut waiting) {
+                let (name, rows) =
+                    (topic.name.to_string(), rows.iter().filter(|row| row["topic"] == *topic.name));
+                let mut done = BTreeMap::new();
+                for row in rows.clone().filter(|row| row["leads"] == true) {
+                    let number = |field: &str| row[field].as_i64().unwrap_or(-1);
+                    let index = number("partition") as usize;
+                    let end = if index < self.saved.topics[&name].partitions.len() {
+                        self.layout(&name, index).next
+                    } else {
+                        0
+                    };
+                    // A partition without records has its high watermark before its followers have moved.
+                    let is_behind = |other: &Json| {
+                        other["partition"] == row["partition"]
+                            && other["log_end"].as_i64().is_some_and(|at| at < end)
+                    };
+                    if number("last_stable") >= end && !rows.clone().any(is_behind) {
+                        done.insert(index, number("log_start")..number("last_stable"));
+                    }
+                }
+                let failure =
+                    rows.flat_map(|row| row["failures"].as_array()).flatten().find_map(Json::as_str);
+                let since = *failing
+                    .entry(name.clone())
+                    .and_modify(|since| *since = failure.map_or(now_ms, |_| *since))
+                    .or_insert(now_ms);
+                if done.len() == topic.partitions.len() {
+                    self.trim(cluster, &name, &mut done).await?;
+                    outcome.partitions.extend(
+                        done.into_iter()
+                            .map(|(index, offsets)| ((name.clone(), index), Offsets::Same(offsets))),
+                    );
+                    ready.push(name);
+                } else if now_ms - since > FAILURE_PATIENCE_MS || now_ms - last_progress.1 > STALL_PATIENCE_MS
+                {
+                    let why = failure.unwrap_or("its partitions do not start; see ottla cluster tiers");
+                    outcome.problems.push(format!(
+                        "topic {name}: {why}. It takes no records until the restore is run again"
+                    ));
+                } else {
+                    left += topic.partitions.len() - done.len();
+                    waiting.push(topic);
+                }
+            }
+            if left > 0 && left < last_progress.0 {
+                progress(&format!("waiting for {left} partitions"));
+                last_progress = (left, now_ms);
+            }
+            cluster.sleep_ms(POLL_INTERVAL_MS).await;
+        }
+        Ok(ready)
+    }
+
+    /// Deletes again the records below the saved log start offset, which the store may still have.
+    async fn trim(
+        &self,
+        cluster: &dyn ClusterApi,
+        name: &str,
+        partitions: &mut BTreeMap<usize, Range<i64>>,
+    ) -> Result<()> {
+        for (index, offsets) in partitions.range_mut(..self.saved.topics[name].partitions.len()) {
+            let start = self.layout(name, *index).records.start;
+            if start > offsets.start {
+                offsets.start =
+                    cluster.delete_records(TopicPartition::new(name, *index as i32), start).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Describes topics that were created, which another broker may not know yet.
+async fn await_topics(cluster: &dyn ClusterApi, names: &[String]) -> Result<Vec<TopicDescription>> {
+    let (deadline, names) =
+        (cluster.now_ms() + FAILURE_PATIENCE_MS, BTreeSet::from_iter(names.iter().map(String::as_str)));
+    loop {
+        let mut topics = cluster.topics().await?;
+        topics.retain(|topic| names.contains(&*topic.name));
+        match names.iter().find(|name| topics.binary_search_by(|topic| (*topic.name).cmp(name)).is_err()) {
+            None => return Ok(topics),
+            Some(name) if cluster.now_ms() > deadline => {
+                return Err(Error::invalid(format!("Topic {name} has disappeared.")));
+            }
+            Some(_) => cluster.sleep_ms(POLL_INTERVAL_MS).await,
+        }
+    }
+}
+
+/// Names the journal's step for a topic.
+fn topic_step(name: &str) -> String {
+    format!("topic {name}")
+}
+
+fn id_of(name: &str, topic: &Topic) -> Result<TopicId> {
+    let id = topic.id.parse().map(TopicId);
+    id.map_err(|_| Error::invalid(format!("The backup has no valid id for topic {name}.")))
+}
+
+/// Returns whether a tiered topic is being restored, and takes no records.
+fn is_closed(configs: &[ConfigEntry]) -> bool {
+    super::value(configs, RESTORE).is_some()
+}
+
+impl Outcome {
+    fn note<E: std::fmt::Display>(&mut self, what: String, result: Result<(), E>) {
+        self.problems.extend(result.err().map(|error| format!("{what}: {error}")));
+    }
+}

@@ -1,0 +1,141 @@
+//! The report of a planned, verified or executed restore.
+
+use std::ops::Range;
+
+use serde_json::{Value as Json, json};
+use session::time;
+
+use super::segments::Layout;
+use super::{Offsets, Outcome, Restore, topic_step};
+use crate::backup_format::Topic;
+use crate::inventory::Extent;
+
+/// Says why offsets are missing from the store, and what consumers do there.
+fn describe_missing(missing: &Range<i64>, layout: &Layout, extent: &Extent) -> String {
+    let damaged = extent
+        .damaged
+        .iter()
+        .find(|one| one.segment.start.0 < missing.end && missing.start < one.segment.end.0);
+    let cause = match damaged {
+        Some(damaged) => damaged.reason.to_string(),
+        None if missing.end <= layout.records.start => {
+            "they are lost, or were deleted after the backup".to_owned()
+        }
+        None => "their objects are gone, or they were deleted before their upload".to_owned(),
+    };
+    let is_inside = layout.records.start < missing.start && missing.end < layout.records.end;
+    let effect = if is_inside {
+        ". Consumers stop there until the objects are back, or you run `ottla restore --skip-lost`"
+    } else {
+        ""
+    };
+    format!("the store lacks the offsets {} to {}: {cause}{effect}", missing.start, missing.end - 1)
+}
+
+impl Restore {
+    /// Names the share groups that had completed records after their start offsets, which are all that is saved.
+    fn repeated_jobs(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        for (id, group) in &self.saved.groups {
+            let completed = |((topic, index, start), lag): (&(String, i32, i64), &Option<i64>)| {
+                let saved =
+                    self.saved.topics.get(topic).filter(|saved| saved.is_tiered || saved.is_compacted)?;
+                Some((saved.partitions.get(*index as usize)?.end - start - (*lag)?).max(0))
+            };
+            let count: i64 = group.offsets.iter().zip(&group.lags).filter_map(completed).sum();
+            notes.extend(
+                (count > 0).then(|| {
+                    format!("Share group {id}: up to {count} completed records are delivered again.")
+                }),
+            );
+        }
+        notes
+    }
+
+    pub(super) fn report(&self, outcome: Option<&Outcome>) -> Json {
+        let (mut partitions, mut problems) = (Vec::new(), self.problems.clone());
+        problems.extend(outcome.iter().flat_map(|outcome| &outcome.problems).cloned());
+        let (mut notes, mut lost, mut aborts) = (self.notes.clone(), 0, 0);
+        for (name, topic) in &self.saved.topics {
+            for (index, saved) in topic.partitions.iter().enumerate() {
+                let (extent, saved_end) =
+                    (self.extent(name, index), saved.pieces.last().map_or(0, |last| last.to));
+                let without_store = |records: Range<i64>| Layout {
+                    lost: (saved.end - records.end.max(saved.start)).max(0),
+                    next: records.end,
+                    records,
+                    missing: Vec::new(),
+                };
+                let (source, layout, bytes) = match () {
+                    () if topic.is_tiered => ("segments", self.layout(name, index), extent.bytes()),
+                    () if topic.is_compacted => (
+                        "backup",
+                        without_store(saved.start.min(saved_end)..saved_end),
+                        saved.pieces.iter().map(|piece| piece.size as u64).sum(),
+                    ),
+                    () => ("nothing", without_store(0..0), 0),
+                };
+                let done = outcome.map(|outcome| outcome.partitions.get(&(name.clone(), index)));
+                let aborted = match done {
+                    Some(Some(Offsets::Same(now)))
+                        if topic.is_tiered
+                            && outcome.is_some_and(|outcome| !outcome.already_open.contains(name)) =>
+                    {
+                        Some(now.end - layout.next)
+                    }
+                    _ => None,
+                };
+                let is_deleted = self.is_done(&topic_step(name)) && !self.open.contains(name);
+                let missing = layout.missing.iter().filter(|_| !is_deleted);
+                problems.extend(missing.map(|missing| {
+                    format!("{name}-{index}: {}", describe_missing(missing, &layout, extent))
+                }));
+                notes.extend(extent.rebuilt.iter().map(|rebuilt| {
+                    let (start, last) = (rebuilt.segment().start, rebuilt.segment().end.0 - 1);
+                    format!("{name}-{index}: the manifest and indexes of the offsets {start} to {last} are rebuilt from the records.")
+                }));
+                (lost, aborts) = (lost + layout.lost, aborts + aborted.unwrap_or(0));
+                partitions.push(json!({
+                    "topic": name, "partition": index, "from": source, "start": layout.records.start, "end": layout.records.end,
+                    "next": topic.is_tiered.then_some(layout.next), "bytes": bytes, "lost": layout.lost, "aborted": aborted,
+                    "restored": done.map(|done| done.is_some() || self.is_done(&topic_step(name))),
+                }));
+            }
+        }
+        notes.extend(outcome.iter().flat_map(|outcome| &outcome.notes).cloned());
+        let mut differences = [&self.damage, &self.differences, &self.saved.not_saved, &self.repeated_jobs()]
+            .map(Vec::as_slice)
+            .concat();
+        for (name, topic) in &self.saved.topics {
+            // Earlier releases merged later pieces from a log that had lost its tombstones.
+            if topic
+                .partitions
+                .iter()
+                .any(|saved| self.saved.interval_ms == 0 && saved.pieces.len() > saved.base)
+            {
+                differences.push(format!(
+                    "Topic {name}: an earlier release wrote this backup, so deleted keys may be back."
+                ));
+            }
+        }
+        let is_reset = |topic: &Topic| {
+            !topic.is_tiered && !topic.is_compacted && topic.partitions.iter().any(|saved| saved.end > 0)
+        };
+        if self.saved.topics.values().any(is_reset) || outcome.is_some_and(|outcome| outcome.is_renumbered) {
+            differences.push("Topics that are not tiered start again at offset 0.".to_owned());
+        }
+        differences.extend(outcome.iter().flat_map(|outcome| &outcome.differences).cloned());
+        differences.extend(
+            (lost > 0).then(|| format!("The records at {lost} offsets are not in the store; see LOST.")),
+        );
+        differences.extend((aborts > 0).then(|| {
+            format!("{aborts} transaction markers are not in the store, and became aborts; see ABORTED.")
+        }));
+        json!({
+            "backup": self.folder.as_ref().map(|(id, _)| json!({"id": id.0.to_string(), "time": time::format(self.saved.time), "cluster_id": self.saved.cluster_id})),
+            "topics": self.saved.topics.len(), "groups": outcome.map_or(self.saved.groups.len(), |outcome| outcome.groups),
+            "acls": self.saved.acls.len(), "quotas": self.saved.quotas.len(),
+            "partitions": partitions, "notes": notes, "differences": differences, "problems": problems,
+        })
+    }
+}
