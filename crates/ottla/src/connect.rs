@@ -28,7 +28,8 @@ pub fn run(name: &str, arguments: &[String]) -> ExitCode {
         logging::start();
     }
     if name != "connect" || helps {
-        return ExitCode::from(cli::connect::run(name, arguments, Arc::new(LogLevels::default())));
+        let levels = Arc::new(LogLevels::default());
+        return ExitCode::from(cli::connect::run(name, arguments, connectors::PLUGINS, levels));
     }
     match with_node(arguments) {
         Ok(()) => ExitCode::SUCCESS,

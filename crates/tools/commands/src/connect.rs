@@ -19,7 +19,7 @@ use std::sync::Arc;
 use connect::files::{read_connector, read_properties};
 use connect::rest::Levels;
 use connect::standalone::{self, Surroundings, Worker};
-use connect::{Properties, distributed};
+use connect::{Plugin, Properties, distributed};
 use terminal::configuration::block_on;
 pub use terminal::configuration::told_to_end;
 use terminal::console::Console;
@@ -48,32 +48,29 @@ ottla connect preview FILE [--records N] [--bootstrap-server HOST:PORT]
                                    show the first records that a connector would copy, without writing any";
 
 /// Runs a worker command, or `connect` with a subcommand. Returns the exit code.
-pub fn run(name: &str, arguments: &[String], levels: Arc<dyn Levels>) -> u8 {
+pub fn run(name: &str, arguments: &[String], plugins: &'static [Plugin], levels: Arc<dyn Levels>) -> u8 {
+    let surroundings = Surroundings { plugins, providers: None, levels };
     let console = &mut Console::standard();
     let outcome = match (name.strip_suffix(".sh").unwrap_or(name), arguments) {
         (_, [flag, ..]) if ["-h", "--help", "help"].contains(&flag.as_str()) => {
             console.line(format_args!("{USAGE}"));
             Ok(())
         }
-        ("connect-standalone", arguments) => stand_alone(arguments, levels, console),
-        ("connect-distributed", arguments) => distribute(arguments, levels, console),
+        ("connect-standalone", arguments) => stand_alone(arguments, surroundings, console),
+        ("connect-distributed", arguments) => distribute(arguments, surroundings, console),
         ("connect-internal-topics", [word, flag, file]) if word == "create" && flag == "--worker-config" => {
             create_topics(file)
         }
         ("connect-internal-topics", _) => usage("Expected: create --worker-config FILE"),
-        ("connect-mirror-maker", arguments) => mirror_maker::run(arguments, levels, console),
-        (_, [word, files @ ..]) if word == "validate" => validate::run(files, console),
-        (_, [word, rest @ ..]) if word == "preview" => preview::run(rest, console),
+        ("connect-mirror-maker", arguments) => mirror_maker::run(arguments, surroundings, console),
+        (_, [word, files @ ..]) if word == "validate" => validate::run(files, plugins, console),
+        (_, [word, rest @ ..]) if word == "preview" => preview::run(rest, plugins, console),
         _ => usage("Unknown command of ottla connect."),
     };
     end(outcome, USAGE, console)
 }
 
-fn surroundings(levels: Arc<dyn Levels>) -> Surroundings {
-    Surroundings { plugins: connectors::PLUGINS, providers: None, levels }
-}
-
-fn stand_alone(arguments: &[String], levels: Arc<dyn Levels>, console: &mut Console) -> Result<()> {
+fn stand_alone(arguments: &[String], surroundings: Surroundings, console: &mut Console) -> Result<()> {
     // Kafka's script has this flag.
     let arguments: Vec<_> = arguments.iter().filter(|argument| *argument != "-daemon").collect();
     let Some((worker, files)) = arguments.split_first() else {
@@ -81,7 +78,7 @@ fn stand_alone(arguments: &[String], levels: Arc<dyn Levels>, console: &mut Cons
     };
     let properties = read_properties(Path::new(worker))?;
     block_on(async {
-        let worker = standalone::start(&properties, surroundings(levels)).await?;
+        let worker = standalone::start(&properties, surroundings).await?;
         for file in files {
             add(&worker, file, console).await?;
         }
@@ -91,13 +88,13 @@ fn stand_alone(arguments: &[String], levels: Arc<dyn Levels>, console: &mut Cons
     })
 }
 
-fn distribute(arguments: &[String], levels: Arc<dyn Levels>, console: &mut Console) -> Result<()> {
+fn distribute(arguments: &[String], surroundings: Surroundings, console: &mut Console) -> Result<()> {
     let [worker] = &arguments.iter().filter(|argument| *argument != "-daemon").collect::<Vec<_>>()[..] else {
         return usage("A worker needs its configuration, and gets its connectors over REST.");
     };
     let properties = read_properties(Path::new(worker))?;
     block_on(async {
-        let worker = distributed::start(&properties, surroundings(levels)).await?;
+        let worker = distributed::start(&properties, surroundings).await?;
         announce(&worker, console);
         run_until_told(worker).await;
         Ok(())
@@ -141,12 +138,11 @@ pub async fn beside_node(
     folder: &Path,
     settings: &Properties,
     files: &[String],
-    levels: Arc<dyn Levels>,
+    surroundings: Surroundings,
 ) -> std::result::Result<Worker, String> {
     let mut properties = presets(address, folder)?;
     override_presets(&mut properties, settings);
-    let worker =
-        standalone::start(&properties, surroundings(levels)).await.map_err(|error| error.to_string())?;
+    let worker = standalone::start(&properties, surroundings).await.map_err(|error| error.to_string())?;
     for file in files {
         let connector = read_connector(Path::new(file)).map_err(|error| error.to_string())?;
         standalone::add(&worker.herder, connector).await.map_err(|refusal| format!("{file}: {refusal}"))?;

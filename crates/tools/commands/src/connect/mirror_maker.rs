@@ -2,17 +2,16 @@
 //! target cluster, with the group, internal topics and connector names that Apache Kafka uses.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use client::Security;
 use connect::files::read_properties;
-use connect::rest::Levels;
+use connect::standalone::Surroundings;
 use connect::{Properties, distributed};
 use terminal::configuration::block_on;
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, failed, usage};
 
-use super::{surroundings, told_to_end};
+use super::told_to_end;
 
 const SOURCE: &str = "MirrorSourceConnector";
 const CHECKPOINT: &str = "MirrorCheckpointConnector";
@@ -49,7 +48,7 @@ struct Flow {
     connectors: Vec<(&'static str, Properties)>,
 }
 
-pub(super) fn run(arguments: &[String], levels: Arc<dyn Levels>, console: &mut Console) -> Result<()> {
+pub(super) fn run(arguments: &[String], surroundings: Surroundings, console: &mut Console) -> Result<()> {
     let arguments: Vec<&str> =
         arguments.iter().map(String::as_str).filter(|word| *word != "-daemon").collect();
     let (file, targets) = match &arguments[..] {
@@ -64,7 +63,7 @@ pub(super) fn run(arguments: &[String], levels: Arc<dyn Levels>, console: &mut C
     block_on(async {
         let mut workers = Vec::new();
         for Flow { name, worker, connectors } in flows {
-            let worker = distributed::start(&worker, surroundings(levels.clone())).await?;
+            let worker = distributed::start(&worker, surroundings.clone()).await?;
             let what = if connectors.len() > 1 { "Mirroring" } else { "Writing heartbeats for" };
             for (connector, config) in connectors {
                 let stored = worker.herder.put_config(connector, config).await;

@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use connect::Providers;
 use connect::files::read_connector;
 use connect::preview::{PreviewOptions, preview};
+use connect::{Plugin, Providers};
 use terminal::configuration::block_on;
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
 
-pub(super) fn run(arguments: &[String], console: &mut Console) -> Result<()> {
+pub(super) fn run(arguments: &[String], plugins: &'static [Plugin], console: &mut Console) -> Result<()> {
     let mut options = PreviewOptions {
         records: 10,
         patience: Duration::from_secs(10),
@@ -34,9 +34,8 @@ pub(super) fn run(arguments: &[String], console: &mut Console) -> Result<()> {
     }
     let Some(file) = file else { return usage("Which file?") };
     let connector = read_connector(Path::new(file))?;
-    let shown = block_on(async {
-        Ok(preview(connectors::PLUGINS, &Providers::all(), &connector.config, &options).await?)
-    })?;
+    let shown =
+        block_on(async { Ok(preview(plugins, &Providers::all(), &connector.config, &options).await?) })?;
     if shown.is_empty() {
         console.error(format_args!("No records arrived within {} s.", options.patience.as_secs()));
     }

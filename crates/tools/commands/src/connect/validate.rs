@@ -5,12 +5,12 @@ use std::path::Path;
 
 use connect::files::read_connector;
 use connect::herder::judge;
-use connect::{Providers, Validation};
+use connect::{Plugin, Providers, Validation};
 use terminal::configuration::block_on;
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
 
-pub(super) fn run(files: &[String], console: &mut Console) -> Result<()> {
+pub(super) fn run(files: &[String], plugins: &'static [Plugin], console: &mut Console) -> Result<()> {
     if files.is_empty() {
         return usage("Which file?");
     }
@@ -20,7 +20,7 @@ pub(super) fn run(files: &[String], console: &mut Console) -> Result<()> {
             Err(error) => vec![error.to_string()],
             Ok(connector) => {
                 let providers = Providers::all();
-                let judged = judge(connectors::PLUGINS, &providers, &connector.config);
+                let judged = judge(plugins, &providers, &connector.config);
                 match block_on(async { Ok(judged.await) })? {
                     Ok(validation) => findings(&validation),
                     Err(refusal) => vec![refusal.to_string()],
