@@ -1,10 +1,11 @@
 //! The clients of each Kafka principal. With logins, a request's Basic credentials are those of a Kafka user.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, StatusCode, header};
+use base::sync::{Mutex, MutexGuard};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use client::Producer;
@@ -77,7 +78,7 @@ impl Users {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Completes when the credentials of a running request are refused. While they cannot be checked, the request continues.

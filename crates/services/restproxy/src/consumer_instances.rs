@@ -3,13 +3,14 @@
 //! Invariant: an offset is committed only after its record was put into a response. So the client's own automatic commit is off.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::{FromRequestParts, Path, RawQuery};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
+use base::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
 use client::{Consumer, ConsumerRecord, IsolationLevel, Offset, OffsetAndMetadata, TopicPartition};
 use serde::Deserialize;
@@ -66,7 +67,7 @@ pub(crate) struct Instances(Mutex<HashMap<Name, Slot>>);
 
 impl Instances {
     fn all(&self) -> MutexGuard<'_, HashMap<Name, Slot>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

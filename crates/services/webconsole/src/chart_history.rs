@@ -1,9 +1,10 @@
 //! The last hour of throughput and lag, sampled in memory.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::{Mutex, MutexGuard};
 use client::{OffsetSpec, TopicPartition};
 use operations::snapshot::{self, Backlog, Topics};
 use operations::{Result, Session, time};
@@ -153,7 +154,7 @@ pub(crate) struct History(Mutex<Samples>);
 
 impl History {
     pub(crate) fn samples(&self) -> MutexGuard<'_, Samples> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) async fn sample_forever(&self, session: &Session) {

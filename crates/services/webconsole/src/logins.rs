@@ -1,10 +1,11 @@
 //! The active logins. A login is a Kafka session with the user's own credentials, which stay in memory.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, header};
+use base::sync::{Mutex, MutexGuard};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use operations::{ErrorKind, Session, Target};
@@ -103,7 +104,7 @@ impl Logins {
     }
 
     fn by_token(&self) -> MutexGuard<'_, HashMap<String, Login>> {
-        self.by_token.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_token.lock()
     }
 
     pub(crate) fn user(&self, headers: &HeaderMap) -> Option<Arc<User>> {

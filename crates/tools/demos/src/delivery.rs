@@ -1,8 +1,9 @@
 //! Produces a demo's records at a steady rate.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use client::{Producer, Record};
 use terminal::failure::Result;
 
@@ -21,7 +22,7 @@ pub(super) async fn deliver(
         let failure = failure.clone();
         let delivered = move |result: client::error::Result<_>| {
             if let Err(error) = result {
-                *failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                *failure.lock() = Some(error);
             }
         };
         producer.send_then(record(index), delivered).await?;
@@ -30,7 +31,7 @@ pub(super) async fn deliver(
         }
     }
     producer.close().await?;
-    let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let failure = failure.lock().take();
     failure.map_or(Ok(start.elapsed()), |error| Err(error.into()))
 }
 

@@ -14,10 +14,11 @@
 use std::collections::BTreeMap;
 use std::fmt::{Arguments, Write as _};
 use std::io::{BufRead, Write as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::ids::Offset;
+use base::sync::Mutex;
 use client::error::Result as ClientResult;
 use client::{
     Assignor, AutoOffsetReset, Consumer, ConsumerRecord, Membership, RebalanceListener, Told, TopicPartition,
@@ -76,10 +77,6 @@ const FAREWELL: Duration = Duration::from_secs(5);
 
 type Shared = Arc<Mutex<Box<dyn Work>>>;
 
-fn lock(work: &Shared) -> MutexGuard<'_, Box<dyn Work>> {
-    work.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Runs `demo member NAME server topic protocol …` until standard input ends or the process is killed.
 pub(super) fn run(work: fn(&[String]) -> Result<Box<dyn Work>>, arguments: &[String]) -> Result<()> {
     let [server, topic, protocol, rest @ ..] = arguments else {
@@ -111,7 +108,7 @@ async fn take_part(server: &str, topic: &str, protocol: &str, work: Shared) -> R
             _ = &mut leave => break,
         };
         let mut report = Report::default();
-        lock(&work).take(&records, &mut report)?;
+        work.lock().take(&records, &mut report)?;
         let mut ends = BTreeMap::new();
         for record in &records {
             ends.insert(record.partition.0, record.offset.0 + 1);
@@ -134,7 +131,7 @@ fn answer_questions(work: Shared) -> oneshot::Receiver<()> {
     let (end, ended) = oneshot::channel();
     std::thread::spawn(move || {
         for question in std::io::stdin().lock().lines().map_while(std::result::Result::ok) {
-            let answer = lock(&work).answer(&question);
+            let answer = work.lock().answer(&question);
             say(&format!("{answer}\n"));
         }
         let _ = end.send(());
@@ -164,7 +161,7 @@ impl RebalanceListener for Handover {
                 let committed = committed.get(partition).and_then(Option::as_ref);
                 let committed = committed.map_or(0, |committed| committed.offset.0);
                 let index = partition.partition.0;
-                let next = lock(&self.0).begin(index, committed)?;
+                let next = self.0.lock().begin(index, committed)?;
                 consumer.seek(partition, Offset(next))?;
                 let _ = write!(line, " {index}@{next}");
             }
@@ -177,7 +174,7 @@ impl RebalanceListener for Handover {
         Box::pin(async move {
             let mut line = "gone".to_owned();
             for partition in partitions {
-                lock(&self.0).end(partition.partition.0);
+                self.0.lock().end(partition.partition.0);
                 let _ = write!(line, " {}", partition.partition);
             }
             say(&(line + "\n"));

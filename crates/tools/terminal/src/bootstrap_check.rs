@@ -117,8 +117,9 @@ async fn refuse(addresses: &[SocketAddr]) -> bool {
 #[cfg(test)]
 mod tests {
     use std::io::{self, Write};
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
+    use base::sync::Mutex;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -129,7 +130,7 @@ mod tests {
 
     impl Write for Said {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let mut said = self.0.lock().unwrap();
+            let mut said = self.0.lock();
             said.0.push_str(std::str::from_utf8(bytes).unwrap());
             if let Some(address) = self.1.take() {
                 said.1 = Some(std::net::TcpListener::bind(address)?);
@@ -148,7 +149,7 @@ mod tests {
         }
 
         fn text(&self) -> String {
-            self.0.lock().unwrap().0.clone()
+            self.0.lock().0.clone()
         }
     }
 

@@ -15,8 +15,9 @@ mod workload;
 
 use std::fmt;
 use std::ops::AddAssign;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use base::sync::{Mutex, MutexGuard};
 use base::uuid::Uuid;
 
 use super::plan::Plan;
@@ -91,10 +92,6 @@ pub(super) type Checked<T = ()> = Result<T, Violation>;
 
 pub(super) fn broken<T>(check: &'static str, what: String) -> Checked<T> {
     Err(Violation { check, what })
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Run for World {
@@ -173,7 +170,7 @@ impl World {
     }
 
     fn model(&self) -> MutexGuard<'_, Model> {
-        lock(&self.model)
+        self.model.lock()
     }
 
     /// Returns the index of the production cluster.

@@ -1,9 +1,10 @@
 //! What the tests of several connectors share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use connect::{
     Config, Plugin, Properties, Result, SinkTask, SourceRecord, SourceTask, SourceTaskContext, StoredOffsets,
@@ -80,8 +81,8 @@ pub(crate) async fn http_server_with_headers(
             let line = format!("{} {}", request.method(), request.uri());
             let (parts, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
-            let (status, text) = shared.0.lock().unwrap()(&line, &parts.headers, &body);
-            shared.1.lock().unwrap().push((line, body));
+            let (status, text) = shared.0.lock()(&line, &parts.headers, &body);
+            shared.1.lock().push((line, body));
             let location = if status / 100 == 3 { &*text } else { "" };
             Ok::<_, hyper::Error>(
                 hyper::Response::builder()

@@ -23,14 +23,14 @@ async fn an_hdfs_file_is_renamed_only_after_its_upload_succeeded() {
     ];
     let mut task = sink(&super::SINK, &settings).await.unwrap();
     assert!(task.put(&[record(0)]).await.unwrap_err().is_retriable());
-    assert_eq!((safe(&mut *task, 1).await, requests.lock().unwrap().len()), (0, 1));
+    assert_eq!((safe(&mut *task, 1).await, requests.lock().len()), (0, 1));
     task.put(&[record(0)]).await.unwrap();
     assert_eq!(
-        (safe(&mut *task, 1).await, &*uploaded.lock().unwrap()[1].1),
+        (safe(&mut *task, 1).await, &*uploaded.lock()[1].1),
         (1, "{\"id\":0,\"city\":\"Köln\"}\n".as_bytes())
     );
     let rename = "PUT /webhdfs/v1/lake/topics/t/partition%3D0/.t%2B0%2B0000000000%2B0000000000.json.part?op=RENAME&destination=%2Flake%2Ftopics%2Ft%2Fpartition%3D0%2Ft%2B0%2B0000000000%2B0000000000.json";
-    assert_eq!(requests.lock().unwrap()[2].0, format!("{rename}&renameoptions=OVERWRITE&user.name=a%26b"));
+    assert_eq!(requests.lock()[2].0, format!("{rename}&renameoptions=OVERWRITE&user.name=a%26b"));
 }
 
 #[tokio::test]
@@ -52,7 +52,7 @@ async fn an_offset_is_committed_only_after_the_rename_has_happened() {
         let settings = [("hdfs.url", &*url), ("flush.size", "1"), ("format.class", "JsonFormat")];
         let mut task = sink(&super::SINK, &settings).await.unwrap();
         assert_eq!((task.put(&[record(0)]).await.is_ok(), safe(&mut *task, 1).await), (offset == 1, offset));
-        let requests = requests.lock().unwrap();
+        let requests = requests.lock();
         let operations: Vec<_> =
             requests.iter().filter_map(|(line, _)| line.split(['=', '&']).nth(1)).collect();
         assert_eq!(operations.join(" "), expected);

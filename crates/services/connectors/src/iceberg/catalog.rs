@@ -1,9 +1,10 @@
 //! The REST catalog, and the store that a table's files are in.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::Mutex;
 use connect::{Config, Error, Properties, Result};
 use serde_json::{Value as Json, json};
 use service::http::{self, Client, Method, RequestBuilder, StatusCode, encode_segment};
@@ -248,7 +249,7 @@ impl Catalog {
     fn turn(&self, table: &str) -> impl Future<Output = OwnedMutexGuard<()>> + use<> {
         type Turns = BTreeMap<(Option<String>, String), Arc<tokio::sync::Mutex<()>>>;
         static TURNS: Mutex<Turns> = Mutex::new(BTreeMap::new());
-        let mut turns = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = TURNS.lock();
         turns.retain(|_, turn| Arc::strong_count(turn) > 1);
         turns.entry((self.settings.get("uri").cloned(), table.to_owned())).or_default().clone().lock_owned()
     }

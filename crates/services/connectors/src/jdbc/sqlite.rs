@@ -2,9 +2,10 @@
 //!
 //! Timestamps may be stored as milliseconds or as text, and both are read.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use base::sync::Mutex;
 use connect::{Error, Result, Schema, Value, async_trait, path_policy};
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::limits::Limit;
@@ -113,10 +114,6 @@ fn limits(name: &str) -> Option<(u32, i32)> {
     Some((precision.trim().parse().ok()?, scale.trim().parse().ok()?))
 }
 
-fn lock(connection: &Mutex<Connection>) -> MutexGuard<'_, Connection> {
-    connection.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[async_trait]
 impl Database for Sqlite {
     fn dialect(&self) -> Dialect {
@@ -125,7 +122,7 @@ impl Database for Sqlite {
 
     async fn tables(&mut self) -> Result<Vec<(TableId, String)>> {
         let failed = |error: rusqlite::Error| failed("list the tables", &error);
-        let connection = lock(&self.connection);
+        let connection = self.connection.lock();
         let sql = "SELECT name, upper(type) FROM sqlite_schema WHERE type IN ('table','view') AND name NOT LIKE 'sqlite_%' ORDER BY 1";
         let mut statement = connection.prepare(sql).map_err(failed)?;
         let rows = statement.query_map([], |row| {
@@ -135,7 +132,7 @@ impl Database for Sqlite {
     }
 
     async fn columns(&mut self, table: &TableId) -> Result<Vec<TableColumn>> {
-        columns(&lock(&self.connection), &table.name)
+        columns(&self.connection.lock(), &table.name)
             .map_err(|error| failed(&format!("read the columns of {table}"), &error))
     }
 
@@ -154,20 +151,20 @@ impl Database for Sqlite {
         let connection = self.connection.clone();
         let (sender, batches) = RowSender::new(query.batch);
         let (describe, described) = tokio::sync::oneshot::channel();
-        tokio::task::spawn_blocking(move || read(&lock(&connection), &query, sender, describe));
+        tokio::task::spawn_blocking(move || read(&connection.lock(), &query, sender, describe));
         let schema = described.await.map_err(|_| Error::fatal("the reader is gone"))??;
         Ok(Rows { schema, batches })
     }
 
     async fn execute(&mut self, sql: &str) -> Result<()> {
-        lock(&self.connection).execute_batch(sql).map_err(|error| failed(&format!("run {sql}"), &error))
+        self.connection.lock().execute_batch(sql).map_err(|error| failed(&format!("run {sql}"), &error))
     }
 
     async fn write(&mut self, changes: &[Changes]) -> Result<()> {
         let failed = |error: rusqlite::Error| failed("write rows", &error);
         changes.iter().try_for_each(check_digits)?;
         let writing = Writing { dialect: Dialect::Sqlite, quoted: true, zone: self.zone };
-        let mut connection = lock(&self.connection);
+        let mut connection = self.connection.lock();
         // A transaction that is dropped before its commit is rolled back.
         let transaction = connection.transaction().map_err(failed)?;
         for change in changes {

@@ -1,9 +1,10 @@
 //! The task of `MirrorSourceConnector`.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use client::{AutoOffsetReset, Consumer, ConsumerOptions, ConsumerRecord, RecordMetadata, TopicPartition};
 use connect::{
     Config, ConnectRecord, DeliveryListener, Error, OffsetMap, Result, Schema, SchemaAndValue, SchemaRef,
@@ -105,7 +106,7 @@ struct Deliveries(Mutex<HashMap<TopicPartition, Tracked>>);
 
 impl DeliveryListener for Deliveries {
     fn delivered(&self, partition: &OffsetMap, offset: &OffsetMap, metadata: &RecordMetadata) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         // A transform may have sent the record elsewhere, and acks=0 gives no offset.
         if let Some(tracked) = all.get_mut(&metadata.partition)
             && partition[TOPIC] == *tracked.source.topic
@@ -186,7 +187,7 @@ impl MirrorTask {
     fn mark_truncated_copies(&mut self) -> bool {
         let Some((_, deliveries)) = &self.syncs else { return false };
         let mut has_any = false;
-        for tracked in deliveries.0.lock().unwrap_or_else(PoisonError::into_inner).values() {
+        for tracked in deliveries.0.lock().values() {
             if tracked.has_regressed
                 && let Some(mirrored) = self.partitions.get_mut(&tracked.source)
                 && let Some(next) = mirrored.next
@@ -217,13 +218,7 @@ impl MirrorTask {
             (std::mem::take(&mut tracked.is_changed) && !tracked.has_regressed)
                 .then(|| (tracked.source.clone(), tracked.sync.clone()))
         };
-        let changed: Vec<_> = deliveries
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .values_mut()
-            .filter_map(take)
-            .collect();
+        let changed: Vec<_> = deliveries.0.lock().values_mut().filter_map(take).collect();
         writer.write(&changed).await
     }
 

@@ -315,7 +315,7 @@ mod tests {
             ["name", "value"].map(|name| one.record.value.value.field(name).unwrap().to_string()).join(" ")
         };
         assert_eq!(records[..3].iter().map(sample).collect::<Vec<_>>(), ["a 1.0", "up 1.0", "up 0.0"]);
-        assert!(requests.lock().unwrap()[1].0 == "GET /metrics/" && foreign.lock().unwrap().is_empty());
+        assert!(requests.lock()[1].0 == "GET /metrics/" && foreign.lock().is_empty());
     }
 
     #[tokio::test]

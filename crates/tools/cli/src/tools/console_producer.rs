@@ -1,8 +1,9 @@
 //! `kafka-console-producer`: lines of standard input become records.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base::sync::Mutex;
 use client::{Producer, ProducerOptions, Secured};
 
 use super::Tool;
@@ -187,12 +188,12 @@ struct Failures(Arc<Mutex<Vec<(String, String)>>>);
 
 impl Failures {
     fn add(&self, what: String, error: &client::Error) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((what, printed(error)));
+        self.0.lock().push((what, printed(error)));
     }
 
     /// Prints and clears the pending errors.
     fn print(&self, console: &mut Console) {
-        let failures = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let failures = std::mem::take(&mut *self.0.lock());
         for (what, error) in failures {
             let who = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
             console.log("ERROR", who, format_args!("Error when sending message to {what} with error:"));

@@ -3,9 +3,10 @@
 //! Time without an assignment is counted as `rebalance.time.ms`.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use client::{
     AutoOffsetReset, Consumer, ConsumerOptions, GroupProtocol, RebalanceListener, Secured, Told,
     TopicPartition,
@@ -91,7 +92,7 @@ struct Listener(Arc<Mutex<Joining>>);
 
 impl Listener {
     fn with<T>(&self, then: impl FnOnce(&mut Joining) -> T) -> T {
-        then(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        then(&mut self.0.lock())
     }
 }
 

@@ -208,7 +208,9 @@ fn walk(path: &str, node: &Node, console: &mut Console) {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
+
+    use base::sync::Mutex;
 
     use super::*;
 
@@ -221,7 +223,7 @@ mod tests {
 
     impl io::Write for Said {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -235,7 +237,7 @@ mod tests {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         shell.command(&words, &mut console);
         console.flush();
-        let bytes = said.0.lock().unwrap().clone();
+        let bytes = said.0.lock().clone();
         String::from_utf8(bytes).unwrap()
     }
 

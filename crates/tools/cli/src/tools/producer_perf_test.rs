@@ -1,8 +1,9 @@
 //! `kafka-producer-perf-test`: how fast records are acknowledged, and how long each takes.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use client::{
     Producer, ProducerOptions, Record, RecordMetadata, Secured, TransactionError, TransactionalProducer,
@@ -351,7 +352,7 @@ fn transaction_failed<T>(error: TransactionError) -> Result<T> {
 }
 
 fn print_totals(counted: &Mutex<Counted>, elapsed: Duration, console: &mut Console) {
-    let counted = counted.lock().unwrap_or_else(PoisonError::into_inner);
+    let counted = counted.lock();
     console.line(format_args!("{}", counted.total.total_line(elapsed.as_millis() as u64, "records")));
     if let (Some(steady), Some(since)) = (&counted.steady, counted.steady_since) {
         let line = steady.total_line(since.elapsed().as_millis() as u64, "steady state records");
@@ -382,7 +383,7 @@ async fn send_all(
         let on_delivery = {
             let counted = counted.clone();
             move |delivered: client::error::Result<_>| {
-                let mut counted = counted.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut counted = counted.lock();
                 match delivered {
                     Ok(_) => counted.record(sent, size),
                     Err(error) => counted.failures.push(error.to_string()),
@@ -414,7 +415,7 @@ async fn throttle(throughput: f64, sent: u64, start: Instant) {
 
 fn print_lines(counted: &Mutex<Counted>, bar: &ProgressBar, console: &mut Console) {
     let (lines, failures) = {
-        let mut counted = counted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = counted.lock();
         (std::mem::take(&mut counted.lines), std::mem::take(&mut counted.failures))
     };
     if lines.is_empty() && failures.is_empty() {

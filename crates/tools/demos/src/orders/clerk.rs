@@ -7,10 +7,11 @@
 //! Invariant: a clerk's state reflects committed events only.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::ids::Offset;
+use base::sync::Mutex;
 use client::consumer::IsolationLevel;
 use client::error::Result as ClientResult;
 use client::{
@@ -24,10 +25,6 @@ use super::rules::{Command, Event, Order, Orders};
 
 /// The orders of each of its partitions.
 type Known = Arc<Mutex<HashMap<i32, Orders>>>;
-
-fn lock(known: &Known) -> MutexGuard<'_, HashMap<i32, Orders>> {
-    known.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Runs `demo member orders SERVER COMMANDS EVENTS NAME` until it is killed or the driver exits.
 pub(in super::super) fn run(arguments: &[String]) -> Result<()> {
@@ -78,7 +75,7 @@ async fn work(
         }
         match decide(&mut producer, &consumer, &known, events, &records).await {
             Ok(decided) => {
-                let mut known = lock(&known);
+                let mut known = known.lock();
                 for (partition, event) in decided {
                     if let Some(orders) = known.get_mut(&partition) {
                         orders.entry(event.order).or_default().take(event);
@@ -111,7 +108,7 @@ async fn decide(
         let command = record.value.as_deref().and_then(Command::from_json);
         let (Some(id), Some(command)) = (id, command) else { continue };
         let order = draft.entry((partition, id)).or_insert_with(|| {
-            lock(known).get(&partition).and_then(|orders| orders.get(&id).copied()).unwrap_or_default()
+            known.lock().get(&partition).and_then(|orders| orders.get(&id).copied()).unwrap_or_default()
         });
         let event = order.decide(id, command);
         order.take(event);
@@ -155,7 +152,7 @@ impl RebalanceListener for Handover {
             consumer.committed(partitions).await?;
             for partition in partitions {
                 let orders = read(&self.server, &self.events, partition.partition.0).await?;
-                lock(&self.known).insert(partition.partition.0, orders.0);
+                self.known.lock().insert(partition.partition.0, orders.0);
             }
             Ok(())
         })
@@ -163,7 +160,7 @@ impl RebalanceListener for Handover {
 
     fn revoked<'a>(&'a mut self, _consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
         Box::pin(async move {
-            partitions.iter().for_each(|partition| _ = lock(&self.known).remove(&partition.partition.0));
+            partitions.iter().for_each(|partition| _ = self.known.lock().remove(&partition.partition.0));
             Ok(())
         })
     }

@@ -3,9 +3,10 @@
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base::config::Properties;
+use base::sync::Mutex;
 use base::time::Now;
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
@@ -18,7 +19,6 @@ use wire::reader::Reader;
 
 use crate::cluster::client::frame_from;
 use crate::cluster::plan::place;
-use crate::cluster::recovery::lock;
 use crate::cluster::recovery::scheduler::{Call, Mailbox};
 use crate::random::Random;
 
@@ -47,7 +47,7 @@ impl Link {
     }
 
     pub(super) fn sleep(&self, ms: i64) -> LocalBoxFuture<'static, ()> {
-        let ((sender, receiver), mut mailbox) = (oneshot::channel(), lock(&self.mailbox));
+        let ((sender, receiver), mut mailbox) = (oneshot::channel(), self.mailbox.lock());
         let at = mailbox.now.mono.plus_ms(ms);
         mailbox.timers.retain(|(_, timer)| !timer.is_canceled());
         mailbox.timers.push((at, sender));
@@ -69,7 +69,7 @@ impl Link {
         } else {
             i16::MAX
         });
-        lock(&self.mailbox).calls.push(Call {
+        self.mailbox.lock().calls.push(Call {
             cluster,
             place,
             frame: frame_from(client, version, request),
@@ -117,7 +117,7 @@ struct Connection {
 
 impl mirror::Host for SimulatedHost {
     fn now(&self) -> Now {
-        lock(&self.link.mailbox).now
+        self.link.mailbox.lock().now
     }
 
     fn sleep(&self, ms: i64) -> LocalBoxFuture<'static, ()> {

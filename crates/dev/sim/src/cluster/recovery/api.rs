@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use base::config::health_keys;
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use base::sync::Mutex;
 use bytes::Bytes;
 use client::admin::{
     ConfigChange, ConfigEntry, ConfigSource, NewTopic, OffsetSpec, TopicDescription,
@@ -41,7 +42,6 @@ use wire::piece::Piece;
 use wire::reader::Reader;
 use wire::record::Records;
 
-use super::lock;
 use super::scheduler::{Call, Mailbox};
 use crate::cluster::client::frame_from;
 use crate::cluster::reader::{committed_batches, fetch};
@@ -115,7 +115,7 @@ impl Api {
         Encoded(api, version, frame): &Encoded,
     ) -> Result<Response, ErrorCode> {
         let (responder, response) = oneshot::channel();
-        lock(&self.mailbox).calls.push(Call {
+        self.mailbox.lock().calls.push(Call {
             cluster: self.cluster,
             place,
             frame: frame.clone(),
@@ -127,7 +127,7 @@ impl Api {
     }
 
     fn any_broker(&self) -> usize {
-        1 + lock(&self.random).below(self.brokers as u64) as usize
+        1 + self.random.lock().below(self.brokers as u64) as usize
     }
 
     async fn resolve(&self, target: &Target<'_>) -> Result<usize, ErrorCode> {
@@ -136,15 +136,15 @@ impl Api {
             Target::Broker(place) => return Ok(*place),
             Target::Leader(partition) => *partition,
         };
-        let is_cached = lock(&self.leaders).contains_key(partition);
+        let is_cached = self.leaders.lock().contains_key(partition);
         if !is_cached {
             for topic in describe(response!(Metadata, self.send(self.any_broker(), &metadata()).await?)) {
-                lock(&self.leaders).extend(topic.partitions.iter().filter_map(|one| {
+                self.leaders.lock().extend(topic.partitions.iter().filter_map(|one| {
                     Some((TopicPartition::new(&*topic.name, one.index.0), one.leader?.0 as usize))
                 }));
             }
         }
-        lock(&self.leaders).get(partition).copied().ok_or(ErrorCode::LEADER_NOT_AVAILABLE)
+        self.leaders.lock().get(partition).copied().ok_or(ErrorCode::LEADER_NOT_AVAILABLE)
     }
 
     /// Sends a request until `take` accepts its response.
@@ -165,7 +165,7 @@ impl Api {
             if kind == ErrorKind::Conflict || self.now_ms() >= deadline {
                 return Err(Error::new(kind, format!("{:?}: {code}", request.0)));
             }
-            lock(&self.leaders).clear();
+            self.leaders.lock().clear();
             self.sleep_ms(BACKOFF_MS).await;
         }
         Err(Error::new(ErrorKind::Unavailable, "the client was killed"))
@@ -327,11 +327,11 @@ fn describe(response: MetadataResponse) -> Vec<TopicDescription> {
 
 impl ClusterApi for Api {
     fn now_ms(&self) -> i64 {
-        lock(&self.mailbox).now.wall.0
+        self.mailbox.lock().now.wall.0
     }
 
     fn sleep_ms(&self, ms: i64) -> BoxFuture<'_, ()> {
-        let ((sender, receiver), mut mailbox) = (oneshot::channel(), lock(&self.mailbox));
+        let ((sender, receiver), mut mailbox) = (oneshot::channel(), self.mailbox.lock());
         let at = mailbox.now.mono.plus_ms(ms);
         mailbox.timers.push((at, sender));
         Box::pin(async move { _ = receiver.await })
@@ -471,7 +471,7 @@ impl ClusterApi for Api {
         _max_bytes: usize,
     ) -> Reply<'_, (Vec<ConsumerRecord>, i64)> {
         Box::pin(async move {
-            let delay_ms = lock(&self.mailbox).read_delay_ms.take();
+            let delay_ms = self.mailbox.lock().read_delay_ms.take();
             if let Some(delay_ms) = delay_ms {
                 self.sleep_ms(delay_ms).await;
             }

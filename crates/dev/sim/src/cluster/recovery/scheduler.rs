@@ -1,15 +1,16 @@
 //! Runs several clusters, their store and asynchronous clients on one simulated clock.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::LocalBoxFuture;
 
-use super::{Checked, broken, lock};
+use super::{Checked, broken};
 use crate::check::Violation;
 use crate::clock::Clock;
 use crate::cluster::Ways;
@@ -131,7 +132,7 @@ impl Scheduler {
             (Context::from_waker(&waker), self.clock.now().mono.plus_ms(PATIENCE_MS));
         self.woken.set();
         while self.clock.now().mono < deadline {
-            lock(&self.mailbox).now = self.clock.now();
+            self.mailbox.lock().now = self.clock.now();
             if self.woken.is_set() {
                 self.woken.take();
                 self.tasks.retain_mut(|(_, task)| task.as_mut().poll(&mut context).is_pending());
@@ -149,7 +150,7 @@ impl Scheduler {
 
     /// Sends the clients' requests, and delivers their responses and timers.
     fn exchange(&mut self) -> Checked {
-        let (mut mailbox, now) = (lock(&self.mailbox), self.clock.now().mono);
+        let (mut mailbox, now) = (self.mailbox.lock(), self.clock.now().mono);
         for call in mailbox.calls.drain(..) {
             let network = &mut self.clusters[call.cluster][call.place].network;
             if let Some(connection) = network.connect() {
@@ -193,7 +194,7 @@ impl Scheduler {
         if ready.is_empty() {
             if !self.woken.is_set() {
                 let machines = self.clusters.iter().flatten().map(|machine| machine.next_timeout(now.mono));
-                let timer = lock(&self.mailbox).timers.iter().map(|(at, _)| *at).min();
+                let timer = self.mailbox.lock().timers.iter().map(|(at, _)| *at).min();
                 let others = stores.iter().filter_map(|store| store.next_timeout()).chain(timer);
                 self.clock.pass_until(machines.chain(others).fold(deadline, MonoTime::min));
             }

@@ -1,13 +1,13 @@
 //! One cluster's access to the store. It fails some requests, and checks every change when it is requested.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use client::TopicPartition;
 use storage::remote::{Call, Manifest, RemoteStore, StoreError, StoredObject, Upload};
 
-use super::lock;
 use super::model::Model;
 use super::scheduler::Mailbox;
 use crate::check::Violation;
@@ -26,11 +26,11 @@ pub(super) struct CheckedStore {
 
 impl CheckedStore {
     fn report(&self, check: &'static str, what: String) {
-        lock(&self.mailbox).violation.get_or_insert(Violation { check, what });
+        self.mailbox.lock().violation.get_or_insert(Violation { check, what });
     }
 
     fn check_owner(&self, key: &str) {
-        let owner = lock(&self.model).owner;
+        let owner = self.model.lock().owner;
         match self.cluster {
             None => self.report("an unmounted store stays empty", format!("{key} is changed")),
             Some(cluster) if cluster != owner => {
@@ -42,7 +42,7 @@ impl CheckedStore {
 
     /// Makes a request, which may fail before or after it takes effect.
     fn call<T: Send + 'static>(&self, request: impl FnOnce() -> Call<T>) -> Call<T> {
-        let call = match self.faults.as_ref().map(|random| lock(random).below(100)) {
+        let call = match self.faults.as_ref().map(|random| random.lock().below(100)) {
             Some(0) => None,
             Some(1) => Some(request()),
             _ => return request(),
@@ -60,7 +60,7 @@ impl RemoteStore for CheckedStore {
     fn put(&self, key: &str, bytes: Bytes) -> Call<()> {
         self.check_owner(key);
         self.call(|| {
-            let mut model = lock(&self.model);
+            let mut model = self.model.lock();
             model.backup_writes += u64::from(key.ends_with("/cluster.json"));
             if key.ends_with(".rsm-manifest") {
                 let segment = Manifest::parse(&bytes).expect("a manifest is valid").segment;
@@ -94,7 +94,7 @@ impl RemoteStore for CheckedStore {
     fn delete(&self, key: &str) -> Call<()> {
         self.check_owner(key);
         self.call(|| {
-            let mut model = lock(&self.model);
+            let mut model = self.model.lock();
             // A segment is gone with any of its objects.
             let manifest = format!("{}.rsm-manifest", key.rsplit_once('.').map_or(key, |(stem, _)| stem));
             if let Some((partition, offsets)) = model.segments.remove(&manifest)

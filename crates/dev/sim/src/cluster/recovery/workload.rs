@@ -1,9 +1,10 @@
 //! The ordinary life of a cluster: its start, its backups, and clients that write, delete and read records.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base::ids::NodeId;
+use base::sync::Mutex;
 use bytes::Bytes;
 use client::admin::{NewTopic, OffsetSpec};
 use client::{ConsumerRecord, Record, TopicPartition};
@@ -12,7 +13,7 @@ use recovery::{Backup, ClusterApi};
 use super::api::Api;
 use super::model::{TABLE, table};
 use super::store::CheckedStore;
-use super::{BACKUP_INTERVAL_MS, Checked, GRACE_MS, World, broken, lock};
+use super::{BACKUP_INTERVAL_MS, Checked, GRACE_MS, World, broken};
 use crate::cluster::check::Promises;
 use crate::cluster::machine::Machine;
 
@@ -87,12 +88,12 @@ impl World {
             loop {
                 api.sleep_ms(BACKUP_INTERVAL_MS).await;
                 let (offsets, writes, is_paused) = {
-                    let model = lock(&model);
+                    let model = model.lock();
                     (model.offsets(), model.backup_writes, model.are_backups_paused)
                 };
                 let is_whole =
                     !is_paused && backup.run_on(&api).await.is_ok_and(|left_out| left_out.is_empty());
-                let mut model = lock(&model);
+                let mut model = model.lock();
                 if is_whole && model.owner == cluster && model.backup_writes > writes {
                     (model.backed_up, model.backups) = (offsets, model.backups + 1);
                 }
@@ -271,9 +272,9 @@ impl World {
     pub(super) fn write_during_slow_backup(&mut self) -> Checked {
         self.note("a backup is slow");
         self.await_backup()?;
-        lock(&self.scheduler.mailbox).read_delay_ms = Some(1_500);
+        self.scheduler.mailbox.lock().read_delay_ms = Some(1_500);
         self.update_table()?;
-        self.wait_until("a backup", |world| lock(&world.scheduler.mailbox).read_delay_ms.is_none())?;
+        self.wait_until("a backup", |world| world.scheduler.mailbox.lock().read_delay_ms.is_none())?;
         let before = self.model().backups;
         for _ in 0..6 {
             self.update_table()?;

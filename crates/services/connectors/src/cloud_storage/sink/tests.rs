@@ -1,8 +1,9 @@
 //! Tests the sink against a local directory and a minimal S3 mock.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use bytes::Bytes;
 use connect::{ConnectRecord, Schema, SchemaAndValue, SinkRecord, SinkTask, SinkTaskContext, Struct, Value};
 use http_body_util::{BodyExt, Full};
@@ -151,8 +152,8 @@ async fn a_store_that_fails_for_a_moment_gets_each_object_once() {
                     );
                     let path = format!("{} {}", request.method(), request.uri().path());
                     let body = request.into_body().collect().await.unwrap().to_bytes();
-                    kept.lock().unwrap().push((path, body));
-                    let status = if kept.lock().unwrap().len() == 1 { 403 } else { 200 };
+                    kept.lock().push((path, body));
+                    let status = if kept.lock().len() == 1 { 403 } else { 200 };
                     let answer = Response::builder()
                         .status(status)
                         .header("etag", "\"1\"")
@@ -187,7 +188,7 @@ async fn a_store_that_fails_for_a_moment_gets_each_object_once() {
     assert_eq!(safe(&mut task, 3).await, 0);
     task.put(&records).await.unwrap();
     assert_eq!(safe(&mut task, 3).await, 2);
-    let stored = stored.lock().unwrap();
+    let stored = stored.lock();
     let paths: Vec<_> = stored.iter().map(|(path, _)| path.as_str()).collect();
     assert_eq!(paths, ["PUT /lake/topics/t/partition%3D0/t%2B0%2B0000000000.json"; 2]);
     assert_eq!(stored[1].1, "{\"id\":0,\"city\":\"Köln\"}\n{\"id\":1,\"city\":\"a/b\"}\n");
@@ -315,7 +316,7 @@ async fn an_upload_names_its_bucket_and_has_a_checksum() {
         ];
         task(&settings).await.put(&[record(0)]).await.unwrap();
     }
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     let starts: Vec<_> = requests.iter().filter_map(|(line, _)| line.split("/topics/t/").next()).collect();
     assert_eq!(starts, ["PUT http://lake.localhost:19000", "PUT http://localhost:19000/lake"]);
 }
@@ -394,5 +395,5 @@ async fn an_upload_has_its_signed_acl_and_its_decimal_format() {
         .unwrap()
         .into();
     crate::common::testing::sink(&super::PLUGIN, &settings).await.unwrap().put(&[priced]).await.unwrap();
-    assert_eq!(requests.lock().unwrap()[0].1, "{\"price\":\"/wY=\"}\n");
+    assert_eq!(requests.lock()[0].1, "{\"price\":\"/wY=\"}\n");
 }

@@ -309,7 +309,7 @@ async fn keys_that_cannot_be_addressed_do_not_keep_others_from_being_read() {
     let mut task = source(&PLUGIN, &SourceTaskContext::default(), &settings).await.unwrap();
     polled(&mut *task, 2).await.unwrap();
     assert!(task.poll().await.unwrap().is_empty() && task.poll().await.unwrap().is_empty());
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     let read: Vec<_> = requests[1..].iter().map(|(line, _)| line.as_str()).collect();
     assert_eq!(read, ["GET /lake/in/a%26b.json", "GET /lake/in/z.json"]);
 }

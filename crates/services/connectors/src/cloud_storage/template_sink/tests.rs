@@ -173,7 +173,7 @@ async fn uploads_use_the_credentials_of_the_assumed_role() {
     for name in ["one", "two"] {
         store.put(name, vec![1]).await.unwrap();
     }
-    assert_eq!(requests.lock().unwrap().len(), 3);
+    assert_eq!(requests.lock().len(), 3);
     let error = open("other").put("one", vec![1]).await.unwrap_err();
     assert!(!error.is_retriable() && error.to_string().contains("not trusted"), "{error}");
 }

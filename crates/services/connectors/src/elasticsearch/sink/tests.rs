@@ -31,7 +31,7 @@ fn json(offset: i64) -> SinkRecord {
 }
 
 fn body(requests: &Requests, index: usize) -> String {
-    String::from_utf8(requests.lock().unwrap()[index].1.to_vec()).unwrap()
+    String::from_utf8(requests.lock()[index].1.to_vec()).unwrap()
 }
 
 #[tokio::test]
@@ -153,6 +153,6 @@ async fn the_server_can_choose_the_ids() {
             [("connection.url", &*url), ("schema.ignore", "true"), ("key.ignore", "true"), setting];
         let mut task = crate::common::testing::sink(&super::PLUGIN, &settings).await.unwrap();
         task.put(&[crate::common::object_sink::testing::record(0)]).await.unwrap();
-        assert!(requests.lock().unwrap().pop().unwrap().1.starts_with(br#"{"index":{"_index":"t"}}"#));
+        assert!(requests.lock().pop().unwrap().1.starts_with(br#"{"index":{"_index":"t"}}"#));
     }
 }

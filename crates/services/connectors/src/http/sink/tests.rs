@@ -1,6 +1,8 @@
 //! Tests the HTTP sink against mock servers.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use base::sync::Mutex;
 
 use super::*;
 use connect::{ConnectRecord, SchemaAndValue};
@@ -34,8 +36,8 @@ async fn server(answers: &[u16]) -> (String, Arc<Mutex<Vec<String>>>) {
                         header("authorization")
                     );
                     let body = request.into_body().collect().await.unwrap().to_bytes();
-                    kept.lock().unwrap().push(format!("{head} {}", String::from_utf8_lossy(&body)));
-                    let mut answers = answers.lock().unwrap();
+                    kept.lock().push(format!("{head} {}", String::from_utf8_lossy(&body)));
+                    let mut answers = answers.lock();
                     let status = if answers.len() > 1 { answers.pop().unwrap() } else { answers[0] };
                     let answer =
                         Response::builder().status(status).body(Full::new(Bytes::from_static(b"so it is")));
@@ -76,9 +78,9 @@ async fn each_record_is_rewritten_before_it_joins_a_batch() {
     let mut records = [record(0, 1), record(0, 2)];
     records[1].record.key.value = "$9".into();
     task(&address, &settings).await.put(&records).await.unwrap();
-    assert_eq!(*seen.lock().unwrap(), ["POST /in?a=b t-0-1-2 - t:1,t:2$9"]);
+    assert_eq!(*seen.lock(), ["POST /in?a=b t-0-1-2 - t:1,t:2$9"]);
     task(&address, &[("batch.prefix", "x=")]).await.put(&records[..1]).await.unwrap();
-    assert!(seen.lock().unwrap()[1].ends_with(r#" x={"id":1}"#));
+    assert!(seen.lock()[1].ends_with(r#" x={"id":1}"#));
 }
 
 #[tokio::test]
@@ -88,10 +90,7 @@ async fn confluents_defaults_send_text_and_no_tombstones() {
     for (defaults, expected) in [("confluent", &["{id=1}"][..]), ("ottla", &[r#"{"id":1}"#, "null"])] {
         let (address, seen) = server(&[200]).await;
         task(&address, &[("ottla.defaults", defaults)]).await.put(&records).await.unwrap();
-        assert_eq!(
-            Vec::from_iter(seen.lock().unwrap().iter().filter_map(|line| line.rsplit(' ').next())),
-            expected
-        );
+        assert_eq!(Vec::from_iter(seen.lock().iter().filter_map(|line| line.rsplit(' ').next())), expected);
     }
 }
 
@@ -119,7 +118,7 @@ async fn batches_keep_their_keys_when_they_are_repeated() {
         head("t-0-3-3") + " [{\"id\":3}]",
         head("t-1-4-4") + " [{\"id\":4}]",
     ];
-    assert_eq!(*seen.lock().unwrap(), expect);
+    assert_eq!(*seen.lock(), expect);
 }
 
 #[tokio::test]
@@ -131,7 +130,7 @@ async fn what_is_refused_is_found_and_what_is_wrong_is_said() {
         .await
         .unwrap_err();
     assert_eq!(error.to_string(), "t-0@2: the server responds 400 Bad Request: so it is");
-    assert_eq!(seen.lock().unwrap().len(), 3);
+    assert_eq!(seen.lock().len(), 3);
     let (address, _) = server(&[401]).await;
     let error = task(&address, &[]).await.put(&[record(0, 1)]).await.unwrap_err();
     assert!(!error.is_retriable() && error.to_string().contains("401"), "{error}");
@@ -161,10 +160,7 @@ async fn bodies_follow_confluents_and_aivens_formats() {
         let mut records = [record(0, 1), record(0, 2)];
         records[1].record.value.value = "a".into();
         task(&address, settings).await.put(&records).await.unwrap();
-        assert_eq!(
-            requests.lock().unwrap().iter().map(|(_, body)| body.clone()).collect::<Vec<_>>(),
-            expected
-        );
+        assert_eq!(requests.lock().iter().map(|(_, body)| body.clone()).collect::<Vec<_>>(), expected);
     }
 }
 
@@ -185,10 +181,9 @@ async fn an_expired_token_is_replaced_and_requests_go_through_the_proxy() {
         ("behavior.on.error", "log"),
     ];
     task(&address, &settings).await.put(&[record(0, 1), record(0, 2), record(0, 3)]).await.unwrap();
-    let sent: Vec<_> =
-        seen.lock().unwrap().iter().map(|line| line.split(' ').nth(4).unwrap().to_owned()).collect();
+    let sent: Vec<_> = seen.lock().iter().map(|line| line.split(' ').nth(4).unwrap().to_owned()).collect();
     assert_eq!(sent, ["t1", "t1", "t2", "t2"]);
-    assert_eq!(asked.lock().unwrap()[0].1, "grant_type=client_credentials");
+    assert_eq!(asked.lock()[0].1, "grant_type=client_credentials");
 
     let (host, port) = tokens.rsplit_once(':').unwrap();
     task(&address, &[("http.proxy.host", host), ("http.proxy.port", port)])
@@ -196,7 +191,7 @@ async fn an_expired_token_is_replaced_and_requests_go_through_the_proxy() {
         .put(&[record(0, 1)])
         .await
         .unwrap();
-    assert_eq!(asked.lock().unwrap()[2].0, format!("POST {address}"));
+    assert_eq!(asked.lock()[2].0, format!("POST {address}"));
 }
 
 #[tokio::test]
@@ -207,7 +202,6 @@ async fn key_and_topic_are_substituted_and_encoded() {
     records[0].record.key.value = 7.into();
     records[1].record.key.value = "../a?b".into();
     task.put(&records).await.unwrap();
-    let paths: Vec<_> =
-        seen.lock().unwrap().iter().map(|line| line.split(' ').nth(1).unwrap().to_owned()).collect();
+    let paths: Vec<_> = seen.lock().iter().map(|line| line.split(' ').nth(1).unwrap().to_owned()).collect();
     assert_eq!(paths, ["/t/7", "/t/..%2Fa%3Fb"]);
 }

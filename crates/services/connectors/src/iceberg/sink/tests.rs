@@ -4,8 +4,9 @@ mod conversions;
 mod files;
 mod offsets;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use connect::{ConnectRecord, SchemaAndValue, Value};
 use iceberg::spec::{DataFile, FormatVersion, Manifest, ManifestFile, ManifestList};
 use parquet::file::reader::{FileReader, SerializedFileReader};
@@ -79,7 +80,7 @@ impl Lake {
         let (folder, state) = (tempfile::tempdir().unwrap(), Arc::<Mutex<State>>::default());
         let (location, shared) = (folder.path().display().to_string(), state.clone());
         let respond = move |line: &str, body: &[u8]| {
-            let mut state = shared.lock().unwrap();
+            let mut state = shared.lock();
             (
                 state.respond(line, &serde_json::from_slice(body).unwrap_or_default(), &location),
                 json!({"metadata": state.metadata}).to_string(),
@@ -113,7 +114,7 @@ impl Lake {
     }
 
     fn edit<T>(&self, edit: impl FnOnce(&mut Json) -> T) -> T {
-        edit(&mut self.state.lock().unwrap().metadata)
+        edit(&mut self.state.lock().metadata)
     }
 
     fn manifests(&self) -> Vec<ManifestFile> {
@@ -191,7 +192,7 @@ async fn no_row_is_repeated_after_a_lost_response_or_by_a_task_that_was_replaced
         [0]
     );
     let mut new = lake.task("0").await;
-    lake.state.lock().unwrap().loses_response = true;
+    lake.state.lock().loses_response = true;
     assert!(new.put(&records[..3]).await.unwrap_err().is_retriable());
     new.put(&records[..3]).await.unwrap();
     old.due = Some(Instant::now());
@@ -200,7 +201,7 @@ async fn no_row_is_repeated_after_a_lost_response_or_by_a_task_that_was_replaced
     assert_eq!(lake.rows(), [0, 1, 2, 3, 4].map(|id| format!("{{id: {id}}}")));
 
     // Format 1 has no topic id, so a record's timestamp is the only evidence.
-    lake.state.lock().unwrap().metadata["properties"] = json!({"ottla.offsets.out.t.0": "5@4"});
+    lake.state.lock().metadata["properties"] = json!({"ottla.offsets.out.t.0": "5@4"});
     lake.task("0").await.put(&records).await.unwrap();
     assert_eq!(lake.rows().len(), 5);
     let mut recreated = record(0, &[]);
@@ -218,10 +219,10 @@ async fn a_commit_that_the_catalog_drops_fails_the_task_before_its_offsets_are_c
     let mut task = lake.task("0").await;
     task.put(&records[..1]).await.unwrap();
     tokio::time::sleep(table::SETTLE_TIME).await;
-    let before = lake.state.lock().unwrap().metadata.clone();
+    let before = lake.state.lock().metadata.clone();
     task.put(&records[1..]).await.unwrap();
     assert_eq!(committable(&mut task).await, 1);
-    lake.state.lock().unwrap().metadata = before;
+    lake.state.lock().metadata = before;
     tokio::time::sleep(table::SETTLE_TIME).await;
     let error = task.put(&[]).await.unwrap_err();
     assert!(
@@ -256,7 +257,7 @@ async fn new_fields_become_columns_but_a_bad_record_changes_nothing() {
             "{id: 1, n: null, more: {tags: [1.0, 1.5]}, at: 1970-01-01 00:00:00.001000 +00:00}"
         ]
     );
-    assert_eq!(lake.state.lock().unwrap().metadata["schemas"].as_array().unwrap().len(), 2);
+    assert_eq!(lake.state.lock().metadata["schemas"].as_array().unwrap().len(), 2);
 }
 
 #[tokio::test]

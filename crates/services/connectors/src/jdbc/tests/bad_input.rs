@@ -1,7 +1,8 @@
 //! Bad input is reported with its location, and never skipped silently.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use base::sync::Mutex;
 use connect::{
     Config, ErrantRecordReporter, Error, ErrorKind, Result, SinkRecord, SinkTaskContext, StoredOffsets,
     Tasks, async_trait,
@@ -15,7 +16,7 @@ struct Reported(Mutex<Vec<(i64, String)>>);
 #[async_trait]
 impl ErrantRecordReporter for Reported {
     async fn report(&self, record: &SinkRecord, error: &Error) -> Result<()> {
-        self.0.lock().unwrap().push((record.offset, error.to_string()));
+        self.0.lock().push((record.offset, error.to_string()));
         Ok(())
     }
 }
@@ -45,7 +46,7 @@ async fn records_that_a_database_cannot_take_are_found_among_the_others() {
         sink.start(SinkTaskContext::new(reported.clone()), &config).await.unwrap();
         sink.put(&records).await.unwrap();
         assert_eq!(count().await, ["17"], "{}", place.url);
-        let found: Vec<_> = reported.0.lock().unwrap().iter().map(|(offset, _)| *offset).collect();
+        let found: Vec<_> = reported.0.lock().iter().map(|(offset, _)| *offset).collect();
         assert_eq!(found, [3, 11, 19], "{}", place.url);
     }
 }

@@ -13,7 +13,7 @@ async fn stored(kind: impl Into<Json>, value: impl Into<Value>) -> Result<String
         "partition-spec": {"spec-id": 0, "fields": []},
         "properties": {"schema.name-mapping.default": r#"[{"field-id": 1, "names": ["v", "alias"]}]"#},
     });
-    lake.state.lock().unwrap().respond(
+    lake.state.lock().respond(
         "POST /v1/namespaces/db/tables",
         &definition,
         lake.folder.path().to_str().unwrap(),
