@@ -13,6 +13,7 @@ pub(crate) mod jdbc_url;
 pub(crate) mod json;
 pub(crate) mod object_formats;
 pub(crate) mod object_sink;
+pub(crate) mod object_sink_task;
 pub(crate) mod object_storage;
 pub(crate) mod parquet_file;
 pub(crate) mod postgres;

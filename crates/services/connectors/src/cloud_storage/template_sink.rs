@@ -14,14 +14,12 @@ use std::sync::Arc;
 use client::TopicPartition;
 use connect::config::{Config, Properties, Validation};
 use connect::converter::AvroEncoder;
-use connect::{
-    Connector, Error, OffsetChanges, Plugin, Result, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext,
-    Tasks, async_trait,
-};
+use connect::{Connector, Error, OffsetChanges, Plugin, Result, SinkRecord, Tasks, async_trait};
 use indexmap::IndexMap;
 
-use crate::common::object_formats::Body;
+use crate::common::object_formats::{Body, Entry};
 use crate::common::object_sink::Backend;
+use crate::common::object_sink_task::{Buffer, Task};
 use crate::common::object_storage::Store;
 use file_name_template::Template;
 use output_format::Layout;
@@ -68,20 +66,9 @@ impl Connector for TemplateSink {
     }
 }
 
-pub(super) struct TemplateSinkTask {
-    backend: Backend,
-    running: Option<Running>,
-}
+pub(super) type TemplateSinkTask = Task<TemplateBuffer>;
 
-impl TemplateSinkTask {
-    pub(super) fn new(backend: Backend) -> Self {
-        Self { backend, running: None }
-    }
-}
-
-struct Running {
-    context: SinkTaskContext,
-    store: Store,
+pub(super) struct TemplateBuffer {
     template: Template,
     layout: Layout,
     records_max: usize,
@@ -97,23 +84,64 @@ fn memory_bytes(objects: &[(String, Body)]) -> usize {
     objects.iter().map(|(name, body)| name.len() + body.memory_bytes()).sum()
 }
 
-impl Running {
+pub(super) struct Prepared {
+    time: i64,
+    /// The object's name without the start offset.
+    group: String,
+    entry: Entry,
+}
+
+#[async_trait]
+impl Buffer for TemplateBuffer {
+    /// All objects are stored together.
+    type Batch = ();
+    type Prepared = Prepared;
+
+    fn start(backend: &Backend, config: &Config) -> Result<(Self, Store)> {
+        let connector = config.originals();
+        let config = &config::parse(backend, connector)?;
+        let store = (backend.open)(config)?;
+        let buffer = Self {
+            template: Template::of(config, connector)?,
+            layout: Layout::of(config)?,
+            records_max: match config.size("file.max.records") {
+                0 => usize::MAX,
+                count => count,
+            },
+            avro: None,
+            groups: IndexMap::new(),
+            bytes: 0,
+            origins: HashMap::new(),
+        };
+        Ok((buffer, store))
+    }
+
+    fn due(&self) -> Vec<()> {
+        let is_full = self.bytes > BUFFER_BYTES || self.groups.len() >= GROUPS_MAX;
+        if is_full { vec![()] } else { Vec::new() }
+    }
+
     /// Offsets of different topics would give different objects the same name.
-    fn check_origin(&mut self, record: &SinkRecord) -> Result<()> {
+    fn admit(&mut self, record: &SinkRecord) -> Result<bool> {
         let (topic, origin) = (&record.record.topic, &record.origin.topic);
         let known = self.origins.entry(topic.clone()).or_insert_with(|| origin.clone());
         if known == origin || self.template.is_by_key() {
-            return Ok(());
+            return Ok(true);
         }
         Err(Error::config(format!(
             "{known} and {origin} are both routed to {topic}, so their objects would overwrite each other"
         )))
     }
 
-    fn add(&mut self, record: &SinkRecord) -> Result<()> {
+    fn prepare(&mut self, record: &SinkRecord) -> Result<Prepared> {
         let time = self.template.time(record)?;
-        let (group, entry) =
-            (self.template.name(record, time, None)?, self.layout.entry(record, &mut self.avro)?);
+        let group = self.template.name(record, time, None)?;
+        let entry = self.layout.entry(record, &mut self.avro)?;
+        Ok(Prepared { time, group, entry })
+    }
+
+    fn append(&mut self, record: &SinkRecord, prepared: Prepared) -> Result<Option<()>> {
+        let Prepared { time, group, entry } = prepared;
         let objects = self.groups.entry((record.origin.clone(), group)).or_default();
         if self.template.is_by_key() {
             self.bytes -= memory_bytes(&std::mem::take(objects));
@@ -127,14 +155,14 @@ impl Running {
         self.bytes -= body.memory_bytes();
         body.add(entry, b"\n");
         self.bytes += body.memory_bytes();
-        Ok(())
+        Ok(None)
     }
 
     /// A group is forgotten once it is stored, so a retry continues with the others.
-    async fn store_all(&mut self) -> Result<()> {
+    async fn store(&mut self, store: &Store, _all: ()) -> Result<()> {
         while let Some((_, objects)) = self.groups.last() {
             for (name, body) in objects {
-                self.store.put(name, self.layout.encode(body).map_err(|error| error.within(name))?).await?;
+                store.put(name, self.layout.encode(body).map_err(|error| error.within(name))?).await?;
             }
             self.bytes -= memory_bytes(objects);
             self.groups.pop();
@@ -142,78 +170,25 @@ impl Running {
         Ok(())
     }
 
-    fn is_full(&self) -> bool {
-        self.bytes > BUFFER_BYTES || self.groups.len() >= GROUPS_MAX
-    }
-}
-
-impl TemplateSinkTask {
-    fn running(&mut self) -> Result<&mut Running> {
-        self.running.as_mut().ok_or_else(|| Error::fatal("the task was not started"))
-    }
-}
-
-#[async_trait]
-impl SinkTask for TemplateSinkTask {
-    fn identifies_output_by_offsets(&self) -> bool {
-        true
-    }
-
-    async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
-        let connector = config.originals();
-        let config = &config::parse(&self.backend, connector)?;
-        self.running = Some(Running {
-            context,
-            store: (self.backend.open)(config)?,
-            template: Template::of(config, connector)?,
-            layout: Layout::of(config)?,
-            records_max: Some(config.size("file.max.records"))
-                .filter(|count| *count > 0)
-                .unwrap_or(usize::MAX),
-            avro: None,
-            groups: IndexMap::new(),
-            bytes: 0,
-            origins: HashMap::new(),
-        });
-        Ok(())
-    }
-
-    async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let running = self.running()?;
-        // This comes first, because the records are delivered again if it fails.
-        if running.is_full() {
-            running.store_all().await?;
-            running.context.request_commit();
-        }
-        for record in records {
-            running.check_origin(record)?;
-            if let Err(error) = running.add(record) {
-                running
-                    .context
-                    .report(record, error.within(format!("{}@{}", record.origin, record.offset)))
-                    .await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn kept_bytes(&self) -> usize {
-        self.running.as_ref().map_or(0, |running| running.bytes)
-    }
-
     /// After a failure, the worker delivers the uncommitted records again.
-    async fn flush(&mut self, _offsets: &SinkOffsets) -> Result<()> {
-        let running = self.running()?;
-        let stored = running.store_all().await;
-        (running.groups, running.bytes) = (IndexMap::new(), 0);
+    async fn flush(&mut self, store: &Store) -> Result<()> {
+        let stored = self.store(store, ()).await;
+        self.groups = IndexMap::new();
+        self.bytes = 0;
         stored.map_err(|error| if error.is_retriable() { error } else { Error::fatal(error.to_string()) })
     }
 
-    /// What is left of a lost partition must not overwrite the objects of its next task.
-    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
-        let running = self.running()?;
-        running.groups.retain(|(partition, _), _| !partitions.contains(partition));
-        running.bytes = running.groups.values().map(|objects| memory_bytes(objects)).sum();
-        Ok(())
+    fn first_open_offset(&self, _partition: &TopicPartition) -> Option<i64> {
+        assert!(self.groups.is_empty(), "a flush leaves no object open");
+        None
+    }
+
+    fn discard(&mut self, partitions: &[TopicPartition]) {
+        self.groups.retain(|(partition, _), _| !partitions.contains(partition));
+        self.bytes = self.groups.values().map(|objects| memory_bytes(objects)).sum();
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.bytes
     }
 }

@@ -1,4 +1,4 @@
-//! The connector and task of the S3 and HDFS sinks. They batch records into objects of JSON lines, Avro or
+//! The connector and buffer of the S3 and HDFS sinks. They batch records into objects of JSON lines, Avro or
 //! Parquet.
 //!
 //! ```text
@@ -20,15 +20,13 @@ use std::time::{Duration, Instant};
 
 use client::TopicPartition;
 use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
-use connect::{
-    Connector, Error, OffsetChanges, Result, SchemaRef, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext,
-    async_trait,
-};
+use connect::{Connector, Error, OffsetChanges, Result, SchemaAndValue, SchemaRef, SinkRecord, async_trait};
 use object_store::TagSet;
 
 use super::avro_file;
 use super::config_keys::{joined, key};
 use super::object_formats::{self, Body, Entry, Format};
+use super::object_sink_task::{Buffer, Task};
 use super::object_storage::{self, Store};
 use keys_and_headers::Companions;
 use partitioner::Layout;
@@ -207,12 +205,12 @@ impl Connector for ObjectSink {
     }
 }
 
-pub(crate) struct ObjectSinkTask {
-    backend: Backend,
-    context: SinkTaskContext,
+pub(crate) type ObjectSinkTask = Task<ObjectBuffer>;
+
+pub(crate) struct ObjectBuffer {
+    has_hdfs_names: bool,
     avro: Option<std::sync::Arc<connect::converter::AvroEncoder>>,
-    store: Option<Store>,
-    layout: Option<Layout>,
+    layout: Layout,
     format: Format,
     extension: String,
     flush_size: usize,
@@ -256,52 +254,58 @@ struct Object {
     body: Body,
 }
 
-#[async_trait]
-impl SinkTask for ObjectSinkTask {
-    fn identifies_output_by_offsets(&self) -> bool {
-        true
-    }
+pub(crate) struct Prepared {
+    entry: Entry,
+    key: Option<Entry>,
+    folder: String,
+    time: i64,
+    /// The value, if it was converted to the schema of an open object.
+    projected: Option<SchemaAndValue>,
+}
 
-    async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
-        self.store = Some((self.backend.open)(config)?);
-        let mut own = self.backend.own_settings(config.originals());
-        if let Some(name) = self.backend.key_ending(".compression.type") {
+impl Object {
+    fn is_for(&self, record: &SinkRecord, folder: &str) -> bool {
+        self.folder == folder && self.topic == record.record.topic
+    }
+}
+
+impl ObjectBuffer {
+    fn open_objects(&self, partition: &TopicPartition) -> &[Object] {
+        self.partitions.get(partition).map_or(&[], |partition| &partition.objects)
+    }
+}
+
+#[async_trait]
+impl Buffer for ObjectBuffer {
+    /// All open objects of a partition are stored together, so that its offset can be committed.
+    type Batch = TopicPartition;
+    type Prepared = Prepared;
+
+    fn start(backend: &Backend, config: &Config) -> Result<(Self, Store)> {
+        let store = (backend.open)(config)?;
+        let mut own = backend.own_settings(config.originals());
+        if let Some(name) = backend.key_ending(".compression.type") {
             own.insert("s3.compression.type".to_owned(), config.string(name).to_owned());
         }
         own.insert("format.class".to_owned(), config.string("format.class").to_owned());
         let config = &Config::parse(&[KEYS], &own)?;
-        self.layout = Some(Layout::of(config)?);
-        self.format = Format::of(config)?;
-        self.extension = match (config.optional("format.bytearray.extension"), self.format) {
+        let layout = Layout::of(config)?;
+        let format = Format::of(config)?;
+        let extension = match (config.optional("format.bytearray.extension"), format) {
             (Some(own), Format::Raw) => own.to_owned(),
             (Some(own), Format::RawGzip) => format!("{own}.gz"),
             (_, Format::Raw)
-                if self.backend.has_hdfs_names && config.string("format.class").ends_with("StringFormat") =>
+                if backend.has_hdfs_names && config.string("format.class").ends_with("StringFormat") =>
             {
                 ".txt".to_owned()
             }
-            (_, Format::Parquet(_)) if self.backend.has_hdfs_names => ".parquet".to_owned(),
-            _ => self.format.extension().to_owned(),
+            (_, Format::Parquet(_)) if backend.has_hdfs_names => ".parquet".to_owned(),
+            _ => format.extension().to_owned(),
         };
-        self.flush_size = config.size("flush.size");
-        self.interval = Some(config.int("rotate.interval.ms")).filter(|interval| *interval > 0);
-        let schedule =
+        let schedule_ms =
             u64::try_from(config.int("rotate.schedule.interval.ms")).ok().filter(|interval| *interval > 0);
-        self.schedule = schedule.map(Duration::from_millis);
-        self.ignore_nulls = config.string("behavior.on.null.values").eq_ignore_ascii_case("ignore");
-        self.writes_nulls = config.string("behavior.on.null.values").eq_ignore_ascii_case("write");
-        self.projects = matches!(self.format, Format::Avro(_) | Format::Parquet(_))
-            && ["backward", "full"].contains(&&*config.string("schema.compatibility").to_ascii_lowercase());
-        self.has_base64_decimals = matches!(self.format, Format::Json | Format::JsonGzip)
-            && config.string("json.decimal.format").eq_ignore_ascii_case("base64");
-        self.companions = keys_and_headers::Formats::of(config);
-        self.separator = if matches!(self.format, Format::Raw | Format::RawGzip) {
-            object_formats::separator(config)
-        } else {
-            b"\n".into()
-        };
-        self.checks_separator =
-            matches!(self.format, Format::Raw | Format::RawGzip) && !self.separator.is_empty();
+        let is_raw = matches!(format, Format::Raw | Format::RawGzip);
+        let separator = if is_raw { object_formats::separator(config) } else { b"\n".into() };
         let mut tags = TagSet::default();
         for pair in config.list("s3.object.tagging.key.value.pairs") {
             let (name, value) = pair.split_once(':').ok_or_else(|| {
@@ -309,148 +313,102 @@ impl SinkTask for ObjectSinkTask {
             })?;
             tags.push(name, value);
         }
-        self.tags = config.boolean("s3.object.tagging").then_some(tags);
-        if self.tags.is_some() && matches!(self.store, Some(Store::Folder(_))) {
+        let tags = config.boolean("s3.object.tagging").then_some(tags);
+        if tags.is_some() && matches!(store, Store::Folder(_)) {
             return Err(Error::config("s3.object.tagging: the files of a local directory have no tags"));
         }
-        self.context = context;
-        Ok(())
-    }
-
-    async fn open(&mut self, partitions: &[TopicPartition]) -> Result<()> {
-        for partition in partitions {
-            self.partitions.insert(partition.clone(), Partition::default());
-        }
-        Ok(())
-    }
-
-    async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        // First upload the objects that are due, including those that a failed `put` left.
-        let old = |partition: &Partition| {
-            let late =
-                |object: &Object| self.schedule.is_some_and(|schedule| object.since.elapsed() >= schedule);
-            partition.objects.iter().any(|object| object.body.len() >= self.flush_size || late(object))
-        };
-        let old: Vec<_> = self
-            .partitions
-            .iter()
-            .filter(|(_, partition)| old(partition))
-            .map(|(name, _)| name.clone())
-            .collect();
-        for partition in old {
-            self.store_all(&partition).await?;
-        }
-        for record in records {
-            self.add(record).await?;
-        }
-        Ok(())
-    }
-
-    fn kept_bytes(&self) -> usize {
-        let objects = self.partitions.values().flat_map(|partition| &partition.objects);
-        objects.map(|object| object.body.memory_bytes() + object.companions.memory_bytes()).sum()
-    }
-
-    /// Holds each partition's offset back to the first record of its open objects.
-    async fn pre_commit(&mut self, mut offsets: SinkOffsets) -> Result<SinkOffsets> {
-        for (partition, offset) in &mut offsets {
-            let open = self
-                .partitions
-                .get(partition)
-                .and_then(|partition| partition.objects.iter().map(|object| object.first).min());
-            *offset = open.map_or(*offset, |first| first.min(*offset));
-        }
-        Ok(offsets)
-    }
-
-    /// Discards the open objects. The partition's next owner writes them again.
-    async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
-        for partition in partitions {
-            self.partitions.remove(partition);
-        }
-        Ok(())
-    }
-}
-
-impl ObjectSinkTask {
-    pub(crate) fn new(backend: Backend) -> Self {
-        Self {
-            backend,
-            context: SinkTaskContext::default(),
+        let buffer = Self {
+            has_hdfs_names: backend.has_hdfs_names,
             avro: None,
-            store: None,
-            layout: None,
-            format: Format::default(),
-            extension: String::new(),
-            flush_size: 0,
-            interval: None,
-            schedule: None,
-            ignore_nulls: false,
-            writes_nulls: false,
-            projects: false,
-            has_base64_decimals: false,
-            companions: keys_and_headers::Formats::default(),
-            separator: Vec::new(),
-            checks_separator: false,
-            tags: None,
+            layout,
+            format,
+            extension,
+            flush_size: config.size("flush.size"),
+            interval: Some(config.int("rotate.interval.ms")).filter(|interval| *interval > 0),
+            schedule: schedule_ms.map(Duration::from_millis),
+            ignore_nulls: config.string("behavior.on.null.values").eq_ignore_ascii_case("ignore"),
+            writes_nulls: config.string("behavior.on.null.values").eq_ignore_ascii_case("write"),
+            projects: matches!(format, Format::Avro(_) | Format::Parquet(_))
+                && ["backward", "full"]
+                    .contains(&&*config.string("schema.compatibility").to_ascii_lowercase()),
+            has_base64_decimals: matches!(format, Format::Json | Format::JsonGzip)
+                && config.string("json.decimal.format").eq_ignore_ascii_case("base64"),
+            companions: keys_and_headers::Formats::of(config),
+            checks_separator: is_raw && !separator.is_empty(),
+            separator,
+            tags,
             partitions: BTreeMap::new(),
-        }
+        };
+        Ok((buffer, store))
     }
 
-    async fn add(&mut self, record: &SinkRecord) -> Result<()> {
+    /// A full object is one that a failed `put` has left.
+    fn due(&self) -> Vec<TopicPartition> {
+        let is_due = |object: &Object| {
+            object.body.len() >= self.flush_size
+                || self.schedule.is_some_and(|schedule| object.since.elapsed() >= schedule)
+        };
+        let due = self.partitions.iter().filter(|(_, partition)| partition.objects.iter().any(is_due));
+        due.map(|(name, _)| name.clone()).collect()
+    }
+
+    fn admit(&mut self, record: &SinkRecord) -> Result<bool> {
         if self.partitions.get(&record.origin).is_some_and(|partition| record.offset < partition.next) {
-            return Ok(());
+            return Ok(false);
         }
-        let place = || format!("{}@{}", record.origin, record.offset);
-        let (data, is_tombstone) = (&record.record.value, record.record.value.value.is_null());
+        if self.ignore_nulls && record.record.value.value.is_null() {
+            self.skip(record);
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn prepare(&mut self, record: &SinkRecord) -> Result<Prepared> {
+        let data = &record.record.value;
+        let is_tombstone = data.value.is_null();
         if is_tombstone && !self.writes_nulls {
-            if !self.ignore_nulls {
-                let error =
-                    Error::data("the record has no value: behavior.on.null.values=ignore skips such records");
-                self.context.report(record, error.within(place())).await?;
-            }
-            self.partitions.entry(record.origin.clone()).or_default().next = record.offset + 1;
-            return Ok(());
+            return Err(Error::data(
+                "the record has no value: behavior.on.null.values=ignore skips such records",
+            ));
         }
-        let layout = self.layout.as_ref().ok_or_else(|| Error::fatal("the task was not started"))?;
-        let directory = match layout.folder(record) {
-            Err(_) if is_tombstone => Ok(("tombstone".to_owned(), record.record.timestamp.unwrap_or(0))),
-            directory => directory,
+        let projected = if self.projects {
+            self.open_objects(&record.origin)
+                .iter()
+                .find_map(|object| schema_projection::to_newer(data, object.schema.as_ref()?))
+        } else {
+            None
         };
-        let open = self.partitions.get(&record.origin).into_iter().flat_map(|partition| &partition.objects);
-        let replaced = open
-            .filter(|_| self.projects)
-            .find_map(|object| schema_projection::to_newer(data, object.schema.as_ref()?));
-        let data = replaced.as_ref().unwrap_or(data);
-        let entry = match self.has_base64_decimals {
-            true => super::json::with_base64_decimals(data).map(Entry::Line),
-            false => self.format.prepare(data, &mut self.avro),
+        let data = projected.as_ref().unwrap_or(data);
+        let entry = if self.has_base64_decimals {
+            Entry::Line(super::json::with_base64_decimals(data)?)
+        } else {
+            self.format.prepare(data, &mut self.avro)?
         };
-        let (entry, key, (folder, time)) =
-            match entry.and_then(|entry| Ok((entry, self.companions.key(&record.record)?, directory?))) {
-                Ok(found) => found,
-                Err(error) => {
-                    self.context.report(record, error.within(place())).await?;
-                    self.partitions.entry(record.origin.clone()).or_default().next = record.offset + 1;
-                    return Ok(());
-                }
-            };
-        let partition = self.partitions.entry(record.origin.clone()).or_default();
-        let is_target = |object: &Object| object.folder == folder && object.topic == record.record.topic;
+        let key = self.companions.key(&record.record)?;
+        let (folder, time) = match self.layout.folder(record) {
+            Err(_) if is_tombstone => ("tombstone".to_owned(), record.record.timestamp.unwrap_or(0)),
+            directory => directory?,
+        };
+        Ok(Prepared { entry, key, folder, time, projected })
+    }
+
+    fn ended_by(&self, record: &SinkRecord, prepared: &Prepared) -> Option<TopicPartition> {
+        let objects = self.open_objects(&record.origin);
+        let oldest = objects.first()?;
         // The interval runs per Kafka partition. A folder for a past hour gets no further record that could close it.
-        let is_due = self
-            .interval
-            .zip(partition.objects.first())
-            .is_some_and(|(interval, oldest)| time >= oldest.begin.saturating_add(interval));
-        if is_due
-            || partition.objects.iter().any(|object| {
-                is_target(object) && !(object.body.fits(&entry) && object.companions.fits(key.as_ref()))
-            })
-        {
-            self.store_all(&record.origin).await?;
-        }
+        let is_due =
+            self.interval.is_some_and(|interval| prepared.time >= oldest.begin.saturating_add(interval));
+        let target = objects.iter().find(|object| object.is_for(record, &prepared.folder));
+        let fits = target.is_none_or(|object| {
+            object.body.fits(&prepared.entry) && object.companions.fits(prepared.key.as_ref())
+        });
+        if is_due || !fits { Some(record.origin.clone()) } else { None }
+    }
+
+    fn append(&mut self, record: &SinkRecord, prepared: Prepared) -> Result<Option<TopicPartition>> {
+        let Prepared { entry, key, folder, time, projected } = prepared;
         let partition = self.partitions.entry(record.origin.clone()).or_default();
-        let index = match partition.objects.iter().position(is_target) {
+        let index = match partition.objects.iter().position(|object| object.is_for(record, &folder)) {
             Some(index) => index,
             None => {
                 let body = Body::default();
@@ -479,28 +437,26 @@ impl ObjectSinkTask {
         }
         object.body.add(entry, &self.separator);
         object.last = record.offset;
-        if object.schema.is_none() && !is_tombstone {
+        if object.schema.is_none() && !record.record.value.value.is_null() {
+            let data = projected.as_ref().unwrap_or(&record.record.value);
             object.schema.clone_from(&data.schema);
         }
         object.companions.add(&self.companions, key, &record.record.headers);
         partition.next = record.offset + 1;
-        if partition.objects[index].body.len() >= self.flush_size {
-            self.store_all(&record.origin).await?;
-        }
-        Ok(())
+        let is_full = object.body.len() >= self.flush_size;
+        Ok(is_full.then(|| record.origin.clone()))
     }
 
-    /// Stores all open objects of a partition, so that its offset can be committed.
-    async fn store_all(&mut self, name: &TopicPartition) -> Result<()> {
-        let (Some(store), Some(layout), Some(partition)) =
-            (&self.store, &self.layout, self.partitions.get_mut(name))
-        else {
-            return Ok(());
-        };
+    fn skip(&mut self, record: &SinkRecord) {
+        self.partitions.entry(record.origin.clone()).or_default().next = record.offset + 1;
+    }
+
+    async fn store(&mut self, store: &Store, name: TopicPartition) -> Result<()> {
+        let Some(partition) = self.partitions.get_mut(&name) else { return Ok(()) };
         for object in &partition.objects {
             let routed = TopicPartition { topic: object.topic.clone(), partition: name.partition };
-            let prefix = layout.prefix(&routed, &name.topic, &object.folder);
-            let offsets = layout.offsets(object.first, self.backend.has_hdfs_names.then_some(object.last));
+            let prefix = self.layout.prefix(&routed, &name.topic, &object.folder);
+            let offsets = self.layout.offsets(object.first, self.has_hdfs_names.then_some(object.last));
             for (extension, bytes) in object.companions.encode(&self.companions)? {
                 store.put(&format!("{prefix}{offsets}{extension}"), bytes).await?;
             }
@@ -517,7 +473,7 @@ impl ObjectSinkTask {
                 tags
             });
             store.put_tagged(&path, bytes, tags.unwrap_or_default()).await?;
-            if self.backend.has_hdfs_names {
+            if self.has_hdfs_names {
                 partition
                     .superseded
                     .delete(
@@ -531,7 +487,27 @@ impl ObjectSinkTask {
             }
         }
         partition.objects.clear();
-        self.context.request_commit();
         Ok(())
+    }
+
+    fn first_open_offset(&self, partition: &TopicPartition) -> Option<i64> {
+        self.open_objects(partition).iter().map(|object| object.first).min()
+    }
+
+    fn discard(&mut self, partitions: &[TopicPartition]) {
+        for partition in partitions {
+            self.partitions.remove(partition);
+        }
+    }
+
+    fn assign(&mut self, partitions: &[TopicPartition]) {
+        for partition in partitions {
+            self.partitions.insert(partition.clone(), Partition::default());
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let objects = self.partitions.values().flat_map(|partition| &partition.objects);
+        objects.map(|object| object.body.memory_bytes() + object.companions.memory_bytes()).sum()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use connect::{ConnectRecord, SchemaAndValue, Value};
+use connect::{ConnectRecord, SchemaAndValue, SinkOffsets, SinkTask, Value};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 
 use super::*;
