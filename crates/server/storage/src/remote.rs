@@ -31,6 +31,7 @@ mod small_object;
 mod store;
 #[cfg(test)]
 mod tests;
+mod tier_report;
 mod tiered_log;
 mod topic_folder;
 mod upload;
@@ -43,6 +44,7 @@ pub use read::{Miss, RemoteRead, RemoteReader, Source};
 pub use rebuild::{OpenTransactions, Rebuilt};
 pub use segment::{ObjectKind, ObjectName, RemotePartition, RemoteSegment};
 pub use store::{Call, RemoteStore, StoreError, StoredObject, Upload};
+pub use tier_report::TierReport;
 pub use tiered_log::{LocalSegment, RemoteStart, Tiering};
 pub use topic_folder::TopicFolder;
 pub use upload::SegmentUpload;

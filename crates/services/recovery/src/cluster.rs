@@ -9,10 +9,11 @@ use base::ids::NodeId;
 use client::admin::{ConfigChange, ConfigEntry, NewTopic, OffsetSpec, ResourceType, TopicDescription};
 use client::{ConsumerRecord, Offset, Producer, Record, TopicPartition};
 use futures_util::future::BoxFuture;
-use serde_json::Value as Json;
 use session::reader::{Reader, Span};
 use session::{Error, ErrorKind, Result, Session, time};
 use tokio::sync::OnceCell;
+
+use crate::ReplicaStatus;
 
 /// The response to a request, after retries.
 pub type Reply<'a, T> = BoxFuture<'a, Result<T>>;
@@ -52,7 +53,7 @@ pub trait ClusterApi: Sync {
     fn delete_records(&self, partition: TopicPartition, offset: i64) -> Reply<'_, i64>;
 
     /// Returns the rows of [`status`](super::status) for these tiered topics.
-    fn tier_states<'a>(&'a self, topics: &'a [TopicDescription]) -> Reply<'a, Vec<Json>>;
+    fn tier_states<'a>(&'a self, topics: &'a [TopicDescription]) -> Reply<'a, Vec<ReplicaStatus>>;
 
     /// Returns the topics that have a replica larger than `max_bytes`.
     fn topics_larger_than(&self, max_bytes: i64) -> Reply<'_, BTreeSet<Arc<str>>>;
@@ -170,7 +171,7 @@ impl ClusterApi for Connected<'_> {
         })
     }
 
-    fn tier_states<'a>(&'a self, topics: &'a [TopicDescription]) -> Reply<'a, Vec<Json>> {
+    fn tier_states<'a>(&'a self, topics: &'a [TopicDescription]) -> Reply<'a, Vec<ReplicaStatus>> {
         Box::pin(async move { super::status_of(self.session.admin().await?, topics).await })
     }
 

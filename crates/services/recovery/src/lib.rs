@@ -9,6 +9,7 @@ mod configs;
 mod inventory;
 mod journal;
 mod lost_offsets;
+mod replica_status;
 mod restore;
 mod retrying_store;
 mod selection;
@@ -23,15 +24,16 @@ use base::config::remote::METADATA_TOPIC;
 use base::ids::{NodeId, TopicId};
 use client::Admin;
 use client::admin::{ConfigEntry, ResourceType, TopicDescription};
-use serde_json::{Value as Json, json};
 use session::configs::value;
 use session::{Error, ErrorKind, Result};
+use storage::remote::TierReport;
 
 pub use backup::Backup;
 pub use backup_time::{SavedEnds, backup_time, saved_ends};
 pub use cluster::{ClusterApi, Reply};
 pub use lost_offsets::LostOffsets;
-pub use restore::Restore;
+pub use replica_status::ReplicaStatus;
+pub use restore::{BackupSummary, PartitionReport, RecordSource, Report, Restore};
 pub use store::ObjectStorage;
 pub use takeover::{claim, claim_on};
 
@@ -42,7 +44,7 @@ const STATUS_BATCH: usize = 1000;
 ///
 /// # Errors
 /// A topic does not exist or is not tiered, or the request is denied.
-pub async fn status(admin: &Admin, names: &[String]) -> Result<Vec<Json>> {
+pub async fn status(admin: &Admin, names: &[String]) -> Result<Vec<ReplicaStatus>> {
     let topics = describe(admin, names).await?;
     let all: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
     let configs = configs(admin, ResourceType::Topic, &all).await?;
@@ -60,7 +62,7 @@ pub async fn status(admin: &Admin, names: &[String]) -> Result<Vec<Json>> {
     status_of(admin, &tiered).await
 }
 
-async fn status_of(admin: &Admin, topics: &[TopicDescription]) -> Result<Vec<Json>> {
+async fn status_of(admin: &Admin, topics: &[TopicDescription]) -> Result<Vec<ReplicaStatus>> {
     let mut replicas = Vec::new();
     for (topic, partition) in
         topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)))
@@ -68,11 +70,13 @@ async fn status_of(admin: &Admin, topics: &[TopicDescription]) -> Result<Vec<Jso
         let mut brokers = partition.replicas.clone();
         brokers.sort_by_key(|broker| Some(*broker) != partition.leader);
         let key = format!("{}{}-{}", health_keys::TIERS, topic.name, partition.index);
-        replicas.extend(brokers.into_iter().map(|broker| {
-            (broker, key.clone(), json!({"topic": &*topic.name, "partition": partition.index.0, "broker": broker.0, "leads": Some(broker) == partition.leader}))
-        }));
+        replicas.extend(
+            brokers
+                .into_iter()
+                .map(|broker| (broker, key.clone(), ReplicaStatus::new(&topic.name, partition, broker))),
+        );
     }
-    let mut states: BTreeMap<(NodeId, String), Json> = BTreeMap::new();
+    let mut states: BTreeMap<(NodeId, String), TierReport> = BTreeMap::new();
     for broker in admin.describe_cluster().await?.brokers {
         let keys: Vec<&str> =
             replicas.iter().filter(|(id, ..)| *id == broker.id).map(|(_, key, _)| key.as_str()).collect();
@@ -87,10 +91,7 @@ async fn status_of(admin: &Admin, topics: &[TopicDescription]) -> Result<Vec<Jso
         }
     }
     let rows = replicas.into_iter().map(|(broker, key, mut row)| {
-        let state = states
-            .remove(&(broker, key))
-            .unwrap_or_else(|| json!({"reason": "the broker is down or does not report it", "failures": []}));
-        state.as_object().into_iter().flatten().for_each(|(name, value)| row[name] = value.clone());
+        row.report = states.remove(&(broker, key));
         row
     });
     Ok(rows.collect())

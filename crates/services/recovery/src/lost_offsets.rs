@@ -45,9 +45,8 @@ impl LostOffsets {
         let (rows, mut lost) = (super::status(admin, &names).await?, Vec::new());
         for topic in super::describe(admin, &names).await? {
             for PartitionIndex(index) in topic.partitions.iter().map(|partition| partition.index) {
-                let leader = rows.iter().find(|row| row["partition"] == index && row["leads"] == true);
-                let ranges = leader
-                    .and_then(|row| serde_json::from_value::<Vec<(i64, i64)>>(row["lost"].clone()).ok());
+                let leader = rows.iter().find(|row| row.partition == index && row.leads);
+                let ranges = leader.and_then(|leader| leader.report.as_ref()?.lost.clone());
                 let unknown = || {
                     Error::new(
                         ErrorKind::Unavailable,

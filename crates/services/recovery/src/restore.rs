@@ -20,7 +20,6 @@ use base::ids::{ProducerId, TopicId};
 use base::time::WallTime;
 use client::TopicPartition;
 use client::admin::{ConfigChange, ConfigEntry, NewTopic, TopicDescription};
-use serde_json::Value as Json;
 use session::{Error, Result, Session, access};
 use storage::remote::{RemoteStore, TopicFolder};
 
@@ -30,6 +29,8 @@ use super::configs;
 use super::inventory::Extent;
 use super::journal::{Journal, JournalWriter};
 use super::takeover::{OtherBackup, Takeover};
+use crate::ReplicaStatus;
+pub use report::{BackupSummary, PartitionReport, RecordSource, Report};
 
 const POLL_INTERVAL_MS: i64 = 200;
 /// How long a partition may keep failing before the restore gives up on its topic.
@@ -85,7 +86,7 @@ struct Outcome {
 
 impl Restore {
     /// What would be restored.
-    pub fn to_json(&self) -> Json {
+    pub fn preview(&self) -> Report {
         self.report(None)
     }
 
@@ -94,7 +95,7 @@ impl Restore {
     ///
     /// # Errors
     /// The cluster is unavailable, or another cluster still writes to the store.
-    pub async fn execute(&self, session: &Session, progress: impl Fn(&str)) -> Result<Json> {
+    pub async fn execute(&self, session: &Session, progress: impl Fn(&str)) -> Result<Report> {
         self.execute_on(&Connected::new(session), &progress).await
     }
 
@@ -102,7 +103,7 @@ impl Restore {
     ///
     /// # Errors
     /// Those of [`Restore::execute`].
-    pub async fn execute_on(&self, cluster: &dyn ClusterApi, progress: &dyn Fn(&str)) -> Result<Json> {
+    pub async fn execute_on(&self, cluster: &dyn ClusterApi, progress: &dyn Fn(&str)) -> Result<Report> {
         let mut saved_connectors = self.saved_connectors(cluster).await?;
         let (journal, mut outcome) = (self.take_store(cluster, progress).await?, Outcome::default());
         if let Some(session) = cluster.session() {
@@ -292,35 +293,22 @@ impl Restore {
         outcome: &mut Outcome,
         progress: &dyn Fn(&str),
     ) -> Result<Vec<String>> {
-        let (mut ready, mut failing, mut last_progress) =
-            (Vec::new(), BTreeMap::new(), (usize::MAX, cluster.now_ms()));
+        let mut ready = Vec::new();
+        let mut failing = BTreeMap::new();
+        let mut fewest_left = usize::MAX;
+        let mut last_progress_ms = cluster.now_ms();
         while !waiting.is_empty() {
             let names: Vec<_> = waiting.iter().map(|topic| topic.name.to_string()).collect();
             waiting = await_topics(cluster, &names).await?;
-            let (rows, now_ms, mut left) = (cluster.tier_states(&waiting).await?, cluster.now_ms(), 0);
+            let all_replicas = cluster.tier_states(&waiting).await?;
+            let now_ms = cluster.now_ms();
+            let mut left = 0;
             for topic in std::mem::take(&mut waiting) {
-                let (name, rows) =
-                    (topic.name.to_string(), rows.iter().filter(|row| row["topic"] == *topic.name));
-                let mut done = BTreeMap::new();
-                for row in rows.clone().filter(|row| row["leads"] == true) {
-                    let number = |field: &str| row[field].as_i64().unwrap_or(-1);
-                    let index = number("partition") as usize;
-                    let end = if index < self.saved.topics[&name].partitions.len() {
-                        self.layout(&name, index).next
-                    } else {
-                        0
-                    };
-                    // A partition without records has its high watermark before its followers have moved.
-                    let is_behind = |other: &Json| {
-                        other["partition"] == row["partition"]
-                            && other["log_end"].as_i64().is_some_and(|at| at < end)
-                    };
-                    if number("last_stable") >= end && !rows.clone().any(is_behind) {
-                        done.insert(index, number("log_start")..number("last_stable"));
-                    }
-                }
+                let name = topic.name.to_string();
+                let replicas: Vec<_> = all_replicas.iter().filter(|replica| replica.topic == name).collect();
+                let mut done = self.restored_partitions(&name, &replicas);
                 let failure =
-                    rows.flat_map(|row| row["failures"].as_array()).flatten().find_map(Json::as_str);
+                    replicas.iter().find_map(|replica| replica.failures().first()).map(String::as_str);
                 let since = *failing
                     .entry(name.clone())
                     .and_modify(|since| *since = failure.map_or(now_ms, |_| *since))
@@ -332,7 +320,8 @@ impl Restore {
                             .map(|(index, offsets)| ((name.clone(), index), Offsets::Same(offsets))),
                     );
                     ready.push(name);
-                } else if now_ms - since > FAILURE_PATIENCE_MS || now_ms - last_progress.1 > STALL_PATIENCE_MS
+                } else if now_ms - since > FAILURE_PATIENCE_MS
+                    || now_ms - last_progress_ms > STALL_PATIENCE_MS
                 {
                     let why = failure.unwrap_or("its partitions do not start; see ottla cluster tiers");
                     outcome.problems.push(format!(
@@ -343,13 +332,35 @@ impl Restore {
                     waiting.push(topic);
                 }
             }
-            if left > 0 && left < last_progress.0 {
+            if left > 0 && left < fewest_left {
                 progress(&format!("waiting for {left} partitions"));
-                last_progress = (left, now_ms);
+                fewest_left = left;
+                last_progress_ms = now_ms;
             }
             cluster.sleep_ms(POLL_INTERVAL_MS).await;
         }
         Ok(ready)
+    }
+
+    /// Returns the offsets of the partitions of a topic whose replicas continue after the stored records.
+    fn restored_partitions(&self, name: &str, replicas: &[&ReplicaStatus]) -> BTreeMap<usize, Range<i64>> {
+        let mut restored = BTreeMap::new();
+        for leader in replicas.iter().filter(|replica| replica.leads) {
+            let Some(report) = &leader.report else { continue };
+            let index = leader.partition as usize;
+            let is_saved = index < self.saved.topics[name].partitions.len();
+            let end = if is_saved { self.layout(name, index).next } else { 0 };
+            // A partition without records has its high watermark before its followers have moved.
+            let is_any_behind = replicas
+                .iter()
+                .filter(|replica| replica.partition == leader.partition)
+                .filter_map(|replica| replica.report.as_ref())
+                .any(|report| report.log_end < end);
+            if report.last_stable >= end && !is_any_behind {
+                restored.insert(index, report.log_start..report.last_stable);
+            }
+        }
+        restored
     }
 
     /// Deletes again the records below the saved log start offset, which the store may still have.

@@ -190,7 +190,7 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         "attention" => without_secrets(attention::list(session).await),
         "moves.list" => cluster::moves(session).await?.into(),
         "moves.plan" => Plan::new(session.admin().await?, &Goal::Balance, Duration::ZERO).await?.to_json(),
-        "tiers.list" => recovery::status(session.admin().await?, &[]).await?.into(),
+        "tiers.list" => json!(recovery::status(session.admin().await?, &[]).await?),
         "tiers.backup" => recovery::last_backup(session.admin().await?).await?.into(),
         "brokers.configs" => configs::list(session, ResourceType::Broker, name()?).await?.into(),
         "brokers.config_effect" => {

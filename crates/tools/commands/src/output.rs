@@ -154,6 +154,11 @@ pub(crate) fn offsets(from: i64, to: i64) -> String {
     if from < to { format!("{from}-{}", to - 1) } else { "-".to_owned() }
 }
 
+/// Formats each sentence as a line that begins with `prefix`.
+pub(crate) fn lines(prefix: &str, sentences: &[String]) -> String {
+    sentences.iter().map(|sentence| format!("{prefix}{}\n", printable(sentence, false))).collect()
+}
+
 /// Returns the strings of a JSON array, made printable.
 pub(crate) fn strings(list: &Json) -> impl Iterator<Item = Cow<'_, str>> {
     list.as_array().into_iter().flatten().filter_map(Json::as_str).map(|text| printable(text, false))

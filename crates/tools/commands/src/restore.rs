@@ -7,11 +7,11 @@ use base::config::{NodeConfig, Properties, properties};
 use base::ids::TopicId;
 use clap::Args;
 use operations::{Error, Result, Session};
-use recovery::{LostOffsets, ObjectStorage, Restore};
+use recovery::{LostOffsets, ObjectStorage, Report, Restore};
 use serde_json::{Value as Json, json};
 use terminal::progress::format_bytes;
 
-use crate::output::{Output, offsets, printable, strings, table};
+use crate::output::{Output, lines, offsets, printable, table};
 
 /// The exit code of a restore that brought back all that the store has, which is less than the cluster had.
 const EXIT_DIFFERENT: i32 = 3;
@@ -72,7 +72,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     let cluster = (!command.verify).then_some(session);
     let plan = Restore::plan(cluster, store, &settings, command.from, backup_interval_ms).await?;
     if command.dry_run {
-        return output.print(plan.to_json(), describe);
+        let report = plan.preview();
+        return output.print(json!(report), |_| describe(&report));
     }
     let (report, verdict) = if command.verify {
         (plan.verify(progress).await?, "A restore would be incomplete")
@@ -80,8 +81,9 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         output.confirm("The cluster that wrote the store can no longer use it afterwards. Restore?")?;
         (plan.execute(session, progress).await?, "The restore is incomplete")
     };
-    let [problems, differences] = ["problems", "differences"].map(|list| strings(&report[list]).count());
-    output.print(report, describe)?;
+    let problems = report.problems.len();
+    let differences = report.differences.len();
+    output.print(json!(report), |_| describe(&report))?;
     if problems > 0 {
         return Err(Error::invalid(format!("{verdict}. Problems: {problems}.")));
     }
@@ -135,32 +137,28 @@ fn settings(command: &Command) -> Result<(RemoteSettings, i64)> {
     Ok((settings, node.broker.ottla_backup_interval_ms))
 }
 
-fn describe(report: &Json) -> String {
-    let mut text = match &report["backup"] {
-        Json::Null => "The store has no backup of another cluster: only segments are restored.\n".to_owned(),
-        backup => format!(
-            "Backup {} of {}.\n",
-            backup["id"].as_str().unwrap_or_default(),
-            backup["time"].as_str().unwrap_or_default()
-        ),
+fn describe(report: &Report) -> String {
+    let mut text = match &report.backup {
+        None => "The store has no backup of another cluster: only segments are restored.\n".to_owned(),
+        Some(backup) => format!("Backup {} of {}.\n", backup.id, backup.time),
     };
     text += &format!(
         "Topics: {}. Groups: {}. ACLs: {}. Quotas: {}.\n\n",
-        report["topics"], report["groups"], report["acls"], report["quotas"]
+        report.topics, report.groups, report.acls, report.quotas
     );
-    let rows = report["partitions"].as_array().into_iter().flatten().map(|row| {
-        let mut row = row.clone();
-        row["offsets"] = offsets(row["start"].as_i64().unwrap_or(0), row["end"].as_i64().unwrap_or(0)).into();
-        row["size"] = format_bytes(row["bytes"].as_u64().unwrap_or(0)).into();
-        if row["restored"] == false {
+    let rows = report.partitions.iter().map(|partition| {
+        let mut row = json!(partition);
+        row["offsets"] = offsets(partition.start, partition.end).into();
+        row["size"] = format_bytes(partition.bytes).into();
+        if partition.restored == Some(false) {
             row["from"] = "FAILED".into();
         }
         row
     });
-    text += &table(&rows.collect(), "topic partition from offsets size lost aborted");
+    text += &table(&rows.collect::<Json>(), "topic partition from offsets size lost aborted");
     text += "\nLOST counts the offsets that existed at the time of the backup and are not in the store. Later ones are not known.\n";
-    text.extend(strings(&report["notes"]).map(|note| format!("{note}\n")));
-    text.extend(strings(&report["differences"]).map(|difference| format!("Difference: {difference}\n")));
-    text.extend(strings(&report["problems"]).map(|problem| format!("Problem: {problem}\n")));
+    text += &lines("", &report.notes);
+    text += &lines("Difference: ", &report.differences);
+    text += &lines("Problem: ", &report.problems);
     text
 }

@@ -6,6 +6,7 @@ use base::ids::Offset;
 use base::time::Now;
 use serde_json::json;
 use storage::Ends;
+use storage::remote::TierReport;
 
 use super::metadata_cache::SegmentState;
 use super::{Kind, lock};
@@ -159,22 +160,22 @@ impl PartitionShared {
 impl TierStatus {
     /// Returns the JSON that DescribeConfigs reports.
     pub(crate) fn to_json(&self) -> String {
-        let status = json!({
-            "log_start": self.ends.log_start.0,
-            "local_start": self.ends.local_log_start.0,
-            "uploaded_end": self.uploaded_end.0,
-            "last_stable": self.ends.last_stable.0,
-            "high_watermark": self.ends.high_watermark.0,
-            "log_end": self.ends.log_end.0,
-            "local_bytes": self.local_bytes,
-            "remote_bytes": self.remote_bytes,
-            "remote_segments": self.remote_segments,
-            "pending_bytes": self.pending_bytes,
-            "pending_ms": self.pending_ms,
-            "lost": self.lost.iter().map(|lost| [lost.start.0, lost.end.0]).collect::<Vec<_>>(),
-            "reason": self.reason,
-            "failures": self.failures,
-        });
-        status.to_string()
+        let report = TierReport {
+            log_start: self.ends.log_start.0,
+            local_start: self.ends.local_log_start.0,
+            uploaded_end: self.uploaded_end.0,
+            last_stable: self.ends.last_stable.0,
+            high_watermark: self.ends.high_watermark.0,
+            log_end: self.ends.log_end.0,
+            local_bytes: self.local_bytes,
+            remote_bytes: self.remote_bytes,
+            remote_segments: self.remote_segments,
+            pending_bytes: self.pending_bytes,
+            pending_ms: self.pending_ms,
+            lost: Some(self.lost.iter().map(|lost| (lost.start.0, lost.end.0)).collect()),
+            reason: self.reason.to_owned(),
+            failures: self.failures.clone(),
+        };
+        json!(report).to_string()
     }
 }

@@ -2,13 +2,88 @@
 
 use std::ops::Range;
 
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 use session::time;
 
 use super::segments::Layout;
 use super::{Offsets, Outcome, Restore, topic_step};
 use crate::backup_format::Topic;
 use crate::inventory::Extent;
+
+/// What a restore brings back, and what it does not.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// `None` if the store has only segments.
+    pub backup: Option<BackupSummary>,
+    /// The number of topics.
+    pub topics: usize,
+    /// The number of saved groups, or after a restore that of the restored ones.
+    pub groups: usize,
+    /// The number of ACLs.
+    pub acls: usize,
+    /// The number of quotas.
+    pub quotas: usize,
+    /// The partitions of all topics.
+    pub partitions: Vec<PartitionReport>,
+    /// What needs no action.
+    pub notes: Vec<String>,
+    /// What the backup could not keep.
+    pub differences: Vec<String>,
+    /// What makes the restore incomplete.
+    pub problems: Vec<String>,
+}
+
+/// The backup that is restored.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct BackupSummary {
+    /// The id that `--from` takes.
+    pub id: String,
+    /// When it began, in ISO 8601.
+    pub time: String,
+    /// The cluster that wrote it.
+    pub cluster_id: String,
+}
+
+/// The records that a partition gets back.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct PartitionReport {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: usize,
+    /// Where they are stored.
+    pub from: RecordSource,
+    /// Their first offset in the former cluster.
+    pub start: i64,
+    /// The offset after their last.
+    pub end: i64,
+    /// The offset at which a tiered partition continues.
+    pub next: Option<i64>,
+    /// Their size in the store.
+    pub bytes: u64,
+    /// The number of offsets that existed at the time of the backup, and are not in the store.
+    pub lost: i64,
+    /// The number of abort markers that this run has added.
+    pub aborted: Option<i64>,
+    /// Whether it was restored; `None` in a plan.
+    pub restored: Option<bool>,
+}
+
+/// Where the store has a partition's records.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum RecordSource {
+    /// In the segments of a tiered topic.
+    Segments,
+    /// In the backup of a compacted topic.
+    Backup,
+    /// Nowhere.
+    Nothing,
+}
 
 /// Says why offsets are missing from the store, and what consumers do there.
 fn describe_missing(missing: &Range<i64>, layout: &Layout, extent: &Extent) -> String {
@@ -52,7 +127,7 @@ impl Restore {
         notes
     }
 
-    pub(super) fn report(&self, outcome: Option<&Outcome>) -> Json {
+    pub(super) fn report(&self, outcome: Option<&Outcome>) -> Report {
         let (mut partitions, mut problems) = (Vec::new(), self.problems.clone());
         problems.extend(outcome.iter().flat_map(|outcome| &outcome.problems).cloned());
         let (mut notes, mut lost, mut aborts) = (self.notes.clone(), 0, 0);
@@ -67,13 +142,15 @@ impl Restore {
                     missing: Vec::new(),
                 };
                 let (source, layout, bytes) = match () {
-                    () if topic.is_tiered => ("segments", self.layout(name, index), extent.bytes()),
+                    () if topic.is_tiered => {
+                        (RecordSource::Segments, self.layout(name, index), extent.bytes())
+                    }
                     () if topic.is_compacted => (
-                        "backup",
+                        RecordSource::Backup,
                         without_store(saved.start.min(saved_end)..saved_end),
                         saved.pieces.iter().map(|piece| piece.size as u64).sum(),
                     ),
-                    () => ("nothing", without_store(0..0), 0),
+                    () => (RecordSource::Nothing, without_store(0..0), 0),
                 };
                 let done = outcome.map(|outcome| outcome.partitions.get(&(name.clone(), index)));
                 let aborted = match done {
@@ -95,11 +172,18 @@ impl Restore {
                     format!("{name}-{index}: the manifest and indexes of the offsets {start} to {last} are rebuilt from the records.")
                 }));
                 (lost, aborts) = (lost + layout.lost, aborts + aborted.unwrap_or(0));
-                partitions.push(json!({
-                    "topic": name, "partition": index, "from": source, "start": layout.records.start, "end": layout.records.end,
-                    "next": topic.is_tiered.then_some(layout.next), "bytes": bytes, "lost": layout.lost, "aborted": aborted,
-                    "restored": done.map(|done| done.is_some() || self.is_done(&topic_step(name))),
-                }));
+                partitions.push(PartitionReport {
+                    topic: name.clone(),
+                    partition: index,
+                    from: source,
+                    start: layout.records.start,
+                    end: layout.records.end,
+                    next: topic.is_tiered.then_some(layout.next),
+                    bytes,
+                    lost: layout.lost,
+                    aborted,
+                    restored: done.map(|done| done.is_some() || self.is_done(&topic_step(name))),
+                });
             }
         }
         notes.extend(outcome.iter().flat_map(|outcome| &outcome.notes).cloned());
@@ -131,11 +215,21 @@ impl Restore {
         differences.extend((aborts > 0).then(|| {
             format!("{aborts} transaction markers are not in the store, and became aborts; see ABORTED.")
         }));
-        json!({
-            "backup": self.folder.as_ref().map(|(id, _)| json!({"id": id.0.to_string(), "time": time::format(self.saved.time), "cluster_id": self.saved.cluster_id})),
-            "topics": self.saved.topics.len(), "groups": outcome.map_or(self.saved.groups.len(), |outcome| outcome.groups),
-            "acls": self.saved.acls.len(), "quotas": self.saved.quotas.len(),
-            "partitions": partitions, "notes": notes, "differences": differences, "problems": problems,
-        })
+        let backup = self.backup().map(|id| BackupSummary {
+            id: id.0.to_string(),
+            time: time::format(self.saved.time),
+            cluster_id: self.saved.cluster_id.clone(),
+        });
+        Report {
+            backup,
+            topics: self.saved.topics.len(),
+            groups: outcome.map_or(self.saved.groups.len(), |outcome| outcome.groups),
+            acls: self.saved.acls.len(),
+            quotas: self.saved.quotas.len(),
+            partitions,
+            notes,
+            differences,
+            problems,
+        }
     }
 }

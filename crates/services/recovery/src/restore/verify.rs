@@ -1,11 +1,10 @@
 //! Rehearses a restore: reads every object that it needs and checks its checksums. Writes nothing.
 
 use futures_util::{StreamExt, stream};
-use serde_json::Value as Json;
 use session::Result;
 use storage::remote::{ObjectKind, RemoteSegment, StoreError};
 
-use super::{NOT_SAVED, Restore};
+use super::{NOT_SAVED, Report, Restore};
 use crate::inventory::Extent;
 
 /// Segments that are read at the same time.
@@ -16,7 +15,7 @@ impl Restore {
     ///
     /// # Errors
     /// The store is unavailable.
-    pub async fn verify(mut self, progress: impl Fn(&str)) -> Result<Json> {
+    pub async fn verify(mut self, progress: impl Fn(&str)) -> Result<Report> {
         let mut problems = std::mem::take(&mut self.damage);
         // The heartbeat does not show this if the brokers cannot write to the store at all.
         let age_ms = session::time::now_ms().saturating_sub(self.saved.time);

@@ -1,32 +1,42 @@
 //! `ottla cluster tiers`.
 
 use operations::{Result, Session};
+use recovery::ReplicaStatus;
 use serde_json::{Value as Json, json};
 use terminal::progress::format_bytes;
 
-use crate::output::{Output, offsets, strings, table};
+use crate::output::{Output, offsets, printable, table};
 
 pub(super) async fn run(topics: &[String], session: &Session, output: &Output) -> Result<()> {
-    output.print(recovery::status(session.admin().await?, topics).await?, |rows| {
-        let rows = rows.as_array().map_or(&[][..], Vec::as_slice);
-        if rows.is_empty() {
-            return "No topic is tiered. Set remote.storage.enable=true on a topic.\n".to_owned();
+    let replicas = recovery::status(session.admin().await?, topics).await?;
+    output.print(json!(replicas), |_| describe(&replicas))
+}
+
+fn describe(replicas: &[ReplicaStatus]) -> String {
+    if replicas.is_empty() {
+        return "No topic is tiered. Set remote.storage.enable=true on a topic.\n".to_owned();
+    }
+    let rows: Json = replicas.iter().map(row).collect();
+    let mut text = table(&rows, "topic partition broker remote remote_size local local_size state");
+    for replica in replicas {
+        let ReplicaStatus { topic, partition, broker, .. } = replica;
+        for failure in replica.failures() {
+            text += &format!("{topic}-{partition} on broker {broker}: {}\n", printable(failure, false));
         }
-        let range = |row: &Json, from: &str, to: &str| Some(offsets(row[from].as_i64()?, row[to].as_i64()?));
-        let size = |row: &Json, field: &str| row[field].as_u64().map(format_bytes);
-        let shown = rows.iter().map(|row| {
-            let leads = row["leads"] == true;
-            json!({
-                "topic": row["topic"], "partition": row["partition"], "broker": format!("{}{}", row["broker"], if leads { "*" } else { "" }),
-                "remote": range(row, "log_start", "uploaded_end"), "remote_size": size(row, "remote_bytes"),
-                "local": range(row, "local_start", "log_end"), "local_size": size(row, "local_bytes"),
-                "state": (leads || row["log_end"].is_null()).then_some(&row["reason"]),
-            })
-        });
-        let mut text = table(&shown.collect(), "topic partition broker remote remote_size local local_size state");
-        for (row, failure) in rows.iter().flat_map(|row| strings(&row["failures"]).map(move |failure| (row, failure))) {
-            text += &format!("{}-{} on broker {}: {failure}\n", row["topic"].as_str().unwrap_or_default(), row["partition"], row["broker"]);
-        }
-        text
+    }
+    text
+}
+
+fn row(replica: &ReplicaStatus) -> Json {
+    let report = replica.report.as_ref();
+    json!({
+        "topic": replica.topic,
+        "partition": replica.partition,
+        "broker": format!("{}{}", replica.broker, if replica.leads { "*" } else { "" }),
+        "remote": report.map(|report| offsets(report.log_start, report.uploaded_end)),
+        "remote_size": report.map(|report| format_bytes(report.remote_bytes)),
+        "local": report.map(|report| offsets(report.local_start, report.log_end)),
+        "local_size": report.map(|report| format_bytes(report.local_bytes)),
+        "state": (replica.leads || report.is_none()).then(|| replica.reason()),
     })
 }

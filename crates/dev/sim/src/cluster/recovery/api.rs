@@ -32,8 +32,7 @@ use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::request::{Request, Response, decode_response_header};
-use recovery::{ClusterApi, Reply};
-use serde_json::Value as Json;
+use recovery::{ClusterApi, ReplicaStatus, Reply};
 use session::{Error, ErrorKind, Result, Session};
 use wire::batch::Batch;
 use wire::builder::BatchBuilder;
@@ -431,7 +430,7 @@ impl ClusterApi for Api {
         })
     }
 
-    fn tier_states<'a>(&'a self, topics: &'a [TopicDescription]) -> Reply<'a, Vec<Json>> {
+    fn tier_states<'a>(&'a self, topics: &'a [TopicDescription]) -> Reply<'a, Vec<ReplicaStatus>> {
         Box::pin(async move {
             let mut rows = Vec::new();
             for topic in topics {
@@ -444,11 +443,8 @@ impl ClusterApi for Api {
                             configuration_keys: Some(vec![key]),
                         };
                         let state = self.configs(Target::Broker(broker.0 as usize), resource).await?.pop();
-                        let state = state.and_then(|entry| serde_json::from_str(&entry.value?).ok());
-                        let mut row: Json = state.unwrap_or_default();
-                        row["topic"] = topic.name.to_string().into();
-                        row["partition"] = partition.index.0.into();
-                        row["leads"] = (Some(*broker) == partition.leader).into();
+                        let mut row = ReplicaStatus::new(&topic.name, partition, *broker);
+                        row.report = state.and_then(|entry| serde_json::from_str(&entry.value?).ok());
                         rows.push(row);
                     }
                 }

@@ -8,8 +8,8 @@ use base::config::NodeConfig;
 use base::config::remote::RemoteSettings;
 use client::TopicPartition;
 use client::admin::ConfigChange;
-use recovery::{ClusterApi, Restore};
-use serde_json::Value as Json;
+use recovery::{ClusterApi, PartitionReport, Report, Restore};
+use serde_json::json;
 use storage::disk::remove_dir_with_files;
 
 use super::api::Api;
@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Runs `ottla restore` once, and returns its report.
-    fn try_restore(&mut self, cluster: usize, api: &Api) -> Checked<session::Result<Json>> {
+    fn try_restore(&mut self, cluster: usize, api: &Api) -> Checked<session::Result<Report>> {
         let config =
             NodeConfig::parse(self.plan.properties(1).into_iter().collect()).expect("brokers start with it");
         let settings =
@@ -60,42 +60,43 @@ impl World {
             let plan = Restore::plan_on(Some(api), store, &settings, None, BACKUP_INTERVAL_MS).await?;
             plan.execute_on(api, &|_: &str| {}).await
         })?;
-        self.note(&format!("restore into cluster {cluster}: {:?}", report.as_ref().map(Json::to_string)));
+        let printed = report.as_ref().map(|report| json!(report).to_string());
+        self.note(&format!("restore into cluster {cluster}: {printed:?}"));
         Ok(report)
     }
 
     /// Runs a restore that must succeed, since no object is damaged. If no whole backup had records of the table, the
     /// store may have failed their first copy, and the restore may report that. It may also report records that were deleted
     /// after the backup and before their upload, because the store has no evidence that they were not lost.
-    fn restore(&mut self, is_table_saved: bool) -> Checked<Json> {
+    fn restore(&mut self, is_table_saved: bool) -> Checked<Report> {
         let (cluster, api) = (self.owner(), self.api(self.owner()));
         let mut report = self.try_restore(cluster, &api)?;
         let advice = "delete the topic and run the restore again";
-        if report.as_ref().is_ok_and(|report| report["problems"].to_string().contains(advice)) {
+        if report.as_ref().is_ok_and(|report| report.problems.iter().any(|problem| problem.contains(advice)))
+        {
             self.expect("deleting a partly restored topic", api.delete_topic(TABLE))?;
             self.sleep(200)?;
             report = self.try_restore(cluster, &api)?;
         }
         self.counts.restores += 1;
         let gaps = self.model().deleted_gaps();
-        let gap_of = |problem: &Json| {
+        let gap_of = |problem: &String| {
             gaps.iter().find(|(partition, gap)| {
                 let text =
                     format!("{partition}: the store lacks the offsets {} to {}:", gap.start, gap.end - 1);
-                problem.as_str().is_some_and(|problem| problem.starts_with(&text))
+                problem.starts_with(&text)
             })
         };
-        let is_expected = |problem: &Json| {
-            gap_of(problem).is_some()
-                || !is_table_saved && problem.to_string().contains("records were not saved")
+        let is_expected = |problem: &String| {
+            gap_of(problem).is_some() || !is_table_saved && problem.contains("records were not saved")
         };
         match report {
-            Ok(report) if report["problems"].as_array().is_some_and(|all| all.iter().all(is_expected)) => {
-                let reported = report["problems"].as_array().into_iter().flatten().filter_map(gap_of);
+            Ok(report) if report.problems.iter().all(is_expected) => {
+                let reported = report.problems.iter().filter_map(gap_of);
                 self.reported_gaps = reported.map(|(partition, _)| partition.clone()).collect();
                 Ok(report)
             }
-            Ok(report) => broken("a restore succeeds", report["problems"].to_string()),
+            Ok(report) => broken("a restore succeeds", json!(report.problems).to_string()),
             Err(error) => broken("a restore succeeds", error.to_string()),
         }
     }
@@ -134,7 +135,7 @@ impl World {
         }
         let saved_end = backed_up[&table()].end;
         let report = self.restore(saved_end > 0)?;
-        let table_end = reported(&report, &table(), "end");
+        let table_end = reported(&report, &table()).map_or(-1, |table| table.end);
         if table_end < saved_end {
             return broken(
                 "the latest backup is restored",
@@ -144,12 +145,12 @@ impl World {
         self.compare(table_end)?;
         for (partition, mut offsets) in lost {
             offsets.retain(|offset| !self.model().logs[&partition].acked.contains_key(offset));
-            let is_listed = reported(&report, &partition, "lost") >= offsets.len() as i64
-                && report["differences"] != Json::Array(Vec::new());
+            let is_listed = reported(&report, &partition).is_some_and(|row| row.lost >= offsets.len() as i64)
+                && !report.differences.is_empty();
             if !offsets.is_empty() && !is_listed {
                 return broken(
                     "differences are reported",
-                    format!("{partition} lacks {offsets:?}: {report}"),
+                    format!("{partition} lacks {offsets:?}: {}", json!(report)),
                 );
             }
         }
@@ -312,9 +313,8 @@ impl World {
     }
 }
 
-/// Returns a number from a partition's row in a restore's report, or -1.
-fn reported(report: &Json, partition: &TopicPartition, field: &str) -> i64 {
-    let mut rows = report["partitions"].as_array().into_iter().flatten();
-    let row = rows.find(|row| row["topic"] == *partition.topic && row["partition"] == partition.partition.0);
-    row.and_then(|row| row[field].as_i64()).unwrap_or(-1)
+/// Returns a partition's row in a restore's report.
+fn reported<'a>(report: &'a Report, partition: &TopicPartition) -> Option<&'a PartitionReport> {
+    let index = partition.partition.0 as usize;
+    report.partitions.iter().find(|row| row.topic == *partition.topic && row.partition == index)
 }
