@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 
 use crate::snapshot::{Backlog, Group, Topics};
 use crate::{Error, Result, Service, Session, cluster, connectors, groups, queries, records, time};
@@ -19,17 +19,31 @@ const OLD_TRANSACTION_MS: i64 = 60_000;
 const GROUPS_MAX: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn item(kind: &str, name: &Json, problem: &str, remedy: &str) -> Json {
-    json!({"kind": kind, "name": name, "problem": problem.lines().next(), "remedy": remedy})
+/// Something that needs attention.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Item {
+    /// `connector`, `query`, `transaction`, `group` or `unchecked`.
+    pub kind: &'static str,
+    /// Its name.
+    pub name: String,
+    /// The first line of what is wrong.
+    pub problem: Option<String>,
+    /// What the user can do.
+    pub remedy: &'static str,
 }
 
-fn unchecked(what: &str, reason: impl std::fmt::Display) -> Json {
-    item("unchecked", &what.into(), &reason.to_string(), "")
+fn item(kind: &'static str, name: &str, problem: &str, remedy: &'static str) -> Item {
+    Item { kind, name: name.to_owned(), problem: problem.lines().next().map(str::to_owned), remedy }
 }
 
-/// Lists items with their `kind`, `name`, `problem` and `remedy`.
-pub async fn list(session: &Session) -> Vec<Json> {
-    async fn checked(what: &str, check: impl Future<Output = Result<Vec<Json>>>) -> Vec<Json> {
+fn unchecked(what: &str, reason: impl std::fmt::Display) -> Item {
+    item("unchecked", what, &reason.to_string(), "")
+}
+
+/// Lists what needs attention.
+pub async fn list(session: &Session) -> Vec<Item> {
+    async fn checked(what: &str, check: impl Future<Output = Result<Vec<Item>>>) -> Vec<Item> {
         let found = tokio::time::timeout(TIMEOUT, check)
             .await
             .unwrap_or_else(|_| Err(Error::invalid("There was no response in time.")));
@@ -44,57 +58,57 @@ pub async fn list(session: &Session) -> Vec<Json> {
     <[_; 4]>::from(all).concat()
 }
 
-async fn failed_connectors(session: &Session) -> Result<Vec<Json>> {
+async fn failed_connectors(session: &Session) -> Result<Vec<Item>> {
     let all = if session.target().url(Service::Connect).is_some() {
         connectors::list(session).await?
     } else {
         Vec::new()
     };
-    let failed = all.iter().filter(|one| one["state"] == "FAILED" || one["error"].is_string());
+    let failed = all.iter().filter(|connector| connector.state == "FAILED" || connector.error.is_some());
     Ok(failed
-        .map(|one| {
+        .map(|connector| {
             item(
                 "connector",
-                &one["name"],
-                one["error"].as_str().unwrap_or("It has failed."),
+                &connector.name,
+                connector.error.as_deref().unwrap_or("It has failed."),
                 "Correct or restart it",
             )
         })
         .collect())
 }
 
-async fn failed_queries(session: &Session) -> Result<Vec<Json>> {
+async fn failed_queries(session: &Session) -> Result<Vec<Item>> {
     let all = if session.target().url(Service::Sql).is_some() {
         queries::persistent(session).await?
     } else {
         Vec::new()
     };
-    let failing = all.iter().filter(|one| one["is_failing"] == true);
+    let failing = all.iter().filter(|query| query["is_failing"] == true);
     Ok(failing
-        .map(|one| {
+        .map(|query| {
             item(
                 "query",
-                &one["name"],
-                one["error"].as_str().unwrap_or("It has failed."),
+                query["name"].as_str().unwrap_or_default(),
+                query["error"].as_str().unwrap_or("It has failed."),
                 "Pause or terminate it",
             )
         })
         .collect())
 }
 
-async fn old_transactions(session: &Session) -> Result<Vec<Json>> {
-    let of = |one: &Json| {
-        let age = one["age_ms"].as_i64().filter(|age| *age >= OLD_TRANSACTION_MS)?;
+async fn old_transactions(session: &Session) -> Result<Vec<Item>> {
+    let of = |transaction: &cluster::Transaction| {
+        let age = transaction.age_ms.filter(|age| *age >= OLD_TRANSACTION_MS)?;
         let problem = format!(
             "It has been open for {} s, and holds back the consumers of committed records.",
             age / 1000
         );
-        Some(item("transaction", &one["id"], &problem, "Abort it"))
+        Some(item("transaction", &transaction.id, &problem, "Abort it"))
     };
     Ok(cluster::open_transactions(session).await?.iter().filter_map(of).collect())
 }
 
-async fn stalled_groups(session: &Session) -> Result<Vec<Json>> {
+async fn stalled_groups(session: &Session) -> Result<Vec<Item>> {
     let admin = session.admin().await?;
     let all = groups::with_assignments(admin).await?;
     let topics = groups::topics_of(
@@ -112,7 +126,7 @@ async fn stalled_groups(session: &Session) -> Result<Vec<Json>> {
             ));
         }
         for problem in (Backlog { deleted, ahead, ..Backlog::default() }).warnings() {
-            items.push(item("group", &json!(group.listing.group_id), &problem, "Reset or delete it"));
+            items.push(item("group", &group.listing.group_id, &problem, "Reset or delete it"));
         }
         lagging.extend((lag > 0).then_some((group, lag)));
     }
@@ -128,7 +142,7 @@ async fn stalled_groups(session: &Session) -> Result<Vec<Json>> {
     Ok(items)
 }
 
-async fn stalled(session: &Session, group: &Group, lag: i64, topics: &Topics) -> Option<Json> {
+async fn stalled(session: &Session, group: &Group, lag: i64, topics: &Topics) -> Option<Item> {
     let (name, mut offsets): (_, BTreeMap<_, _>) = (&group.listing.group_id, group.offsets.clone());
     offsets.retain(|partition, _| group.lag(topics, partition) > Some(0));
     let times = match records::first_timestamps(session, offsets.clone()).await {
@@ -153,5 +167,5 @@ async fn stalled(session: &Session, group: &Group, lag: i64, topics: &Topics) ->
         offsets[partition],
         age / 60_000
     );
-    Some(item("group", &json!(name), &problem, remedy))
+    Some(item("group", name, &problem, remedy))
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
 use client::admin::{Admin, ConfigChange, ResourceType};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 
 use crate::{Error, ErrorKind, Result};
 use cluster_layout::Survey;
@@ -59,6 +59,70 @@ pub enum Goal {
 pub struct Plan {
     survey: Survey,
     target: Target,
+}
+
+/// What a [`Plan`] changes.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct PlanReport {
+    /// The load of each broker.
+    pub brokers: Vec<BrokerChange>,
+    /// The reassignments.
+    pub moves: Vec<PlannedMove>,
+    /// The number of replicas that they add.
+    pub new_replicas: usize,
+    /// The bytes that they copy.
+    pub bytes: u64,
+    /// Why some partitions cannot be moved.
+    pub left_out: Vec<String>,
+    /// The number of moves that are in flight already.
+    pub in_progress: usize,
+}
+
+/// A broker before and after a plan.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct BrokerChange {
+    /// Its node id.
+    pub id: i32,
+    /// Its `broker.rack`.
+    pub rack: Option<String>,
+    /// `active`, `cordoned` or `draining`.
+    pub state: &'static str,
+    /// Its present load.
+    pub before: Load,
+    /// Its planned load.
+    pub after: Load,
+}
+
+/// What a broker holds and receives.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Load {
+    /// The number of its replicas.
+    pub replicas: u64,
+    /// The number of its leaders.
+    pub leaders: u64,
+    /// The size of its replicas.
+    pub bytes: u64,
+    /// The writes to them.
+    pub bytes_per_second: u64,
+}
+
+/// The reassignment of one partition.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct PlannedMove {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The brokers of its present replicas.
+    pub from: Vec<i32>,
+    /// The brokers of its planned replicas.
+    pub to: Vec<i32>,
+    /// The bytes to copy.
+    pub bytes: u64,
 }
 
 impl Plan {
@@ -104,34 +168,46 @@ impl Plan {
     }
 
     /// The brokers before and after, the moves, and their totals.
-    pub fn to_json(&self) -> Json {
-        let (before, after) = (self.survey.layout.totals(), self.target.layout.totals());
+    pub fn report(&self) -> PlanReport {
+        let before = self.survey.layout.totals();
+        let after = self.target.layout.totals();
         let brokers = self.survey.brokers.iter().enumerate().map(|(index, broker)| {
             let state = match self.target.layout.brokers[index].role {
                 Role::Active => "active",
                 Role::Cordoned => "cordoned",
                 Role::Draining => "draining",
             };
-            let totals = |totals: &plan::Totals| {
-                json!({"replicas": totals.replicas, "leaders": totals.leaders, "bytes": totals.bytes, "bytes_per_second": totals.traffic})
+            let totals = |totals: &plan::Totals| Load {
+                replicas: totals.replicas,
+                leaders: totals.leaders,
+                bytes: totals.bytes,
+                bytes_per_second: totals.traffic,
             };
-            json!({"id": broker.id.0, "rack": broker.rack, "state": state, "before": totals(&before[index]), "after": totals(&after[index])})
+            BrokerChange {
+                id: broker.id.0,
+                rack: broker.rack.clone(),
+                state,
+                before: totals(&before[index]),
+                after: totals(&after[index]),
+            }
         });
-        let (moves, ids) = (self.moves(), |ids: &[NodeId]| ids.iter().map(|id| id.0).collect::<Vec<_>>());
-        let rows = moves.iter().map(|one| {
-            json!({
-                "topic": &*one.partition.topic, "partition": one.partition.partition.0,
-                "from": ids(&one.from), "to": ids(&one.to), "bytes": one.bytes(),
-            })
+        let moves = self.moves();
+        let ids = |ids: &[NodeId]| ids.iter().map(|id| id.0).collect();
+        let rows = moves.iter().map(|planned| PlannedMove {
+            topic: planned.partition.topic.to_string(),
+            partition: planned.partition.partition.0,
+            from: ids(&planned.from),
+            to: ids(&planned.to),
+            bytes: planned.bytes(),
         });
-        json!({
-            "brokers": brokers.collect::<Vec<_>>(),
-            "moves": rows.collect::<Vec<_>>(),
-            "new_replicas": moves.iter().map(|one| one.added().count()).sum::<usize>(),
-            "bytes": self.bytes(),
-            "left_out": self.target.obstacles,
-            "in_progress": moves.iter().filter(|one| one.is_in_flight).count(),
-        })
+        PlanReport {
+            brokers: brokers.collect(),
+            moves: rows.collect(),
+            new_replicas: moves.iter().map(|planned| planned.added().count()).sum::<usize>(),
+            bytes: self.bytes(),
+            left_out: self.target.obstacles.clone(),
+            in_progress: moves.iter().filter(|planned| planned.is_in_flight).count(),
+        }
     }
 
     /// Runs the moves, elects the preferred leaders and removes the throttle. `throttle` is in bytes per second; 0 is no limit.

@@ -2,15 +2,121 @@
 
 use client::admin::Health;
 use client::{NodeId, TopicPartition};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 
-use crate::{Error, ErrorKind, Result, Session, time};
+use crate::{Error, ErrorKind, Result, Session, mirrors, time};
 
-/// Describes the cluster. `troubles` is null if the principal may not describe it.
+/// The result of [`overview`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Overview {
+    /// The cluster id.
+    pub cluster_id: Option<String>,
+    /// Why it is unhealthy; `None` if the principal may not describe it.
+    pub troubles: Option<Vec<String>>,
+    /// What the brokers report without being unhealthy.
+    pub notices: Vec<String>,
+    /// The number of topics whose names do not begin with `_`.
+    pub topics: usize,
+    /// The number of all partitions.
+    pub partitions: usize,
+    /// The number of those whose topic's name begins with `_`.
+    pub internal_partitions: usize,
+    /// The brokers.
+    pub brokers: Vec<Broker>,
+    /// The voters, and then the observers.
+    pub quorum: Vec<QuorumReplica>,
+    /// The mirrors into this cluster.
+    pub mirrors: Vec<mirrors::Summary>,
+}
+
+/// A broker and its load.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Broker {
+    /// Its node id.
+    pub id: i32,
+    /// Its host and port.
+    pub address: String,
+    /// Its `broker.rack`.
+    pub rack: Option<String>,
+    /// The bytes of its replicas, if the principal may describe the cluster.
+    pub size: Option<i64>,
+    /// The number of partitions that it leads.
+    pub leaders: usize,
+    /// The number of its replicas.
+    pub replicas: usize,
+}
+
+/// A replica of the metadata log.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct QuorumReplica {
+    /// Its node id.
+    pub id: i32,
+    /// `leader`, `follower` or `observer`.
+    pub role: &'static str,
+    /// Its log end offset.
+    pub log_end: i64,
+    /// The offsets from there to the high watermark.
+    pub lag: i64,
+}
+
+/// A log directory.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Disk {
+    /// The broker's id.
+    pub broker: i32,
+    /// The directory.
+    pub path: String,
+    /// The bytes of its volume.
+    pub total: Option<i64>,
+    /// The bytes that are still usable.
+    pub free: Option<i64>,
+    /// Why it is offline.
+    pub error: Option<String>,
+}
+
+/// A partition whose replicas are being moved.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Reassignment {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The brokers of all its replicas.
+    pub replicas: Vec<i32>,
+    /// The brokers that get one.
+    pub adding: Vec<i32>,
+    /// The brokers that lose one.
+    pub removing: Vec<i32>,
+}
+
+/// A transaction that is open or being completed.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Transaction {
+    /// Its `transactional.id`.
+    pub id: String,
+    /// Its state, such as `Ongoing`.
+    pub state: String,
+    /// The id of its producer.
+    pub producer_id: i64,
+    /// Its `transaction.timeout.ms`.
+    pub timeout_ms: i32,
+    /// The time since it began.
+    pub age_ms: Option<i64>,
+    /// Its partitions, as `TOPIC-INDEX`.
+    pub partitions: Vec<String>,
+}
+
+/// Describes the cluster.
 ///
 /// # Errors
 /// An unreachable cluster.
-pub async fn overview(session: &Session) -> Result<Json> {
+pub async fn overview(session: &Session) -> Result<Overview> {
     let (admin, mut health) = (session.admin().await?, Health::default());
     let troubles = match admin.gather_health(&mut health).await.map_err(Error::from) {
         Ok(()) => Some(health.troubles()),
@@ -20,42 +126,69 @@ pub async fn overview(session: &Session) -> Result<Json> {
     };
     // An error here is also among the troubles.
     let mirrors =
-        if troubles.is_some() { crate::mirrors::list(admin).await.unwrap_or_default() } else { Vec::new() };
+        if troubles.is_some() { mirrors::list(admin).await.unwrap_or_default() } else { Vec::new() };
     let brokers = health.brokers.iter().map(|broker| {
-        let size = health.sizes.iter().filter(|((id, _), _)| *id == broker.id).map(|(_, size)| size).sum::<i64>();
-        json!({
-            "id": broker.id.0, "address": broker.address(), "rack": broker.rack, "size": troubles.is_some().then_some(size),
-            "leaders": health.partitions().filter(|partition| partition.leader == Some(broker.id)).count(),
-            "replicas": health.partitions().filter(|partition| partition.replicas.contains(&broker.id)).count(),
-        })
+        let size =
+            health.sizes.iter().filter(|((id, _), _)| *id == broker.id).map(|(_, size)| size).sum::<i64>();
+        Broker {
+            id: broker.id.0,
+            address: broker.address(),
+            rack: broker.rack.clone(),
+            size: troubles.is_some().then_some(size),
+            leaders: health.partitions().filter(|partition| partition.leader == Some(broker.id)).count(),
+            replicas: health.partitions().filter(|partition| partition.replicas.contains(&broker.id)).count(),
+        }
     });
     let quorum = health.quorum.iter().flat_map(|quorum| {
-        let voters = quorum.voters.iter().map(|one| (one, if one.id == quorum.leader { "leader" } else { "follower" }));
-        voters.chain(quorum.observers.iter().map(|one| (one, "observer"))).map(|(one, role)| {
-            json!({"id": one.id.0, "role": role, "log_end": one.log_end.0, "lag": (quorum.high_watermark.0 - one.log_end.0).max(0)})
+        let voters = quorum
+            .voters
+            .iter()
+            .map(|replica| (replica, if replica.id == quorum.leader { "leader" } else { "follower" }));
+        voters.chain(quorum.observers.iter().map(|replica| (replica, "observer"))).map(|(replica, role)| {
+            QuorumReplica {
+                id: replica.id.0,
+                role,
+                log_end: replica.log_end.0,
+                lag: (quorum.high_watermark.0 - replica.log_end.0).max(0),
+            }
         })
     });
 
-    Ok(json!({
-        "cluster_id": admin.cluster().metadata().cluster_id, "troubles": troubles, "notices": health.notices,
-        "topics": health.topics.iter().filter(|topic| !topic.name.starts_with('_')).count(), "partitions": health.partitions().count(),
-        "internal_partitions": health.topics.iter().filter(|topic| topic.name.starts_with('_')).map(|topic| topic.partitions.len()).sum::<usize>(),
-        "brokers": brokers.collect::<Json>(), "quorum": quorum.collect::<Json>(),
-        "mirrors": mirrors.iter().map(crate::mirrors::Status::summary).collect::<Json>(),
-    }))
+    Ok(Overview {
+        cluster_id: admin.cluster().metadata().cluster_id.clone(),
+        troubles: troubles.clone(),
+        notices: health.notices.clone(),
+        topics: health.topics.iter().filter(|topic| !topic.name.starts_with('_')).count(),
+        partitions: health.partitions().count(),
+        internal_partitions: health
+            .topics
+            .iter()
+            .filter(|topic| topic.name.starts_with('_'))
+            .map(|topic| topic.partitions.len())
+            .sum::<usize>(),
+        brokers: brokers.collect(),
+        quorum: quorum.collect(),
+        mirrors: mirrors.iter().map(mirrors::Status::summary).collect(),
+    })
 }
 
 /// Lists the log directories of all brokers with the size of their volumes.
 ///
 /// # Errors
 /// The principal may not describe the cluster.
-pub async fn disks(session: &Session) -> Result<Vec<Json>> {
+pub async fn disks(session: &Session) -> Result<Vec<Disk>> {
     let (admin, mut rows) = (session.admin().await?, Vec::new());
     for broker in admin.describe_cluster().await?.brokers {
         for volume in admin.describe_volumes(broker.id).await? {
             let error =
                 (!volume.error.is_none()).then(|| client::Error::refused(volume.error, None).to_string());
-            rows.push(json!({"broker": broker.id.0, "path": volume.path, "total": volume.total_bytes, "free": volume.usable_bytes, "error": error}));
+            rows.push(Disk {
+                broker: broker.id.0,
+                path: volume.path,
+                total: volume.total_bytes,
+                free: volume.usable_bytes,
+                error,
+            });
         }
     }
     Ok(rows)
@@ -65,10 +198,16 @@ pub async fn disks(session: &Session) -> Result<Vec<Json>> {
 ///
 /// # Errors
 /// The principal may not describe the cluster.
-pub async fn moves(session: &Session) -> Result<Vec<Json>> {
-    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Json>();
-    let rows = session.admin().await?.list_reassignments().await?.into_iter().map(|(partition, one)| {
-        json!({"topic": &*partition.topic, "partition": partition.partition.0, "replicas": ids(&one.replicas), "adding": ids(&one.adding), "removing": ids(&one.removing)})
+pub async fn moves(session: &Session) -> Result<Vec<Reassignment>> {
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+    let rows = session.admin().await?.list_reassignments().await?.into_iter().map(|(partition, moving)| {
+        Reassignment {
+            topic: partition.topic.to_string(),
+            partition: partition.partition.0,
+            replicas: ids(&moving.replicas),
+            adding: ids(&moving.adding),
+            removing: ids(&moving.removing),
+        }
     });
     Ok(rows.collect())
 }
@@ -96,17 +235,20 @@ pub async fn move_partition(
 ///
 /// # Errors
 /// An unreachable cluster.
-pub async fn open_transactions(session: &Session) -> Result<Vec<Json>> {
+pub async fn open_transactions(session: &Session) -> Result<Vec<Transaction>> {
     let (admin, mut rows) = (session.admin().await?, Vec::new());
     let mut listings = admin.list_transactions(None, None).await?;
-    listings.retain(|one| one.state == "Ongoing" || one.state.starts_with("Prepare"));
+    listings.retain(|listing| listing.state == "Ongoing" || listing.state.starts_with("Prepare"));
     for listing in listings {
         let found = admin.describe_transaction(&listing.transactional_id).await?;
-        rows.push(json!({
-            "id": listing.transactional_id, "state": found.state, "producer_id": found.producer_id.0, "timeout_ms": found.timeout_ms,
-            "age_ms": found.started_at_ms.map(|started| (time::now_ms() - started).max(0)),
-            "partitions": found.partitions.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        }));
+        rows.push(Transaction {
+            id: listing.transactional_id,
+            state: found.state,
+            producer_id: found.producer_id.0,
+            timeout_ms: found.timeout_ms,
+            age_ms: found.started_at_ms.map(|started| (time::now_ms() - started).max(0)),
+            partitions: found.partitions.iter().map(ToString::to_string).collect(),
+        });
     }
     Ok(rows)
 }

@@ -8,7 +8,7 @@ use client::{OffsetSpec, TopicPartition};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 pub(crate) use session::configs::value;
 
 use crate::snapshot::{self, Topics};
@@ -16,6 +16,55 @@ use crate::{Error, Result, Session, time};
 
 /// New values. A config without one returns to its default.
 pub type Changes = BTreeMap<String, Option<String>>;
+
+/// A config of a topic or broker.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ConfigRow {
+    /// Its name.
+    pub name: String,
+    /// `None` if it is unset or secret.
+    pub value: Option<String>,
+    /// Where the value is set.
+    pub source: Source,
+    /// Whether it cannot be changed while the broker runs.
+    pub read_only: bool,
+    /// Whether it is secret.
+    pub sensitive: bool,
+    /// The value with a unit, such as `7 days`.
+    pub meaning: Option<String>,
+    /// What it does.
+    pub documentation: Option<&'static str>,
+}
+
+/// Where a config's value is set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Source {
+    /// On the topic.
+    Topic,
+    /// On the broker. For a topic, this includes the broker's file and the cluster's default.
+    Broker,
+    /// As the default of all brokers.
+    Cluster,
+    /// In the broker's properties file.
+    File,
+    /// Nowhere.
+    Default,
+}
+
+/// What a change of configs would do.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Effect {
+    /// The topic or broker.
+    pub name: String,
+    /// The changes in words.
+    pub changes: String,
+    /// A sentence about the records that the cluster would delete.
+    pub deletes: Option<String>,
+}
 
 /// Each size with its spellings, the displayed one first.
 type Units = [(i64, &'static [&'static str])];
@@ -108,7 +157,7 @@ fn with_unit(name: &str, text: &str) -> Option<String> {
 ///
 /// # Errors
 /// It does not exist, or the principal may not describe its configuration.
-pub async fn list(session: &Session, kind: ResourceType, name: &str) -> Result<Vec<Json>> {
+pub async fn list(session: &Session, kind: ResourceType, name: &str) -> Result<Vec<ConfigRow>> {
     let mut entries = session.admin().await?.describe_config(kind, name, false).await?;
     let is_topic = kind == ResourceType::Topic;
     let own = if is_topic { ConfigSource::DynamicTopic } else { ConfigSource::DynamicBroker };
@@ -123,17 +172,23 @@ pub async fn list(session: &Session, kind: ResourceType, name: &str) -> Result<V
     });
     let row = |entry: ConfigEntry| {
         let source = match entry.source {
-            ConfigSource::DynamicTopic => "topic",
-            ConfigSource::Default => "default",
-            ConfigSource::StaticBroker if !is_topic => "file",
-            ConfigSource::DynamicDefaultBroker if !is_topic => "cluster",
-            _ => "broker",
+            ConfigSource::DynamicTopic => Source::Topic,
+            ConfigSource::Default => Source::Default,
+            ConfigSource::StaticBroker if !is_topic => Source::File,
+            ConfigSource::DynamicDefaultBroker if !is_topic => Source::Cluster,
+            _ => Source::Broker,
         };
         let definition = if is_topic { TOPIC.get(&entry.name) } else { BROKER.get(&entry.name) };
-        json!({
-            "name": entry.name, "value": entry.value, "source": source, "read_only": entry.read_only, "sensitive": entry.sensitive,
-            "meaning": entry.value.as_deref().and_then(|text| with_unit(&entry.name, text)), "documentation": definition.map(|one| one.doc),
-        })
+        let meaning = entry.value.as_deref().and_then(|text| with_unit(&entry.name, text));
+        ConfigRow {
+            name: entry.name,
+            value: entry.value,
+            source,
+            read_only: entry.read_only,
+            sensitive: entry.sensitive,
+            meaning,
+            documentation: definition.map(|definition| definition.doc),
+        }
     };
     Ok(entries.into_iter().map(row).collect())
 }
@@ -189,7 +244,7 @@ pub async fn validate(session: &Session, topic: &str, changes: &Changes) -> Resu
 ///
 /// # Errors
 /// An unknown unit, topic or broker.
-pub async fn effect(session: &Session, kind: ResourceType, name: &str, changes: &Changes) -> Result<Json> {
+pub async fn effect(session: &Session, kind: ResourceType, name: &str, changes: &Changes) -> Result<Effect> {
     let before = session.admin().await?.describe_config(kind, name, true).await?;
     let (mut after, mut sentences) = (before.clone(), Vec::new());
     for (config, text) in changes {
@@ -220,7 +275,7 @@ pub async fn effect(session: &Session, kind: ResourceType, name: &str, changes: 
                     .to_owned()
             }),
     };
-    Ok(json!({"name": name, "changes": sentences.join(", "), "deletes": deletes}))
+    Ok(Effect { name: name.to_owned(), changes: sentences.join(", "), deletes })
 }
 
 /// The value of a topic's config without the topic's own setting.

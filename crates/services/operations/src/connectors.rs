@@ -3,6 +3,7 @@
 mod secrets;
 
 pub use secrets::hide_secrets;
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 use service::http::Method;
 
@@ -10,11 +11,49 @@ use crate::Service::Connect;
 use crate::rest::{items, segment};
 use crate::{Error, ErrorKind, Result, Session};
 
+/// A connector as a whole. The JSON values are those that the worker sent, or null.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Its name.
+    pub name: String,
+    /// `source` or `sink`.
+    #[serde(rename = "type")]
+    pub kind: Json,
+    /// Its `connector.class`.
+    pub class: Json,
+    /// Its state, or that of a task that is down.
+    pub state: Json,
+    /// The number of its tasks.
+    pub tasks: usize,
+    /// The number of those that run.
+    pub running_tasks: usize,
+    /// Why it or a task is down.
+    pub error: Option<String>,
+    /// The principal that owns it.
+    pub owner: Json,
+}
+
+/// The result of [`describe`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Description {
+    /// The connector.
+    #[serde(flatten)]
+    pub summary: Summary,
+    /// Its configuration, with its secrets.
+    pub config: Json,
+    /// The worker's status of each task.
+    pub task_details: Vec<Json>,
+    /// The topics that it has used.
+    pub topics: Vec<Json>,
+}
+
 /// Lists the connectors. One with a failed task has the state `FAILED`, and one with a task that its owner may not run `PAUSED`.
 ///
 /// # Errors
 /// An unavailable worker.
-pub async fn list(session: &Session) -> Result<Vec<Json>> {
+pub async fn list(session: &Session) -> Result<Vec<Summary>> {
     let all = session.get(Connect, "/connectors?expand=status&expand=info&expand=owner").await?;
     let mut rows: Vec<_> = all
         .as_object()
@@ -22,20 +61,25 @@ pub async fn list(session: &Session) -> Result<Vec<Json>> {
         .flatten()
         .map(|(name, one)| summary(name, &one["status"], &one["info"]["config"], &one["owner"]))
         .collect();
-    rows.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+    rows.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(rows)
 }
 
-fn summary(name: &str, status: &Json, config: &Json, owner: &Json) -> Json {
+fn summary(name: &str, status: &Json, config: &Json, owner: &Json) -> Summary {
     let tasks = items(&status["tasks"]);
     let is_down =
         |one: &&Json| one["state"] == "FAILED" || (one["state"] == "PAUSED" && one["trace"].is_string());
     let failed = [&status["connector"]].into_iter().chain(tasks).find(is_down);
-    json!({
-        "name": name, "type": status["type"], "class": config["connector.class"], "state": failed.unwrap_or(&status["connector"])["state"],
-        "tasks": tasks.len(), "running_tasks": tasks.iter().filter(|task| task["state"] == "RUNNING").count(),
-        "error": failed.and_then(|one| one["trace"].as_str()).map(without_class), "owner": owner,
-    })
+    Summary {
+        name: name.to_owned(),
+        kind: status["type"].clone(),
+        class: config["connector.class"].clone(),
+        state: failed.unwrap_or(&status["connector"])["state"].clone(),
+        tasks: tasks.len(),
+        running_tasks: tasks.iter().filter(|task| task["state"] == "RUNNING").count(),
+        error: failed.and_then(|one| one["trace"].as_str()).map(without_class).map(str::to_owned),
+        owner: owner.clone(),
+    }
 }
 
 /// Removes the name of Connect's exception, which would fill a table's cell.
@@ -51,7 +95,7 @@ fn without_class(trace: &str) -> &str {
 ///
 /// # Errors
 /// An unknown connector, or an unavailable worker.
-pub async fn describe(session: &Session, name: &str) -> Result<Json> {
+pub async fn describe(session: &Session, name: &str) -> Result<Description> {
     let path = format!("/connectors/{}", segment(name)?);
     let config = session.get(Connect, &format!("{path}/config")).await?;
     let status = match session.get(Connect, &format!("{path}/status")).await {
@@ -61,10 +105,12 @@ pub async fn describe(session: &Session, name: &str) -> Result<Json> {
     };
     // Apache Kafka's workers have no owners.
     let owner = session.get(Connect, &format!("{path}/owner")).await.unwrap_or_default();
-    let mut found = summary(name, &status, &config, &owner["owner"]);
-    (found["config"], found["task_details"], found["topics"]) =
-        (config, items(&status["tasks"]).into(), topics(session, name).await.unwrap_or_default().into());
-    Ok(found)
+    Ok(Description {
+        summary: summary(name, &status, &config, &owner["owner"]),
+        config,
+        task_details: items(&status["tasks"]).to_vec(),
+        topics: topics(session, name).await.unwrap_or_default(),
+    })
 }
 
 /// Lists a connector's offsets, each with its `partition`.

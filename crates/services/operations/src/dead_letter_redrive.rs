@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use client::admin::ResourceType;
 use client::{Admin, ConsumerRecord, LeaderEpoch, OffsetAndMetadata, OffsetSpec, Record, TopicPartition};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 
 use crate::records::{Format, Query, Scan, Span, Writer};
 use crate::snapshot::{self, Topic};
@@ -28,6 +28,46 @@ type Origin = (TopicPartition, i64);
 
 /// The position after the last dead letter that a run has seen in each partition.
 type Progress = BTreeMap<TopicPartition, OffsetAndMetadata>;
+
+/// The result of [`redrive`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// The share group.
+    pub group: String,
+    /// The topic that was read.
+    pub dead_letter_topic: String,
+    /// Whether nothing was written.
+    pub dry_run: bool,
+    /// The number of redriven records.
+    pub records: u64,
+    /// Their number in each topic.
+    pub topics: Vec<TopicCount>,
+    /// The dead letters that can never be redriven.
+    pub failed: Vec<FailedLetter>,
+}
+
+/// The records that go back to one topic.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct TopicCount {
+    /// The topic's name.
+    pub topic: String,
+    /// Their number.
+    pub records: u64,
+}
+
+/// A dead letter that cannot be redriven.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct FailedLetter {
+    /// Its partition in the dead-letter topic.
+    pub partition: i32,
+    /// Its offset there.
+    pub offset: i64,
+    /// A sentence that says why.
+    pub reason: String,
+}
 
 /// The consumer group whose offsets in the dead-letter topic record how far `group` has been redriven.
 pub fn progress_group(group: &str) -> String {
@@ -54,7 +94,7 @@ pub async fn dead_letter_topic(session: &Session, group: &str) -> Result<String>
 ///
 /// # Errors
 /// An error of reading or writing. The next run continues after the last stored progress.
-pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool) -> Result<Json> {
+pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool) -> Result<Report> {
     let (admin, progress) = (session.admin().await?, progress_group(group));
     let mut offsets = stored_progress(admin, &progress, topic).await?;
     let partitions = snapshot::layout_of(admin, topic).await?.partitions.into_keys();
@@ -103,12 +143,18 @@ pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool)
     if !dry_run && !offsets.is_empty() {
         store_progress(admin, &progress, &offsets).await?;
     }
-    let topics: Vec<_> =
-        counts.iter().map(|(topic, records)| json!({"topic": topic, "records": records})).collect();
-    Ok(json!({
-        "group": group, "dead_letter_topic": topic, "dry_run": dry_run,
-        "records": counts.values().sum::<u64>(), "topics": topics, "failed": run.failed,
-    }))
+    let topics: Vec<_> = counts
+        .iter()
+        .map(|(topic, records)| TopicCount { topic: topic.clone(), records: *records })
+        .collect();
+    Ok(Report {
+        group: group.to_owned(),
+        dead_letter_topic: topic.to_owned(),
+        dry_run,
+        records: counts.values().sum::<u64>(),
+        topics,
+        failed: run.failed,
+    })
 }
 
 /// Offsets that an operator has set have no leader epoch.
@@ -151,7 +197,7 @@ struct Run<'a> {
     /// A leader that fails over may write a dead letter twice. The topic id and the leader epoch tell apart the records of one
     /// origin.
     seen: HashSet<(Origin, [Option<String>; 2])>,
-    failed: Vec<Json>,
+    failed: Vec<FailedLetter>,
 }
 
 impl Run<'_> {
@@ -166,9 +212,11 @@ impl Run<'_> {
                     "From here, {} records were deleted before they were redriven.",
                     start.0 - next.offset.0
                 );
-                self.failed.push(
-                    json!({"partition": partition.partition.0, "offset": next.offset.0, "reason": reason}),
-                );
+                self.failed.push(FailedLetter {
+                    partition: partition.partition.0,
+                    offset: next.offset.0,
+                    reason,
+                });
                 next.offset = start;
             }
         }
@@ -235,8 +283,7 @@ impl Run<'_> {
     }
 
     fn fail(&mut self, letter: &ConsumerRecord, reason: String) {
-        self.failed
-            .push(json!({"partition": letter.partition.0, "offset": letter.offset.0, "reason": reason}));
+        self.failed.push(FailedLetter { partition: letter.partition.0, offset: letter.offset.0, reason });
     }
 }
 

@@ -6,16 +6,112 @@ use std::sync::Arc;
 
 use client::admin::{GroupState, GroupType, MemberDescription};
 use client::{Admin, Offset, OffsetSpec, TopicPartition};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 
 use crate::snapshot::{self, Backlog, Group, Topics};
 use crate::{Error, ErrorKind, Result, Session, records, time};
+
+/// A group as a whole. Its figures are `None` if it reads no topic.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Its id.
+    pub name: String,
+    /// Its type, such as `classic` or `share`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// Its protocol type, such as `consumer` or `connect`.
+    pub protocol: String,
+    /// Its state, such as `Stable`.
+    pub state: String,
+    /// The number of members, if they can be described.
+    pub members: Option<usize>,
+    /// The topics that it reads.
+    pub topics: Vec<String>,
+    /// The offsets after its commits.
+    pub lag: Option<i64>,
+    /// The upper bound of the lag, if that is known.
+    pub lag_at_most: Option<i64>,
+    /// The offsets after its commits that have been deleted.
+    pub deleted_unread: Option<i64>,
+    /// Why `lag` is not the whole truth.
+    pub warnings: Vec<String>,
+}
+
+/// The result of [`describe`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Description {
+    /// The group.
+    #[serde(flatten)]
+    pub summary: Summary,
+    /// The highest `lag_ms` of its partitions.
+    pub lag_ms: Option<i64>,
+    /// The partitions in which it has an offset or a member.
+    pub offsets: Vec<OffsetRow>,
+    /// Its members.
+    pub member_details: Vec<Member>,
+}
+
+/// A group's position in a partition.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct OffsetRow {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The committed offset.
+    pub offset: Option<i64>,
+    /// The log start offset.
+    pub start: Option<i64>,
+    /// The high watermark.
+    pub end: Option<i64>,
+    /// The offsets after the commit.
+    pub lag: Option<i64>,
+    /// The age of the first record after the commit.
+    pub lag_ms: Option<i64>,
+    /// The client to which it is assigned.
+    pub client_id: Option<String>,
+}
+
+/// A member of a group.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Member {
+    /// Its member id.
+    pub id: String,
+    /// Its `group.instance.id`.
+    pub instance_id: Option<String>,
+    /// Its `client.id`.
+    pub client_id: String,
+    /// The address from which it connects.
+    pub host: String,
+    /// Its partitions, as `TOPIC-INDEX`.
+    pub assignment: Vec<String>,
+}
+
+/// The planned change of one committed offset.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct OffsetReset {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The committed offset.
+    pub offset: Option<i64>,
+    /// The offset to commit.
+    pub new_offset: i64,
+    /// The lag afterwards.
+    pub new_lag: i64,
+}
 
 /// Lists the groups.
 ///
 /// # Errors
 /// An unreachable cluster.
-pub async fn list(session: &Session) -> Result<Vec<Json>> {
+pub async fn list(session: &Session) -> Result<Vec<Summary>> {
     let admin = session.admin().await?;
     let mut groups = snapshot::groups(admin, None).await?;
     let members = add_members(admin, &mut groups).await;
@@ -50,21 +146,21 @@ pub(crate) fn is_empty(group: &Group) -> bool {
     group.listing.state == Some(GroupState::Empty)
 }
 
-fn summary(group: &Group, members: Option<&Vec<MemberDescription>>, topics: &Topics) -> Json {
+fn summary(group: &Group, members: Option<&Vec<MemberDescription>>, topics: &Topics) -> Summary {
     let (listing, lags) = (&group.listing, group.backlogs(topics));
     let total = (!lags.is_empty()).then(|| lags.values().copied().sum::<Backlog>());
-    json!({
-        "name": listing.group_id,
-        "type": listing.group_type.unwrap_or(GroupType::Classic).to_string().to_lowercase(),
-        "protocol": listing.protocol_type,
-        "state": listing.state.unwrap_or(GroupState::Unknown).to_string(),
-        "members": members.map(Vec::len),
-        "topics": lags.keys().map(|name| &**name).collect::<Vec<_>>(),
-        "lag": total.map(|total| total.lag),
-        "lag_at_most": total.and_then(|total| total.at_most()),
-        "deleted_unread": total.map(|total| total.deleted),
-        "warnings": total.unwrap_or_default().warnings(),
-    })
+    Summary {
+        name: listing.group_id.clone(),
+        kind: listing.group_type.unwrap_or(GroupType::Classic).to_string().to_lowercase(),
+        protocol: listing.protocol_type.clone(),
+        state: listing.state.unwrap_or(GroupState::Unknown).to_string(),
+        members: members.map(Vec::len),
+        topics: lags.keys().map(ToString::to_string).collect(),
+        lag: total.map(|total| total.lag),
+        lag_at_most: total.and_then(|total| total.at_most()),
+        deleted_unread: total.map(|total| total.deleted),
+        warnings: total.unwrap_or_default().warnings(),
+    }
 }
 
 async fn members(admin: &Admin, groups: &[Group]) -> HashMap<String, Vec<MemberDescription>> {
@@ -94,7 +190,7 @@ pub(crate) async fn topics_of(admin: &Admin, partitions: Vec<&TopicPartition>) -
 ///
 /// # Errors
 /// The group does not exist, or the principal may not describe it.
-pub async fn describe(session: &Session, name: &str) -> Result<Json> {
+pub async fn describe(session: &Session, name: &str) -> Result<Description> {
     let admin = session.admin().await?;
     let mut groups = snapshot::groups(admin, Some(name)).await?;
     let members = add_members(admin, &mut groups).await.remove(name);
@@ -121,30 +217,40 @@ pub async fn describe(session: &Session, name: &str) -> Result<Json> {
         Some(None) => Some(0),
         None => group.lag(&topics, partition).filter(|lag| *lag == 0),
     };
-    let mut found = summary(group, members.as_ref(), &topics);
+    let mut summary = summary(group, members.as_ref(), &topics);
     let caught_up = unread.iter().filter(|(_, next)| next.is_none());
     let markers: i64 = caught_up.filter_map(|(partition, _)| group.lag(&topics, partition)).sum();
-    if let Some(warnings) = found["warnings"].as_array_mut().filter(|_| markers > 0) {
-        warnings.push(
-            format!("Offsets in the lag that hold no record, such as transaction markers: {markers}.").into(),
-        );
+    if markers > 0 {
+        summary
+            .warnings
+            .push(format!("Offsets in the lag that hold no record, such as transaction markers: {markers}."));
     }
-    found["lag_ms"] = partitions.iter().filter_map(|partition| lag_ms(partition)).max().into();
-    let offsets = partitions.iter().map(|partition| {
-        json!({
-            "topic": &*partition.topic, "partition": partition.partition.0, "offset": group.offsets.get(partition),
-            "start": snapshot::find(&topics, partition).and_then(|found| found.start),
-            "end": snapshot::find(&topics, partition).and_then(|found| found.end), "lag": group.lag(&topics, partition),
-            "lag_ms": lag_ms(partition), "client_id": owners.get(partition).map(|member| &member.client_id),
-        })
+    let offsets = partitions.iter().map(|partition| OffsetRow {
+        topic: partition.topic.to_string(),
+        partition: partition.partition.0,
+        offset: group.offsets.get(partition).copied(),
+        start: snapshot::find(&topics, partition).and_then(|found| found.start),
+        end: snapshot::find(&topics, partition).and_then(|found| found.end),
+        lag: group.lag(&topics, partition),
+        lag_ms: lag_ms(partition),
+        client_id: owners.get(partition).map(|member| member.client_id.clone()),
     });
-    found["offsets"] = offsets.collect();
     let details = members.iter().flatten().map(|member| {
         let assignment: Vec<_> = member.assignment.iter().map(ToString::to_string).collect();
-        json!({"id": member.member_id, "instance_id": member.group_instance_id, "client_id": member.client_id, "host": member.host, "assignment": assignment})
+        Member {
+            id: member.member_id.clone(),
+            instance_id: member.group_instance_id.clone(),
+            client_id: member.client_id.clone(),
+            host: member.host.clone(),
+            assignment,
+        }
     });
-    found["member_details"] = details.collect();
-    Ok(found)
+    Ok(Description {
+        summary,
+        lag_ms: partitions.iter().filter_map(|partition| lag_ms(partition)).max(),
+        offsets: offsets.collect(),
+        member_details: details.collect(),
+    })
 }
 
 /// Deletes a group that has no members, with its offsets.
@@ -199,7 +305,12 @@ impl FromStr for Position {
 ///
 /// # Errors
 /// A group that has members, an unknown topic or partition, or a partition without a leader.
-pub async fn plan_reset(session: &Session, name: &str, scope: &[String], to: Position) -> Result<Vec<Json>> {
+pub async fn plan_reset(
+    session: &Session,
+    name: &str,
+    scope: &[String],
+    to: Position,
+) -> Result<Vec<OffsetReset>> {
     let admin = session.admin().await?;
     let group = snapshot::groups(admin, Some(name)).await?.pop();
     if let Some(state) = group
@@ -248,44 +359,46 @@ pub async fn plan_reset(session: &Session, name: &str, scope: &[String], to: Pos
     };
     let plan = partitions.iter().map(|partition| {
         let bounds = snapshot::find(&topics, partition).and_then(|found| found.start.zip(found.end));
-        let (start, end) = bounds.ok_or_else(|| Error::new(ErrorKind::Unavailable, format!("Partition {partition} has no leader.")))?;
+        let (start, end) = bounds.ok_or_else(|| {
+            Error::new(ErrorKind::Unavailable, format!("Partition {partition} has no leader."))
+        })?;
         let offset = current.get(partition);
         let new = match to {
             Position::Earliest => start,
             Position::Latest => end,
             Position::Offset(offset) => offset,
-            Position::Shift(count) => offset.ok_or_else(|| Error::invalid(format!("The group has no offset in {partition} to shift.")))?.saturating_add(count),
-            Position::Time(_) => at_time.remove(partition).transpose()?.map(|listed| listed.offset.0).filter(|offset| *offset >= 0).unwrap_or(end),
+            Position::Shift(count) => offset
+                .ok_or_else(|| Error::invalid(format!("The group has no offset in {partition} to shift.")))?
+                .saturating_add(count),
+            Position::Time(_) => at_time
+                .remove(partition)
+                .transpose()?
+                .map(|listed| listed.offset.0)
+                .filter(|offset| *offset >= 0)
+                .unwrap_or(end),
         };
         let new = new.min(end).max(start);
-        Ok(json!({"topic": &*partition.topic, "partition": partition.partition.0, "offset": offset, "new_offset": new, "new_lag": end - new}))
+        Ok(OffsetReset {
+            topic: partition.topic.to_string(),
+            partition: partition.partition.0,
+            offset: offset.copied(),
+            new_offset: new,
+            new_lag: end - new,
+        })
     });
     plan.collect()
 }
 
-/// Commits exactly the offsets of a plan from [`plan_reset`]. Its numbers may be strings.
+/// Commits exactly these offsets, which [`plan_reset`] has computed.
 ///
 /// # Errors
-/// An invalid plan, or the cluster's reason to refuse it.
-pub async fn reset(session: &Session, name: &str, plan: &[Json]) -> Result<()> {
-    let number =
-        |value: &Json| value.as_i64().or_else(|| value.as_str()?.parse().ok()).filter(|number| *number >= 0);
-    let entry = |row: &Json| {
-        Some((
-            TopicPartition::new(row["topic"].as_str()?, number(&row["partition"])?.try_into().ok()?),
-            Offset(number(&row["new_offset"])?),
-        ))
-    };
-    let offsets = plan
-        .iter()
-        .map(entry)
-        .collect::<Option<_>>()
-        .ok_or_else(|| Error::invalid("The plan is invalid."))?;
+/// The cluster's reason to refuse it.
+pub async fn reset(session: &Session, name: &str, offsets: &BTreeMap<TopicPartition, Offset>) -> Result<()> {
     let admin = session.admin().await?;
     let results =
         match snapshot::groups(admin, Some(name)).await?.pop().and_then(|group| group.listing.group_type) {
-            Some(GroupType::Share) => admin.alter_share_group_offsets(name, &offsets).await?,
-            _ => admin.alter_consumer_group_offsets(name, &offsets).await?,
+            Some(GroupType::Share) => admin.alter_share_group_offsets(name, offsets).await?,
+            _ => admin.alter_consumer_group_offsets(name, offsets).await?,
         };
     results
         .into_iter()

@@ -1,6 +1,7 @@
 //! The operations behind the web console, the command line and the REST proxy, each implemented once.
 //!
-//! Results are JSON values: they are what `--output json` prints and what the console's pages receive.
+//! A result's JSON is what `--output json` prints and what the console's pages receive, so the names and the order of its
+//! fields must stay. What only passes through from another service is a JSON value.
 //!
 //! Invariant: an operation uses only the [`Session`] that it is given, so the cluster's ACLs for that session's principal apply to it.
 

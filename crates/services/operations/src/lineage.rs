@@ -2,26 +2,72 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use crate::rest::items;
 use crate::snapshot::{self, Backlog, Group};
 use crate::{Result, Service, Session, connectors, queries};
 
+/// The result of [`graph`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Lineage {
+    /// The nodes, in the order of their ids.
+    pub nodes: Vec<Node>,
+    /// The flows of records between them.
+    pub edges: Vec<Edge>,
+    /// The number of topics that have no edge, and so no node.
+    pub unconnected_topics: usize,
+    /// What is not shown, and the queries that have left out records.
+    pub problems: Vec<String>,
+}
+
+/// Something that reads, holds or writes records.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Node {
+    /// `KIND:NAME`.
+    pub id: String,
+    /// `connector`, `topic`, `query` or `group`.
+    pub kind: &'static str,
+    /// Its name.
+    pub name: String,
+    /// The state that its service reports, or null.
+    pub state: Json,
+}
+
+/// A flow of records into or out of a topic.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Edge {
+    /// The id of the node that they leave.
+    pub from: String,
+    /// The id of the node that they reach.
+    pub to: String,
+    /// The lag of the reader.
+    pub lag: Option<i64>,
+    /// Its upper bound.
+    pub lag_at_most: Option<i64>,
+}
+
 #[derive(Default)]
 struct Graph {
     /// By id, which is `KIND:NAME`.
-    nodes: BTreeMap<String, Json>,
+    nodes: BTreeMap<String, Node>,
     /// With the lag of the reader.
     edges: BTreeMap<(String, String), Option<Backlog>>,
 }
 
 impl Graph {
-    fn add(&mut self, kind: &str, name: &str, state: &Json) -> String {
+    fn add(&mut self, kind: &'static str, name: &str, state: &Json) -> String {
         let id = format!("{kind}:{name}");
-        self.nodes
-            .entry(id.clone())
-            .or_insert_with(|| json!({"id": id, "kind": kind, "name": name, "state": state}));
+        self.nodes.entry(id.clone()).or_insert_with(|| Node {
+            id: id.clone(),
+            kind,
+            name: name.to_owned(),
+            state: state.clone(),
+        });
         id
     }
 
@@ -44,12 +90,12 @@ impl Graph {
 
     async fn add_connectors(&mut self, session: &Session) -> Result<()> {
         for connector in connectors::list(session).await? {
-            let name = connector["name"].as_str().unwrap_or_default();
-            let id = self.add("connector", name, &connector["state"]);
+            let name = &connector.name;
+            let id = self.add("connector", name, &connector.state);
             for topic in
                 connectors::topics(session, name).await.unwrap_or_default().iter().filter_map(Json::as_str)
             {
-                self.connect(&id, topic, connector["type"] == "source", None);
+                self.connect(&id, topic, connector.kind == "source", None);
             }
         }
         Ok(())
@@ -88,7 +134,7 @@ impl Graph {
 ///
 /// # Errors
 /// An unreachable cluster.
-pub async fn graph(session: &Session) -> Result<Json> {
+pub async fn graph(session: &Session) -> Result<Lineage> {
     let (topics, groups) = snapshot::take(session.admin().await?).await?;
     let (mut graph, mut problems) = (Graph::default(), Vec::new());
     for (name, _) in topics.iter().filter(|(_, topic)| !topic.is_internal) {
@@ -118,10 +164,19 @@ pub async fn graph(session: &Session) -> Result<Json> {
     let connected: BTreeSet<&String> = graph.edges.keys().flat_map(|(from, to)| [from, to]).collect();
     let is_shown =
         |id: &String| connected.contains(id) || !id.starts_with("topic:") && !id.starts_with("group:");
-    Ok(json!({
-        "nodes": graph.nodes.iter().filter(|(id, _)| is_shown(id)).map(|(_, node)| node.clone()).collect::<Json>(),
-        "edges": graph.edges.iter().map(|((from, to), lag)| json!({"from": from, "to": to, "lag": lag.map(|own| own.lag), "lag_at_most": lag.and_then(|own| own.at_most())})).collect::<Json>(),
-        "unconnected_topics": graph.nodes.keys().filter(|id| id.starts_with("topic:") && !is_shown(id)).count(),
-        "problems": problems,
-    }))
+    Ok(Lineage {
+        nodes: graph.nodes.iter().filter(|(id, _)| is_shown(id)).map(|(_, node)| node.clone()).collect(),
+        edges: graph
+            .edges
+            .iter()
+            .map(|((from, to), lag)| Edge {
+                from: from.clone(),
+                to: to.clone(),
+                lag: lag.map(|backlog| backlog.lag),
+                lag_at_most: lag.and_then(|backlog| backlog.at_most()),
+            })
+            .collect(),
+        unconnected_topics: graph.nodes.keys().filter(|id| id.starts_with("topic:") && !is_shown(id)).count(),
+        problems,
+    })
 }

@@ -1,5 +1,6 @@
 //! Cluster mirrors. The brokers do the work; each operation sends commands, and waits until the reports show the effect.
 
+mod report;
 mod reverse;
 mod status;
 
@@ -16,7 +17,8 @@ use mirror_api::{
 };
 
 use crate::{Error, ErrorKind, Result};
-pub use reverse::Reversal;
+pub use report::{Description, Lag, Loss, PartitionRow, Summary, TopicRow};
+pub use reverse::{Divergence, Reversal};
 pub use status::{Status, list};
 
 /// The partitions of the topics in one request, for which the controller writes one batch.

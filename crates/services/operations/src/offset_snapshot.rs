@@ -8,6 +8,7 @@ use base::ids::NodeId;
 use client::admin::{GroupListing, GroupType};
 use client::{Admin, OffsetSpec, TopicPartition};
 use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use serde::Serialize;
 
 use crate::{Error, ErrorKind, Result};
 
@@ -24,7 +25,7 @@ pub struct Topic {
 }
 
 /// A partition. What is unknown, because it has no leader or was not requested, is `None`.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Partition {
     /// The leader's id.

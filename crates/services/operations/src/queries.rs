@@ -83,12 +83,10 @@ pub(crate) async fn persistent(session: &Session) -> Result<Vec<Json>> {
 pub async fn list(session: &Session) -> Result<Vec<Json>> {
     let (mut rows, groups) = tokio::try_join!(persistent(session), crate::groups::list(session))?;
     for row in &mut rows {
-        if let Some(group) = groups
-            .iter()
-            .find(|group| group["name"].as_str().and_then(query_of_group) == row["name"].as_str())
-        {
-            [row["group"], row["lag"], row["lag_at_most"]] =
-                ["name", "lag", "lag_at_most"].map(|field| group[field].clone());
+        if let Some(group) = groups.iter().find(|group| query_of_group(&group.name) == row["name"].as_str()) {
+            row["group"] = json!(group.name);
+            row["lag"] = json!(group.lag);
+            row["lag_at_most"] = json!(group.lag_at_most);
         }
     }
     Ok(rows)

@@ -24,6 +24,7 @@ mod sample;
 mod scan;
 mod search;
 mod text_search;
+mod view;
 mod watch;
 #[cfg(not(feature = "services"))]
 mod without_services;
@@ -34,15 +35,16 @@ use std::time::{Duration, Instant};
 
 use client::TopicPartition;
 pub use decode::{Decoded, Decoder};
-pub use destination::{Destination, Timestamps, WriteOptions};
+pub use destination::{Destination, Preview, Timestamps, WriteOptions};
 pub use encode::{Choice, ProtoFile};
 pub use format::Format;
 pub use frame::Parts;
 pub use partitioning::Partitioner;
-pub use replay::Replay;
-pub use scan::{Query, Scan, Start};
+pub use replay::{Replay, ReplayPlan, Replayed};
+pub use scan::{Query, Scan, ScanProgress, Start};
 pub use session::reader::Span;
 use session::reader::{self, Reader};
+pub use view::{HeaderView, Origin, PartView, RecordSummary, RecordView};
 #[cfg(not(feature = "services"))]
 use without_services::{filter, portable_schemas, registry};
 pub use write::Writer;

@@ -6,12 +6,108 @@ use std::time::Duration;
 
 use client::admin::{NewTopic, ResourceType, TopicName};
 use client::{Offset, TopicPartition};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 
-use crate::snapshot::{self, Backlog, Topic, Topics};
+use crate::configs::ConfigRow;
+use crate::snapshot::{self, Backlog, Partition, Topic, Topics};
 use crate::{Error, ErrorKind, Result, Session, configs, groups, records};
 
 const NEEDS_DELETE_POLICY: &str = "Only a topic whose cleanup.policy includes delete can be emptied";
+
+/// A topic as a whole. A sum is `None` if it is unknown for some partition.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Its name.
+    pub name: String,
+    /// Whether Kafka or a service keeps its state in it.
+    pub internal: bool,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The most replicas that a partition has.
+    pub replication_factor: Option<usize>,
+    /// The number of partitions without a leader, or with a replica that is not in sync.
+    pub under_replicated: usize,
+    /// The span of offsets, which also counts compacted records and transaction markers.
+    pub records_estimate: Option<i64>,
+    /// The bytes in the leaders' logs.
+    pub size: Option<i64>,
+}
+
+/// A row of [`list`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Listing {
+    /// The topic.
+    #[serde(flatten)]
+    pub summary: Summary,
+    /// The number of groups that read it.
+    pub groups: usize,
+    /// The highest lag among them.
+    pub lag: Option<i64>,
+    /// The highest known upper bound of their lags.
+    pub lag_at_most: Option<i64>,
+}
+
+/// The result of [`describe`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Description {
+    /// The topic.
+    #[serde(flatten)]
+    pub summary: Summary,
+    /// Its partitions.
+    pub partition_details: Vec<PartitionRow>,
+    /// The groups that read it.
+    pub groups: Vec<GroupLag>,
+}
+
+/// A partition of a described topic.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct PartitionRow {
+    /// Its index.
+    pub partition: i32,
+    /// Its replicas and offsets.
+    #[serde(flatten)]
+    pub state: Partition,
+}
+
+/// A group's lag in one topic.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct GroupLag {
+    /// The group's id.
+    pub name: String,
+    /// The offsets after its commits.
+    pub lag: i64,
+    /// The upper bound, which includes partitions without a commit.
+    pub lag_at_most: Option<i64>,
+}
+
+/// A new topic.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Created {
+    /// Its name.
+    pub name: String,
+    /// The number of partitions.
+    pub partitions: i32,
+    /// The number of replicas of each.
+    pub replication_factor: i16,
+}
+
+/// The records that [`truncate`] would delete.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Truncation {
+    /// The topic.
+    pub name: String,
+    /// The number of offsets.
+    pub records: i64,
+    /// The index and the end offset of each partition.
+    pub ends: Vec<(i32, i64)>,
+}
 
 /// Refuses an internal topic, also under the names that Connect's state has in common deployments.
 ///
@@ -29,11 +125,11 @@ pub fn check_not_internal(topic: &str) -> Result<()> {
     }
 }
 
-/// Lists the topics. `records_estimate` is the span of offsets, which also counts compacted records and transaction markers.
+/// Lists the topics.
 ///
 /// # Errors
 /// An unreachable cluster.
-pub async fn list(session: &Session, with_internal: bool) -> Result<Vec<Json>> {
+pub async fn list(session: &Session, with_internal: bool) -> Result<Vec<Listing>> {
     list_some(session, |topics| topics.retain(|_, topic| with_internal || !topic.is_internal)).await
 }
 
@@ -41,7 +137,7 @@ pub async fn list(session: &Session, with_internal: bool) -> Result<Vec<Json>> {
 ///
 /// # Errors
 /// An unreachable cluster.
-pub async fn list_some(session: &Session, choose: impl FnOnce(&mut Topics)) -> Result<Vec<Json>> {
+pub async fn list_some(session: &Session, choose: impl FnOnce(&mut Topics)) -> Result<Vec<Listing>> {
     let admin = session.admin().await?;
     let (mut topics, groups) =
         tokio::try_join!(snapshot::layout(admin, None), groups::with_assignments(admin))?;
@@ -52,56 +148,67 @@ pub async fn list_some(session: &Session, choose: impl FnOnce(&mut Topics)) -> R
         readers.entry(name).or_default().push(backlog);
     }
     let row = |(name, topic): (&Arc<str>, &Topic)| {
-        let (mut row, readers) = (summary(name, topic), readers.get(name).map_or(&[][..], Vec::as_slice));
-        row["groups"] = readers.len().into();
-        row["lag"] = readers.iter().map(|backlog| backlog.lag).max().into();
-        row["lag_at_most"] = readers.iter().filter_map(Backlog::at_most).max().into();
-        row
+        let readers = readers.get(name).map_or(&[][..], Vec::as_slice);
+        Listing {
+            summary: summary(name, topic),
+            groups: readers.len(),
+            lag: readers.iter().map(|backlog| backlog.lag).max(),
+            lag_at_most: readers.iter().filter_map(Backlog::at_most).max(),
+        }
     };
     Ok(topics.iter().map(row).collect())
 }
 
-fn summary(name: &str, topic: &Topic) -> Json {
+fn summary(name: &str, topic: &Topic) -> Summary {
     let partitions = || topic.partitions.values();
-    json!({
-        "name": name,
-        "internal": topic.is_internal,
-        "partitions": topic.partitions.len(),
-        "replication_factor": partitions().map(|partition| partition.replicas.len()).max(),
-        "under_replicated": partitions().filter(|partition| partition.leader.is_none() || partition.isr.len() < partition.replicas.len()).count(),
-        "records_estimate": topic.sum(|partition| Some(partition.end? - partition.start?)),
-        "size": topic.sum(|partition| partition.size),
-    })
+    Summary {
+        name: name.to_owned(),
+        internal: topic.is_internal,
+        partitions: topic.partitions.len(),
+        replication_factor: partitions().map(|partition| partition.replicas.len()).max(),
+        under_replicated: partitions()
+            .filter(|partition| partition.leader.is_none() || partition.isr.len() < partition.replicas.len())
+            .count(),
+        records_estimate: topic.sum(|partition| Some(partition.end? - partition.start?)),
+        size: topic.sum(|partition| partition.size),
+    }
 }
 
 /// Describes a topic with its partitions, and the groups that read it.
 ///
 /// # Errors
 /// The topic does not exist, or the principal may not describe it.
-pub async fn describe(session: &Session, name: &str) -> Result<Json> {
+pub async fn describe(session: &Session, name: &str) -> Result<Description> {
     let admin = session.admin().await?;
     let (topic, groups) =
         tokio::try_join!(snapshot::layout_of(admin, name), groups::with_assignments(admin))?;
     let mut topics = Topics::from([(name.into(), topic)]);
     snapshot::add_figures(admin, &mut topics).await?;
-    let mut found = summary(name, &topics[name]);
-    let partitions = topics[name].partitions.iter().map(|(index, one)| {
-        json!({"partition": index, "leader": one.leader, "replicas": one.replicas, "isr": one.isr, "start": one.start, "end": one.end, "size": one.size})
-    });
-    found["partition_details"] = partitions.collect();
+    let topic = &topics[name];
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|(index, state)| PartitionRow { partition: *index, state: state.clone() });
     let readers = groups.iter().filter_map(|group| {
         let backlog = group.backlogs(&topics).remove(name)?;
-        Some(json!({"name": group.listing.group_id, "lag": backlog.lag, "lag_at_most": backlog.at_most()}))
+        Some(GroupLag {
+            name: group.listing.group_id.clone(),
+            lag: backlog.lag,
+            lag_at_most: backlog.at_most(),
+        })
     });
-    found["groups"] = readers.collect();
-    Ok(found)
+    Ok(Description {
+        summary: summary(name, topic),
+        partition_details: partitions.collect(),
+        groups: readers.collect(),
+    })
 }
 
 /// Lists a topic's configuration, its own settings first.
 ///
 /// # Errors
 /// The topic does not exist, or the principal may not describe its configuration.
-pub async fn configs(session: &Session, name: &str) -> Result<Vec<Json>> {
+pub async fn configs(session: &Session, name: &str) -> Result<Vec<ConfigRow>> {
     configs::list(session, ResourceType::Topic, name).await
 }
 
@@ -115,7 +222,7 @@ pub async fn create(
     partitions: Option<i32>,
     replication_factor: Option<i16>,
     configs: BTreeMap<String, String>,
-) -> Result<Json> {
+) -> Result<Created> {
     let admin = session.admin().await?;
     let configs = configs
         .iter()
@@ -132,9 +239,11 @@ pub async fn create(
             _ => break,
         }
     }
-    Ok(
-        json!({"name": name, "partitions": created.partitions, "replication_factor": created.replication_factor}),
-    )
+    Ok(Created {
+        name: name.to_owned(),
+        partitions: created.partitions,
+        replication_factor: created.replication_factor,
+    })
 }
 
 /// Sets configs of a topic. A config without a value returns to its default.
@@ -153,7 +262,7 @@ pub async fn configure(
 ///
 /// # Errors
 /// An unknown topic or partition, or a partition without a leader.
-pub async fn plan_truncation(session: &Session, name: &str, partitions: &[i32]) -> Result<Json> {
+pub async fn plan_truncation(session: &Session, name: &str, partitions: &[i32]) -> Result<Truncation> {
     let admin = session.admin().await?;
     let mut topics = Topics::from([(name.into(), snapshot::layout_of(admin, name).await?)]);
     snapshot::add_figures(admin, &mut topics).await?;
@@ -172,18 +281,15 @@ pub async fn plan_truncation(session: &Session, name: &str, partitions: &[i32]) 
         count += end - start;
         ends.push((index, end));
     }
-    Ok(json!({"name": name, "records": count, "ends": ends}))
+    Ok(Truncation { name: name.to_owned(), records: count, ends })
 }
 
 /// Deletes the records that [`plan_truncation`] has counted, and no newer ones.
 ///
 /// # Errors
 /// The cluster's reason to refuse it.
-pub async fn truncate(session: &Session, name: &str, ends: &Json) -> Result<()> {
-    let ends: Vec<(i32, i64)> =
-        serde_json::from_value(ends.clone()).map_err(|_| Error::invalid("The plan is invalid."))?;
-    let before =
-        ends.into_iter().map(|(index, end)| (TopicPartition::new(name, index), Offset(end))).collect();
+pub async fn truncate(session: &Session, name: &str, ends: &[(i32, i64)]) -> Result<()> {
+    let before = ends.iter().map(|&(index, end)| (TopicPartition::new(name, index), Offset(end))).collect();
     session.admin().await?.delete_records(&before).await?.into_iter().try_for_each(|(partition, result)| {
         match result {
             Err(error) if error.code() == Some(client::ErrorCode::POLICY_VIOLATION) => {

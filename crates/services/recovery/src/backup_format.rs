@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::ids::TopicId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
 use serde_json::value::RawValue;
+use session::access::{AclRow, QuotaRow};
 use session::{Error, Result};
 use storage::remote::{RemoteStore, StoreError, StoredObject};
 use wire::crc::crc32c;
@@ -37,8 +37,8 @@ pub(super) struct Cluster {
     pub(super) group_configs: BTreeMap<String, Configs>,
     /// The dynamic defaults of all brokers, without secrets.
     pub(super) broker_configs: Configs,
-    pub(super) acls: Vec<Json>,
-    pub(super) quotas: Vec<Json>,
+    pub(super) acls: Vec<AclRow>,
+    pub(super) quotas: Vec<QuotaRow>,
     /// What the cluster had and a restore cannot bring back, as a sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) not_saved: Vec<String>,

@@ -26,10 +26,7 @@ pub(crate) async fn topic(Caller(user): Caller, Path(name): Path<String>) -> Res
         Err(error) if error.kind == ErrorKind::Denied => Vec::new(),
         configs => configs?,
     };
-    let configs: Json = configs
-        .iter()
-        .map(|entry| (entry["name"].as_str().unwrap_or_default(), entry["value"].clone()))
-        .collect();
+    let configs: Json = configs.iter().map(|entry| (entry.name.as_str(), entry.value.as_deref())).collect();
     Ok(reply(json!({"name": name, "configs": configs, "partitions": partitions})))
 }
 

@@ -4,19 +4,68 @@ use std::collections::BTreeMap;
 
 use client::admin::acl::{self, Acl, AclFilter, Operation, PatternType, PermissionType, ResourceType};
 use client::admin::{QuotaEntity, ScramMechanism};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use crate::{Error, ErrorKind, Result, Session};
 
 const ITERATIONS: i32 = 4096;
 
+/// A user with a SCRAM password.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct User {
+    /// The name, without `User:`.
+    pub name: String,
+    /// The mechanisms that have a password.
+    pub mechanisms: Vec<&'static str>,
+}
+
+/// An ACL, as it is listed and as backups store it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AclRow {
+    /// Such as `User:alice`.
+    pub principal: String,
+    /// Whether it allows or denies.
+    pub permission: String,
+    /// What it allows or denies.
+    pub operation: String,
+    /// The type of the resource.
+    pub resource_type: String,
+    /// The resource's name, or its prefix.
+    pub name: String,
+    /// Whether the name is literal or a prefix.
+    pub pattern: String,
+    /// The client's address, or `*`.
+    pub host: String,
+}
+
+/// One quota of an entity, as it is listed and as backups store it. A restore's journal names it by its JSON.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QuotaRow {
+    /// Such as `producer_byte_rate`.
+    pub quota: String,
+    /// `None` if it is not finite, which JSON cannot express.
+    pub value: Option<f64>,
+    /// The entity's user, or `<default>`.
+    pub user: Option<String>,
+    /// The entity's client id, or `<default>`.
+    pub client_id: Option<String>,
+    /// The entity's IP address, or `<default>`.
+    pub ip: Option<String>,
+}
+
 /// Lists the users that have a SCRAM password.
 ///
 /// # Errors
 /// The principal may not describe the cluster.
-pub async fn users(session: &Session) -> Result<Vec<Json>> {
+pub async fn users(session: &Session) -> Result<Vec<User>> {
     let users = session.admin().await?.describe_scram_users().await?.into_iter();
-    Ok(users.map(|(name, hashes)| json!({"name": name, "mechanisms": hashes.keys().map(|hash| hash.name()).collect::<Vec<_>>()})).collect())
+    Ok(users
+        .map(|(name, hashes)| User { name, mechanisms: hashes.keys().map(|hash| hash.name()).collect() })
+        .collect())
 }
 
 /// Creates a user or replaces the password, for both SCRAM mechanisms, so that no old password stays valid.
@@ -54,18 +103,23 @@ pub async fn delete_user(session: &Session, name: &str) -> Result<()> {
 ///
 /// # Errors
 /// The cluster has no authorizer, or the principal may not describe it.
-pub async fn acls(session: &Session) -> Result<Vec<Json>> {
+pub async fn acls(session: &Session) -> Result<Vec<AclRow>> {
     let mut acls = session.admin().await?.describe_acls(AclFilter::any()).await?;
     acls.sort_by_key(|acl| (acl.principal.clone(), acl.resource_type, acl.name.clone(), acl.operation));
     Ok(acls.into_iter().map(acl_row).collect())
 }
 
 /// Converts an ACL to the form that [`acls`] lists.
-pub fn acl_row(acl: Acl) -> Json {
-    json!({
-        "principal": acl.principal, "permission": acl.permission.name(), "operation": acl.operation.name(),
-        "resource_type": acl.resource_type.name(), "name": acl.name, "pattern": acl.pattern.name(), "host": acl.host,
-    })
+pub fn acl_row(acl: Acl) -> AclRow {
+    AclRow {
+        principal: acl.principal,
+        permission: acl.permission.name().to_owned(),
+        operation: acl.operation.name().to_owned(),
+        resource_type: acl.resource_type.name().to_owned(),
+        name: acl.name,
+        pattern: acl.pattern.name().to_owned(),
+        host: acl.host,
+    }
 }
 
 /// Reads one exact ACL. `ANY` and `MATCH` are refused, so that deleting it deletes no other.
@@ -118,8 +172,9 @@ pub async fn create_acls(session: &Session, rows: &[Json]) -> Result<()> {
 ///
 /// # Errors
 /// Those of [`create_acls`].
-pub async fn create_listed_acls(session: &Session, rows: &[Json]) -> Result<()> {
-    create_cleaned_acls(session, rows, |text| text).await
+pub async fn create_listed_acls(session: &Session, rows: &[AclRow]) -> Result<()> {
+    let rows: Vec<_> = rows.iter().map(|row| json!(row)).collect();
+    create_cleaned_acls(session, &rows, |text| text).await
 }
 
 async fn create_cleaned_acls(session: &Session, rows: &[Json], clean: fn(&str) -> &str) -> Result<()> {
@@ -131,7 +186,7 @@ async fn create_cleaned_acls(session: &Session, rows: &[Json], clean: fn(&str) -
 ///
 /// # Errors
 /// Those of [`delete_acls`].
-pub async fn existing_acls(session: &Session, rows: &[Json]) -> Result<Vec<Json>> {
+pub async fn existing_acls(session: &Session, rows: &[Json]) -> Result<Vec<AclRow>> {
     let wanted =
         rows.iter().map(|row| parse_acl(row, |text| text).map(acl_row)).collect::<Result<Vec<_>>>()?;
     let mut found = acls(session).await?;
@@ -167,7 +222,7 @@ const ENTITIES: [(&str, &str); 3] = [("user", "user"), ("client_id", "client-id"
 ///
 /// # Errors
 /// The principal may not describe the cluster's configuration.
-pub async fn quotas(session: &Session) -> Result<Vec<Json>> {
+pub async fn quotas(session: &Session) -> Result<Vec<QuotaRow>> {
     Ok(quota_rows(session.admin().await?.describe_client_quotas().await?))
 }
 
@@ -177,15 +232,18 @@ pub fn is_ambiguous(entity: &QuotaEntity) -> bool {
 }
 
 /// Converts quotas to the form that [`quotas`] lists.
-pub fn quota_rows(entities: BTreeMap<QuotaEntity, BTreeMap<String, f64>>) -> Vec<Json> {
+pub fn quota_rows(entities: BTreeMap<QuotaEntity, BTreeMap<String, f64>>) -> Vec<QuotaRow> {
     let mut rows = Vec::new();
     for (entity, quotas) in entities {
+        let name = |kind: &str| entity.get(kind).map(|name| name.as_deref().unwrap_or(DEFAULT).to_owned());
         for (quota, value) in quotas {
-            let mut row = json!({"quota": quota, "value": value});
-            for (field, kind) in ENTITIES {
-                row[field] = entity.get(kind).map(|name| name.as_deref().unwrap_or(DEFAULT)).into();
-            }
-            rows.push(row);
+            rows.push(QuotaRow {
+                quota,
+                value: value.is_finite().then_some(value),
+                user: name("user"),
+                client_id: name("client-id"),
+                ip: name("ip"),
+            });
         }
     }
     rows
@@ -212,4 +270,21 @@ pub async fn set_quota(session: &Session, row: &Json, value: Option<f64>) -> Res
         .await?
         .alter_client_quotas(entity, &[(row["quota"].as_str().unwrap_or_default(), value)])
         .await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quota_has_the_json_that_backups_and_journals_store() {
+        for (value, text) in [(1024.0, "1024.0"), (f64::INFINITY, "null")] {
+            let entity = [("user".to_owned(), None), ("client-id".to_owned(), Some("c".to_owned()))].into();
+            let row = quota_rows([(entity, [("q".to_owned(), value)].into())].into()).remove(0);
+            let stored =
+                format!(r#"{{"quota":"q","value":{text},"user":"<default>","client_id":"c","ip":null}}"#);
+            assert_eq!(json!(row).to_string(), stored);
+            assert_eq!(serde_json::from_str::<QuotaRow>(&stored).unwrap(), row);
+        }
+    }
 }

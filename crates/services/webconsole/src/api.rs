@@ -2,6 +2,7 @@
 //!
 //! Invariant: only [`change`] changes the cluster, and a read-only console never calls it. SQL statements are checked one by one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +10,15 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use client::TopicPartition;
 use client::admin::ResourceType;
+use client::{Offset, TopicPartition};
 use operations::balance::{Goal, Plan};
 use operations::records::{Destination, parse_partitions};
 use operations::{
     Error, ErrorKind, Result, Service, Session, access, attention, cluster, configs, connectors, groups,
     lineage, queries, schemas, topics,
 };
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 use service::http::{BodyError, RequestBody, Reservation, abort_when};
 
@@ -174,11 +176,11 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         row["rate"] = user.history.samples().rate(row["name"].as_str().unwrap_or_default()).into()
     };
     Ok(Some(match operation {
-        "cluster.overview" => cluster::overview(session).await?,
-        "cluster.disks" => cluster::disks(session).await?.into(),
+        "cluster.overview" => json!(cluster::overview(session).await?),
+        "cluster.disks" => json!(cluster::disks(session).await?),
         "history" => user.history.samples().chart(params.optional("topic"), params.optional("group")),
         "lineage" => {
-            let mut graph = lineage::graph(session).await?;
+            let mut graph = json!(lineage::graph(session).await?);
             graph["nodes"]
                 .as_array_mut()
                 .into_iter()
@@ -188,31 +190,33 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
             graph
         }
         "attention" => without_secrets(attention::list(session).await),
-        "moves.list" => cluster::moves(session).await?.into(),
-        "moves.plan" => Plan::new(session.admin().await?, &Goal::Balance, Duration::ZERO).await?.to_json(),
+        "moves.list" => json!(cluster::moves(session).await?),
+        "moves.plan" => {
+            json!(Plan::new(session.admin().await?, &Goal::Balance, Duration::ZERO).await?.report())
+        }
         "tiers.list" => json!(recovery::status(session.admin().await?, &[]).await?),
         "tiers.backup" => recovery::last_backup(session.admin().await?).await?.into(),
-        "brokers.configs" => configs::list(session, ResourceType::Broker, name()?).await?.into(),
+        "brokers.configs" => json!(configs::list(session, ResourceType::Broker, name()?).await?),
         "brokers.config_effect" => {
-            configs::effect(session, ResourceType::Broker, name()?, &params.map("configs")).await?
+            json!(configs::effect(session, ResourceType::Broker, name()?, &params.map("configs")).await?)
         }
         "topics.config_effect" => {
-            configs::effect(session, ResourceType::Topic, name()?, &params.map("configs")).await?
+            json!(configs::effect(session, ResourceType::Topic, name()?, &params.map("configs")).await?)
         }
         "topics.list" => paging::topics(session, params, add_rate).await?,
         "topics.encoding" => Destination::open(session, name()?, Default::default()).await?.describe(),
-        "topics.plan_truncation" => topics::plan_truncation(session, name()?, &[]).await?,
-        "topics.describe" => topics::describe(session, name()?).await?,
-        "topics.configs" => topics::configs(session, name()?).await?.into(),
+        "topics.plan_truncation" => json!(topics::plan_truncation(session, name()?, &[]).await?),
+        "topics.describe" => json!(topics::describe(session, name()?).await?),
+        "topics.configs" => json!(topics::configs(session, name()?).await?),
         "records.get" => streamed_responses::one(session, params).await?,
-        "groups.list" => paging::page(groups::list(session).await?, params)?,
-        "groups.describe" => groups::describe(session, name()?).await?,
+        "groups.list" => paging::page(paging::to_rows(&groups::list(session).await?), params)?,
+        "groups.describe" => json!(groups::describe(session, name()?).await?),
         "groups.plan_reset" => {
             let scope: Vec<_> =
                 params.optional("scope").unwrap_or_default().split_whitespace().map(str::to_owned).collect();
-            groups::plan_reset(session, name()?, &scope, params.text("position")?.parse()?).await?.into()
+            json!(groups::plan_reset(session, name()?, &scope, params.text("position")?.parse()?).await?)
         }
-        "transactions.list" => cluster::open_transactions(session).await?.into(),
+        "transactions.list" => json!(cluster::open_transactions(session).await?),
         "schemas.list" => paging::page(schemas::list(session).await?, params)?,
         "schemas.get" => schemas::get(session, name()?, params.number("version")?).await?,
         "schemas.check" => schemas::check(
@@ -246,9 +250,9 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
             };
             statements.map(statement).collect()
         }
-        "users.list" => access::users(session).await?.into(),
-        "acls.list" => access::acls(session).await?.into(),
-        "quotas.list" => access::quotas(session).await?.into(),
+        "users.list" => json!(access::users(session).await?),
+        "acls.list" => json!(access::acls(session).await?),
+        "quotas.list" => json!(access::quotas(session).await?),
         _ => return Ok(None),
     }))
 }
@@ -259,14 +263,15 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
         "topics.create" => {
             let configs =
                 params.map("configs").into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-            topics::create(
+            let created = topics::create(
                 session,
                 ordinary(name()?)?,
                 params.number("partitions")?,
                 params.number("replication_factor")?,
                 configs,
             )
-            .await?
+            .await?;
+            json!(created)
         }
         "topics.configure" => {
             topics::configure(session, ordinary(name()?)?, params.map("configs")).await?.into()
@@ -277,7 +282,12 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
                 .into()
         }
         "topics.delete" => topics::delete(session, ordinary(name()?)?).await?.into(),
-        "topics.truncate" => topics::truncate(session, ordinary(name()?)?, &params.0["ends"]).await?.into(),
+        "topics.truncate" => {
+            let topic = ordinary(name()?)?;
+            let ends: Vec<(i32, i64)> =
+                serde_json::from_value(params.0["ends"].clone()).map_err(|_| invalid_plan())?;
+            topics::truncate(session, topic, &ends).await?.into()
+        }
         "brokers.configure" => {
             configs::set(session, ResourceType::Broker, name()?, &params.map("configs")).await?.into()
         }
@@ -295,7 +305,9 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
         "records.import" => writes::import(session, params, body).await?,
         "records.replay" => writes::replay(session, params).await?,
         "queries.control" => queries::control(session, name()?, params.text("action")?).await?.into(),
-        "groups.reset" => groups::reset(session, name()?, params.list("plan")).await?.into(),
+        "groups.reset" => {
+            groups::reset(session, name()?, &planned_offsets(params.list("plan"))?).await?.into()
+        }
         "groups.delete" => groups::delete(session, name()?).await?.into(),
         "transactions.abort" => cluster::abort_transaction(session, name()?).await?.into(),
         "schemas.register" => {
@@ -318,7 +330,7 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
         "connectors.save" => connectors::save(session, name()?, config, params.flag("replace")).await?.into(),
         "connectors.control" => connectors::control(session, name()?, params.text("action")?).await?.into(),
         // Only the form that changes a connector gets its secrets.
-        "connectors.config" => connectors::describe(session, name()?).await?["config"].take(),
+        "connectors.config" => connectors::describe(session, name()?).await?.config,
         "connectors.reset_offsets" => connectors::set_offsets(session, name()?, None).await?.into(),
         "connectors.set_offset" => {
             let parse = |name| {
@@ -339,8 +351,25 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
     })
 }
 
-fn without_secrets(found: impl Into<Json>) -> Json {
-    let mut found = found.into();
+/// Reads the plan of a reset that a page sends back. Its numbers may be strings.
+fn planned_offsets(plan: &[Json]) -> Result<BTreeMap<TopicPartition, Offset>> {
+    let number =
+        |value: &Json| value.as_i64().or_else(|| value.as_str()?.parse().ok()).filter(|number| *number >= 0);
+    let entry = |row: &Json| {
+        Some((
+            TopicPartition::new(row["topic"].as_str()?, number(&row["partition"])?.try_into().ok()?),
+            Offset(number(&row["new_offset"])?),
+        ))
+    };
+    plan.iter().map(entry).collect::<Option<_>>().ok_or_else(invalid_plan)
+}
+
+fn invalid_plan() -> Error {
+    Error::invalid("The plan is invalid.")
+}
+
+fn without_secrets(found: impl Serialize) -> Json {
+    let mut found = json!(found);
     connectors::hide_secrets(&mut found);
     found
 }

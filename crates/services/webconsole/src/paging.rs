@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use operations::snapshot::Topics;
 use operations::{Result, Session};
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use crate::params::Params;
@@ -42,9 +43,14 @@ pub(crate) async fn topics(session: &Session, params: &Params, complete: impl Fn
             *all = std::mem::take(all).into_iter().skip(skip).take(limit).collect();
         }
     };
-    let mut rows = operations::topics::list_some(session, choose).await?;
+    let mut rows = to_rows(&operations::topics::list_some(session, choose).await?);
     rows.iter_mut().for_each(complete);
     if is_by_name { Ok(json!({"total": total, "rows": rows})) } else { page(rows, params) }
+}
+
+/// Converts a list to JSON, in which a page can name any column.
+pub(crate) fn to_rows(list: &[impl Serialize]) -> Vec<Json> {
+    list.iter().map(|item| json!(item)).collect()
 }
 
 fn compare(a: &Json, b: &Json) -> Ordering {

@@ -46,9 +46,11 @@ pub(crate) async fn scan(session: &Session, params: &Params) -> Result<Response>
             };
             records.drain(..records.len().saturating_sub(kept));
             if is_over || updated.is_none_or(|at| at.elapsed() >= UPDATE_INTERVAL) {
-                let mut update = scan.progress();
-                update["records"] =
-                    records.drain(..).map(|record| scan.decoder().view(&record, PREVIEW_BYTES)).collect();
+                let mut update = json!(scan.progress());
+                update["records"] = records
+                    .drain(..)
+                    .map(|record| json!(scan.decoder().view(&record, PREVIEW_BYTES)))
+                    .collect();
                 update["spans"] =
                     scan.remaining().iter().map(|span| json!([span.partition, span.from, span.to])).collect();
                 (update["finished"], update["error"]) = (is_over.into(), error.into());
@@ -80,7 +82,7 @@ pub(crate) async fn first(session: &Session, params: &Params) -> Result<(Scan, C
 /// Returns one record in more detail than a list has.
 pub(crate) async fn one(session: &Session, params: &Params) -> Result<Json> {
     let (mut scan, record) = first(session, params).await?;
-    Ok(scan.decoder().view(&record, DETAIL_BYTES))
+    Ok(json!(scan.decoder().view(&record, DETAIL_BYTES)))
 }
 
 fn download(name: &str) -> [(header::HeaderName, String); 2] {

@@ -76,7 +76,7 @@ pub(crate) async fn import(session: &Session, params: &Params, body: Body) -> Re
         Destination::open(session, ordinary(params.text("topic")?)?, options(params)?).await?;
     let records = files::records(&mut destination, &file, reading)?;
     if params.flag("dry_run") {
-        return Ok(destination.preview(&records));
+        return Ok(json!(destination.preview(&records)));
     }
     let mut writer = Writer::new(session).await?;
     for record in records {
@@ -90,5 +90,5 @@ pub(crate) async fn replay(session: &Session, params: &Params) -> Result<Json> {
         (WriteOptions::default(), params.optional("target").map(ordinary).transpose()?);
     (options.partitioner, options.raw) = (params.parsed("partitioner")?, params.flag("raw"));
     let (replay, effect) = Replay::plan(session, params.query()?, target, options).await?;
-    if params.flag("dry_run") { Ok(effect) } else { replay.run().await }
+    if params.flag("dry_run") { Ok(json!(effect)) } else { Ok(json!(replay.run().await?)) }
 }

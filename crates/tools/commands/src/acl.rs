@@ -95,9 +95,9 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::List { principal } => {
             let mut rows = access::acls(session).await?;
             rows.retain(|row| {
-                principal.as_ref().is_none_or(|name| {
-                    row["principal"] == *name || row["principal"] == format!("User:{name}")
-                })
+                principal
+                    .as_ref()
+                    .is_none_or(|name| row.principal == *name || row.principal == format!("User:{name}"))
             });
             output.rows(rows, COLUMNS)
         }
@@ -106,11 +106,11 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.rows(acls.rows(), COLUMNS)
         }
         Command::Delete { acls, dry_run } => {
-            let rows = match output.is_confirmed() && !dry_run.dry_run {
-                true => acls.rows(),
-                false => access::existing_acls(session, &acls.rows()).await?,
-            }
-            .into();
+            let rows = if output.is_confirmed() && !dry_run.dry_run {
+                json!(acls.rows())
+            } else {
+                json!(access::existing_acls(session, &acls.rows()).await?)
+            };
             if dry_run.stops(output, &rows, &table(&rows, COLUMNS), "Delete these ACLs")? {
                 return Ok(());
             }

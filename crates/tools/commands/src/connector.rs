@@ -77,14 +77,16 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.rows(connectors::list(session).await?, "name type state running_tasks tasks class owner")
         }
         Command::Describe { name } => output.print(connectors::describe(session, &name).await?, |found| {
-            let error = found["error"]
-                .as_str()
+            let error = found
+                .summary
+                .error
+                .as_deref()
                 .map(|error| format!("\n{}\n", printable(error, true)))
                 .unwrap_or_default();
             format!(
                 "{}\n{}{error}",
                 fields(found, "name type class state owner topics"),
-                table(&found["task_details"], "id state worker_id")
+                table(&found.task_details, "id state worker_id")
             )
         }),
         Command::Plugins => output.rows(connectors::plugins(session).await?, "class type version"),
@@ -124,7 +126,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.rows(connectors::offsets(session, &name).await?, "partition offset")
         }
         Command::Reset { name, dry_run } => {
-            let offsets = connectors::offsets(session, &name).await?.into();
+            let offsets = connectors::offsets(session, &name).await?;
             if dry_run.stops(
                 output,
                 &offsets,

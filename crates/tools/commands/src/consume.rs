@@ -210,8 +210,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             None => {
                 printer.print(scan, &by_time(std::mem::take(&mut page)))?;
                 let progress = scan.progress();
-                print_warnings(&progress);
-                if progress["skipped"] != 0 && progress["skipped"] == progress["scanned"] {
+                progress.warnings.iter().for_each(output::warn);
+                if progress.skipped != 0 && progress.skipped == progress.scanned {
                     outcome = Err(Error::invalid("The condition could not be tested on any record."));
                 }
                 scans.pop_front();
@@ -220,14 +220,6 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     }
     printer.export.and_then(|export| export.warning()).into_iter().for_each(output::warn);
     outcome
-}
-
-/// Prints the warnings of a scan.
-pub(crate) fn print_warnings(result: &serde_json::Value) {
-    for warning in result["warnings"].as_array().into_iter().flatten().filter_map(|warning| warning.as_str())
-    {
-        eprintln!("ottla: {}", output::printable(warning, false));
-    }
 }
 
 /// Sorts by timestamp, but keeps the order within each partition.

@@ -1,11 +1,12 @@
 //! `ottla group`.
 
 use clap::Subcommand;
+use client::{Offset, TopicPartition};
 use operations::groups::{self, Position};
 use operations::{Result, Session};
 use serde_json::json;
 
-use crate::output::{DryRun, Output, fields, table, warn_of_lag};
+use crate::output::{DryRun, Output, fields, table, warn};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -40,34 +41,35 @@ const PLAN: &str = "topic partition offset new_offset new_lag";
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
-        Command::List => output.rows(
-            groups::list(session).await.inspect(|rows| warn_of_lag(rows))?,
-            "name type state members lag topics",
-        ),
+        Command::List => {
+            let groups = groups::list(session).await?;
+            groups.iter().for_each(print_warnings);
+            output.rows(groups, "name type state members lag topics")
+        }
         Command::Describe { name } => output.print(groups::describe(session, &name).await?, |group| {
-            warn_of_lag(std::slice::from_ref(group));
-            let members = (!group["member_details"][0].is_null())
-                .then(|| table(&group["member_details"], "id client_id host assignment"));
+            print_warnings(&group.summary);
+            let members = (!group.member_details.is_empty())
+                .then(|| table(&group.member_details, "id client_id host assignment"));
             let parts = [
                 fields(group, "name type state members lag lag_ms"),
-                table(&group["offsets"], "topic partition offset end lag lag_ms client_id"),
+                table(&group.offsets, "topic partition offset end lag lag_ms client_id"),
             ];
             parts.into_iter().chain(members).collect::<Vec<_>>().join("\n")
         }),
         Command::Reset { name, to, topic, dry_run } => {
             let plan = groups::plan_reset(session, &name, &topic, to).await?;
             if !dry_run {
-                output.confirm(&format!(
-                    "\n{}Commit these offsets for {name}?",
-                    table(&plan.clone().into(), PLAN)
-                ))?;
-                groups::reset(session, &name, &plan).await?;
+                output.confirm(&format!("\n{}Commit these offsets for {name}?", table(&plan, PLAN)))?;
+                let offsets = plan
+                    .iter()
+                    .map(|row| (TopicPartition::new(&*row.topic, row.partition), Offset(row.new_offset)));
+                groups::reset(session, &name, &offsets.collect()).await?;
             }
             output.rows(plan, PLAN)
         }
         Command::Delete { name, dry_run } => {
             let group = groups::describe(session, &name).await?;
-            let offsets = table(&group["offsets"], "topic partition offset lag");
+            let offsets = table(&group.offsets, "topic partition offset lag");
             if dry_run.stops(
                 output,
                 &group,
@@ -79,5 +81,11 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             groups::delete(session, &name).await?;
             output.done(json!({"name": name}), &format!("Deleted {name}."))
         }
+    }
+}
+
+fn print_warnings(group: &groups::Summary) {
+    for warning in &group.warnings {
+        warn(format!("{}: {warning}", group.name));
     }
 }

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use base::config::Properties;
 use clap::{Args, Subcommand};
 use mirror_api::Action;
-use operations::mirrors::{self, Mirror, Status};
+use operations::mirrors::{self, Description, Mirror, Status};
 use operations::{Error, Result, Session};
-use serde_json::Value as Json;
+use serde_json::json;
 
-use crate::output::{Output, fields, printable, strings, table};
+use crate::output::{Output, fields, lines, table};
 #[doc(hidden)]
 pub use kafka_tool::TOOL;
 
@@ -146,7 +146,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         Command::Status { name: None, partitions } => {
             let all = mirrors::list(admin).await?;
-            let rows: Vec<Json> = all.iter().map(Status::to_json).collect();
+            let rows: Vec<_> = all.iter().map(Status::describe).collect();
             let text =
                 rows.iter().map(|row| describe(row, partitions)).reduce(|one, next| one + "\n" + &next);
             output.print(rows, |_| text.unwrap_or_else(|| "This cluster has no mirrors.\n".to_owned()))?;
@@ -154,7 +154,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         Command::Pause(scope) => {
             return output
-                .print(scope.act(admin, Action::Pause).await?.to_json(), |status| describe(status, false));
+                .print(scope.act(admin, Action::Pause).await?.describe(), |status| describe(status, false));
         }
         Command::Resume { scope, truncate, accept_loss } => {
             if truncate || accept_loss {
@@ -194,8 +194,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                 problems.extend(status.mirror.problems);
                 status.mirror.problems = problems.into_iter().collect();
             }
-            let mut result = status.to_json();
-            result["losses"] = status.losses().into();
+            let mut result = json!(status.describe());
+            result["losses"] = json!(status.losses());
             return output.print(result, |_| {
                 losses(&status) + if dry_run { "" } else { "The topics are writable.\n" }
             });
@@ -203,14 +203,14 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Reverse { scope, source, dry_run } => {
             let mirror = scope.mirror(admin);
             let reversal = mirror.plan_reversal(source.settings()?, scope.topics.as_deref()).await?;
-            let diverged = Json::from(reversal.diverged.clone());
+            let diverged = json!(reversal.diverged);
             let text = match reversal.diverged.is_empty() {
                 true => "The source has received all records of this cluster.\n".to_owned(),
                 false => {
                     format!(
                         "Records that only this cluster has, to be quarantined:\n{}",
                         table(&diverged, "topic partition from records aborted_from")
-                    ) + aborted(&reversal.diverged)
+                    ) + aborted(reversal.diverged.iter().map(|row| row.aborted_from))
                         + "Delete the local state of Kafka Streams applications that read or wrote these records.\n"
                 }
             };
@@ -222,22 +222,22 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                 reversal.topic_count()
             ))?;
             let status = mirror.reverse(reversal).await?;
-            let mut result = status.to_json();
+            let mut result = json!(status.describe());
             result["quarantined"] = diverged;
-            output.print(result, |result| text + "\n" + &describe(result, false))?;
+            output.print(result, |_| text + "\n" + &describe(&status.describe(), false))?;
             return check(&status);
         }
         Command::Delete { name } => {
             output.confirm(&format!("Delete the mirror {name}? It can no longer be reversed."))?;
             Mirror::new(admin, &name, TIMEOUT).delete().await?;
-            return output.done(serde_json::json!({"deleted": name}), &format!("Deleted the mirror {name}."));
+            return output.done(json!({"deleted": name}), &format!("Deleted the mirror {name}."));
         }
     };
     show(&status, false, output)
 }
 
 fn show(status: &Status, partitions: bool, output: &Output) -> Result<()> {
-    output.print(status.to_json(), |status| describe(status, partitions))?;
+    output.print(status.describe(), |status| describe(status, partitions))?;
     check(status)
 }
 
@@ -248,41 +248,34 @@ fn check(status: &Status) -> Result<()> {
     }
 }
 
-fn describe(status: &Json, partitions: bool) -> String {
+fn describe(status: &Description, partitions: bool) -> String {
     let rows = match partitions {
-        true => table(&status["partitions"], PARTITION_COLUMNS),
-        false => table(&status["topics"], "topic partitions state lag lag_seconds fetch_age_seconds"),
+        true => table(&status.partitions, PARTITION_COLUMNS),
+        false => table(&status.topics, "topic partitions state lag lag_seconds fetch_age_seconds"),
     };
     format!(
         "{}\n{rows}{}",
-        fields(status, "mirror source state group_offsets_age_seconds"),
+        fields(&status.summary, "mirror source state group_offsets_age_seconds"),
         sentences(status)
     )
 }
 
-fn sentences(status: &Json) -> String {
-    let kinds = [("waiting", "waiting_for"), ("note", "notes"), ("problem", "problems")];
-    kinds
-        .iter()
-        .flat_map(|(label, list)| strings(&status[list]).map(move |text| format!("{label}: {text}\n")))
-        .collect()
+fn sentences(status: &Description) -> String {
+    lines("waiting: ", &status.waiting_for)
+        + &lines("note: ", &status.notes)
+        + &lines("problem: ", &status.problems)
 }
 
 fn losses(status: &Status) -> String {
     let rows = status.losses();
-    let mut text: String = status
-        .mirror
-        .problems
-        .iter()
-        .map(|problem| format!("problem: {}\n", printable(problem, false)))
-        .collect();
+    let mut text = lines("problem: ", &status.mirror.problems);
     if rows.is_empty() {
         return text + "The source has no further records in these topics.\n";
     }
-    let is_exact = rows.iter().all(|row| row["is_exact"] == true);
-    let aborted = aborted(&rows);
+    let is_exact = rows.iter().all(|row| row.is_exact);
+    let aborted = aborted(rows.iter().map(|row| row.aborted_from));
     text += &table(
-        &rows.into(),
+        &rows,
         "topic partition copy_ends_at not_copied aborted_from fetch_age_seconds earlier_problem",
     );
     if !is_exact {
@@ -292,8 +285,8 @@ fn losses(status: &Status) -> String {
         + "A transaction that spans partitions may be torn. A group may read records again, or be past input whose results are lost.\n"
 }
 
-fn aborted(rows: &[Json]) -> &'static str {
-    if rows.iter().all(|row| row["aborted_from"].is_null()) {
+fn aborted(mut aborted_from: impl Iterator<Item = Option<i64>>) -> &'static str {
+    if aborted_from.all(|offset| offset.is_none()) {
         return "";
     }
     "Transactions from ABORTED-FROM on are aborted if their commit marker was not copied; ottla consume --uncommitted reads them.\n"

@@ -4,8 +4,10 @@ use std::borrow::Cow;
 use std::io::{ErrorKind, IsTerminal, Write};
 
 use clap::{Args, ValueEnum};
+use operations::records::RecordSummary;
 use operations::{Error, Result};
-use serde_json::Value as Json;
+use serde::Serialize;
+use serde_json::{Value as Json, json};
 
 #[derive(Args)]
 #[command(next_help_heading = "Output")]
@@ -28,9 +30,15 @@ pub(crate) struct DryRun {
 
 impl DryRun {
     /// Prints the effect if this is a dry run, and returns whether it is. `action` is an imperative without a full stop.
-    pub(crate) fn shows(&self, output: &Output, effect: &Json, details: &str, action: &str) -> Result<bool> {
+    pub(crate) fn shows(
+        &self,
+        output: &Output,
+        effect: &impl Serialize,
+        details: &str,
+        action: &str,
+    ) -> Result<bool> {
         if self.dry_run {
-            output.print(effect.clone(), |_| {
+            output.print(effect, |_| {
                 format!("{details}Dry run: {}. Nothing was changed.\n", printable(action, false))
             })?;
         }
@@ -38,7 +46,13 @@ impl DryRun {
     }
 
     /// Like [`Self::shows`], but otherwise it asks for confirmation.
-    pub(crate) fn stops(&self, output: &Output, effect: &Json, details: &str, action: &str) -> Result<bool> {
+    pub(crate) fn stops(
+        &self,
+        output: &Output,
+        effect: &impl Serialize,
+        details: &str,
+        action: &str,
+    ) -> Result<bool> {
         if !self.shows(output, effect, details, action)? {
             output.confirm(&format!("{}{details}{action}?", if details.is_empty() { "" } else { "\n" }))?;
         }
@@ -100,7 +114,11 @@ fn heading(field: &str) -> String {
 }
 
 /// Formats these fields of an array's objects. `fields` is separated by spaces.
-pub(crate) fn table(rows: &Json, fields: &str) -> String {
+pub(crate) fn table(rows: &impl Serialize, fields: &str) -> String {
+    json_table(&json!(rows), fields)
+}
+
+fn json_table(rows: &Json, fields: &str) -> String {
     let rows = rows
         .as_array()
         .into_iter()
@@ -110,16 +128,17 @@ pub(crate) fn table(rows: &Json, fields: &str) -> String {
 }
 
 /// Formats these fields of an object, one on each line.
-pub(crate) fn fields(object: &Json, fields: &str) -> String {
+pub(crate) fn fields(object: &impl Serialize, fields: &str) -> String {
+    let object = json!(object);
     align(fields.split(' ').map(|field| vec![heading(field), cell(&object[field])]).collect())
 }
 
 /// Formats the first records of a preview.
-pub(crate) fn first_records(preview: &Json) -> String {
-    if preview["first"][0].is_null() {
+pub(crate) fn first_records(first: &[RecordSummary]) -> String {
+    if first.is_empty() {
         String::new()
     } else {
-        table(&preview["first"], "topic partition key_format key value_format value")
+        table(&first, "topic partition key_format key value_format value")
     }
 }
 
@@ -133,22 +152,6 @@ pub(crate) fn warn(text: impl AsRef<str>) {
     eprintln!("ottla: {}", printable(text.as_ref(), false));
 }
 
-/// Warns of the rows whose lag is not the whole truth. The column itself stays a number for scripts.
-pub(crate) fn warn_of_lag(rows: &[Json]) {
-    for row in rows {
-        let name = cell(&row["name"]);
-        strings(&row["warnings"]).for_each(|warning| warn(format!("{name}: {warning}")));
-        if row["warnings"].is_null() && row["lag"] != row["lag_at_most"] {
-            warn(format!(
-                "{name}: The lag is incomplete, and {}.",
-                row["lag_at_most"]
-                    .as_i64()
-                    .map_or("its limit is unknown".to_owned(), |most| format!("at most {most}"))
-            ));
-        }
-    }
-}
-
 /// Formats the offsets `from..to` as an inclusive range.
 pub(crate) fn offsets(from: i64, to: i64) -> String {
     if from < to { format!("{from}-{}", to - 1) } else { "-".to_owned() }
@@ -157,11 +160,6 @@ pub(crate) fn offsets(from: i64, to: i64) -> String {
 /// Formats each sentence as a line that begins with `prefix`.
 pub(crate) fn lines(prefix: &str, sentences: &[String]) -> String {
     sentences.iter().map(|sentence| format!("{prefix}{}\n", printable(sentence, false))).collect()
-}
-
-/// Returns the strings of a JSON array, made printable.
-pub(crate) fn strings(list: &Json) -> impl Iterator<Item = Cow<'_, str>> {
-    list.as_array().into_iter().flatten().filter_map(Json::as_str).map(|text| printable(text, false))
 }
 
 impl Output {
@@ -174,17 +172,16 @@ impl Output {
     }
 
     /// Prints a result as JSON, or as the text that `text` makes of it.
-    pub(crate) fn print(&self, result: impl Into<Json>, text: impl FnOnce(&Json) -> String) -> Result<()> {
-        let result = result.into();
-        write(if self.is_json() { format!("{result:#}\n") } else { text(&result) }.as_bytes())
+    pub(crate) fn print<T: Serialize>(&self, result: T, text: impl FnOnce(&T) -> String) -> Result<()> {
+        write(if self.is_json() { format!("{:#}\n", json!(result)) } else { text(&result) }.as_bytes())
     }
 
-    pub(crate) fn rows(&self, rows: Vec<Json>, fields: &str) -> Result<()> {
+    pub(crate) fn rows(&self, rows: Vec<impl Serialize>, fields: &str) -> Result<()> {
         self.print(rows, |rows| table(rows, fields))
     }
 
     /// Reports a change.
-    pub(crate) fn done(&self, result: impl Into<Json>, sentence: &str) -> Result<()> {
+    pub(crate) fn done(&self, result: impl Serialize, sentence: &str) -> Result<()> {
         self.print(result, |_| format!("{}\n", printable(sentence, false)))
     }
 
@@ -206,8 +203,6 @@ impl Output {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

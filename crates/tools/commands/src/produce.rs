@@ -197,7 +197,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             .shows(
                 output,
                 &preview,
-                &first_records(&preview),
+                &first_records(&preview.first),
                 &format!("Write {} to {topic}", counted(records.len())),
             )
             .map(drop);

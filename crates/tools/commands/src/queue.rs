@@ -30,17 +30,18 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         output.confirm(&format!("Redrive the dead letters of {group} from {topic}? Every group that reads their topics receives them again."))?;
     }
     let result = queues::redrive(session, &group, &topic, dry_run).await?;
-    let failed = result["failed"].as_array().map_or(0, Vec::len);
+    let failed = result.failed.len();
     output.print(result, |result| {
         let mut text = format!(
             "Dead letters {}: {}.\n",
             if dry_run { "to redrive" } else { "redriven" },
-            result["records"]
+            result.records
         );
-        for (rows, fields) in [("topics", "topic records"), ("failed", "partition offset reason")] {
-            if !result[rows][0].is_null() {
-                text += &format!("\n{}", table(&result[rows], fields));
-            }
+        if !result.topics.is_empty() {
+            text += &format!("\n{}", table(&result.topics, "topic records"));
+        }
+        if !result.failed.is_empty() {
+            text += &format!("\n{}", table(&result.failed, "partition offset reason"));
         }
         text
     })?;

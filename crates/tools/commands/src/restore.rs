@@ -72,8 +72,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     let cluster = (!command.verify).then_some(session);
     let plan = Restore::plan(cluster, store, &settings, command.from, backup_interval_ms).await?;
     if command.dry_run {
-        let report = plan.preview();
-        return output.print(json!(report), |_| describe(&report));
+        return output.print(plan.preview(), describe);
     }
     let (report, verdict) = if command.verify {
         (plan.verify(progress).await?, "A restore would be incomplete")
@@ -83,7 +82,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     };
     let problems = report.problems.len();
     let differences = report.differences.len();
-    output.print(json!(report), |_| describe(&report))?;
+    output.print(report, describe)?;
     if problems > 0 {
         return Err(Error::invalid(format!("{verdict}. Problems: {problems}.")));
     }

@@ -4,9 +4,10 @@ use clap::{Args, Subcommand};
 use client::admin::ResourceType;
 use operations::records::{Partitioner, Query, Replay, Start, WriteOptions};
 use operations::{Error, Result, Session, configs, topics};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
+use serde_json::json;
 
-use crate::output::{DryRun, Output, counted, fields, first_records, table, warn, warn_of_lag};
+use crate::output::{DryRun, Output, counted, fields, first_records, table, warn};
 
 #[derive(Args)]
 pub(crate) struct Internal {
@@ -147,18 +148,18 @@ async fn replay(flags: ReplayFlags, session: &Session, output: &Output) -> Resul
         (flags.name.clone(), flags.from, flags.r#where, flags.grep);
     (options.partitioner, options.raw) = (flags.partitioner, flags.raw);
     let (replay, effect) = Replay::plan(session, query, flags.to.as_deref(), options).await?;
-    crate::consume::print_warnings(&effect);
-    if effect["is_filter_doubtful"] == true && !flags.ignore_filter_warnings {
+    effect.warnings.iter().for_each(warn);
+    if effect.is_filter_doubtful && !flags.ignore_filter_warnings {
         return Err(Error::invalid(
             "Nothing was sent. Correct the filter, or pass --ignore-filter-warnings.",
         ));
     }
-    let action = format!("Send {} of {} again", counted(&effect["records"]), flags.name);
-    if flags.dry_run.stops(output, &effect, &first_records(&effect), &action)? {
+    let action = format!("Send {} of {} again", counted(effect.records), flags.name);
+    if flags.dry_run.stops(output, &effect, &first_records(&effect.first), &action)? {
         return Ok(());
     }
     let result = replay.run().await?;
-    let message = format!("Records sent again: {}.", result["records"]);
+    let message = format!("Records sent again: {}.", result.records);
     output.done(result, &message)
 }
 
@@ -174,8 +175,8 @@ async fn configure(
     if dry_run.dry_run {
         configs::validate(session, name, &changes).await?;
     }
-    let (action, deletes) =
-        (format!("Set {}", effect["changes"].as_str().unwrap_or_default()), effect["deletes"].as_str());
+    let action = format!("Set {}", effect.changes);
+    let deletes = effect.deletes.as_deref();
     let is_dry_run = match deletes {
         Some(deletes) => dry_run.stops(output, &effect, &format!("{deletes}\n"), &action)?,
         None => dry_run.shows(output, &effect, "", &action)?,
@@ -184,40 +185,63 @@ async fn configure(
         return Ok(());
     }
     topics::configure(session, name, changes).await?;
-    deletes.into_iter().for_each(warn);
+    if let Some(deletes) = deletes {
+        warn(deletes);
+    }
     output.done(effect, &format!("Configured {name}. {action}."))
+}
+
+#[derive(Serialize)]
+struct TopicWithConfigs {
+    #[serde(flatten)]
+    topic: topics::Description,
+    /// Those that are set on the topic, if they can be read.
+    configs: Option<Vec<configs::ConfigRow>>,
+}
+
+fn describe(TopicWithConfigs { topic, configs }: &TopicWithConfigs) -> String {
+    for group in &topic.groups {
+        warn_of_lag(&group.name, Some(group.lag), group.lag_at_most);
+    }
+    let mut parts = vec![fields(&topic.summary, "name partitions replication_factor records_estimate size")];
+    if !topic.partition_details.is_empty() {
+        parts.push(table(&topic.partition_details, "partition leader replicas isr start end size"));
+    }
+    if let Some(configs) = configs
+        && !configs.is_empty()
+    {
+        parts.push(table(configs, "name value meaning"));
+    }
+    if !topic.groups.is_empty() {
+        parts.push(table(&topic.groups, "name lag"));
+    }
+    parts.join("\n")
+}
+
+/// Warns of a lag that is not the whole truth. The column itself stays a number for scripts.
+fn warn_of_lag(name: &str, lag: Option<i64>, lag_at_most: Option<i64>) {
+    if lag != lag_at_most {
+        let limit = lag_at_most.map_or("its limit is unknown".to_owned(), |most| format!("at most {most}"));
+        warn(format!("{name}: The lag is incomplete, and {limit}."));
+    }
 }
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
-        Command::List { all } => output.rows(
-            topics::list(session, all).await.inspect(|rows| warn_of_lag(rows))?,
-            "name partitions replication_factor records_estimate size lag",
-        ),
+        Command::List { all } => {
+            let topics = topics::list(session, all).await?;
+            for topic in &topics {
+                warn_of_lag(&topic.summary.name, topic.lag, topic.lag_at_most);
+            }
+            output.rows(topics, "name partitions replication_factor records_estimate size lag")
+        }
         Command::Describe { name } => {
-            let mut topic = topics::describe(session, &name).await?;
-            topic["configs"] = topics::configs(session, &name)
-                .await
-                .ok()
-                .map(|all| all.into_iter().filter(|entry| entry["source"] == "topic").collect::<Json>())
-                .into();
-            output.print(topic, |topic| {
-                warn_of_lag(topic["groups"].as_array().map_or(&[], Vec::as_slice));
-                let lists = [
-                    ("partition_details", "partition leader replicas isr start end size"),
-                    ("configs", "name value meaning"),
-                    ("groups", "name lag"),
-                ];
-                let lists = lists
-                    .into_iter()
-                    .filter(|(list, _)| !topic[list][0].is_null())
-                    .map(|(list, columns)| table(&topic[list], columns));
-                [fields(topic, "name partitions replication_factor records_estimate size")]
-                    .into_iter()
-                    .chain(lists)
-                    .collect::<Vec<_>>()
-                    .join("\n")
-            })
+            let topic = topics::describe(session, &name).await?;
+            let mut configs = topics::configs(session, &name).await.ok();
+            if let Some(configs) = &mut configs {
+                configs.retain(|config| config.source == configs::Source::Topic);
+            }
+            output.print(TopicWithConfigs { topic, configs }, describe)
         }
         Command::Create { names, partitions, replication_factor, config } => {
             let mut created = Vec::new();
@@ -275,11 +299,11 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Truncate { name, partition, internal, dry_run } => {
             internal.check(&name)?;
             let plan = topics::plan_truncation(session, &name, &partition).await?;
-            let records = format!("about {} of {name}", counted(&plan["records"]));
+            let records = format!("about {} of {name}", counted(plan.records));
             if dry_run.stops(output, &plan, "", &format!("Delete {records}"))? {
                 return Ok(());
             }
-            topics::truncate(session, &name, &plan["ends"]).await?;
+            topics::truncate(session, &name, &plan.ends).await?;
             output.done(plan, &format!("Deleted {records}."))
         }
         Command::Delete { names, internal, dry_run } => {
@@ -292,8 +316,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                 let rows = topics::list_some(session, |all| {
                     all.retain(|name, _| names.iter().any(|own| *own == **name))
                 })
-                .await?
-                .into();
+                .await?;
                 let details = table(&rows, "name partitions records_estimate size groups");
                 if dry_run.stops(
                     output,

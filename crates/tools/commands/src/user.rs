@@ -38,7 +38,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.done(json!({"name": name}), &format!("Set the password of {name}."))
         }
         Command::Delete { name, dry_run } => {
-            if dry_run.dry_run && !access::users(session).await?.iter().any(|user| user["name"] == name) {
+            if dry_run.dry_run && !access::users(session).await?.iter().any(|user| user.name == name) {
                 return Err(Error::new(ErrorKind::NotFound, format!("User '{name}' does not exist.")));
             }
             if dry_run.stops(output, &json!({"name": name}), "", &format!("Delete the user {name}"))? {

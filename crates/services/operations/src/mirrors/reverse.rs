@@ -6,16 +6,32 @@ use client::call::messages::offset_for_leader_epoch_request::{
 };
 use client::{OffsetSpec, TopicPartition};
 use mirror_api::{PartitionChange, SOURCE_CLUSTER_ID, Settings, State, TopicCommand};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 
 use super::{Mirror, Status, list};
 use crate::{Error, ErrorKind, Result, Session, Target};
+
+/// The records of a partition that only this cluster has.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Divergence {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// Their first offset.
+    pub from: i64,
+    /// The number of their offsets.
+    pub records: i64,
+    /// The first offset of the transactions that the failover aborted.
+    pub aborted_from: Option<i64>,
+}
 
 /// A reversal that has been checked, and has changed nothing yet.
 #[non_exhaustive]
 pub struct Reversal {
     /// The offsets that this cluster has and the other does not, a row for each partition.
-    pub diverged: Vec<Json>,
+    pub diverged: Vec<Divergence>,
     settings: Properties,
     /// The other cluster's mirror, with the topics that are still to be reversed.
     forward: Status,
@@ -86,7 +102,7 @@ impl Mirror<'_> {
     }
 
     /// Also leaves out the topics and partitions that this cluster lacks, which are then copied as new ones.
-    async fn diverged(&self, forward: &mut Status) -> Result<Vec<Json>> {
+    async fn diverged(&self, forward: &mut Status) -> Result<Vec<Divergence>> {
         let (names, mut wanted) = (Vec::from_iter(forward.mirror.topics.keys().cloned()), Vec::new());
         let described = self
             .admin
@@ -132,12 +148,15 @@ impl Mirror<'_> {
                 .unwrap_or(0)
                 .min(self.epoch_end(&partition, stored.last_epoch).await?)
                 .max(start);
-            rows.extend((from < to).then(|| json!({
-                "topic": &*partition.topic, "partition": partition.partition.0, "from": from, "records": to - from,
-                "aborted_from": stored.aborted_from,
-            })));
+            rows.extend((from < to).then(|| Divergence {
+                topic: partition.topic.to_string(),
+                partition: partition.partition.0,
+                from,
+                records: to - from,
+                aborted_from: stored.aborted_from,
+            }));
         }
-        rows.sort_by_key(|row| (row["topic"].to_string(), row["partition"].as_i64()));
+        rows.sort_by_key(|row| (row.topic.clone(), row.partition));
         Ok(rows)
     }
 

@@ -1,14 +1,14 @@
 //! Merges the brokers' reports of the mirrors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base::ids::NodeId;
 use client::Admin;
 use futures_util::future::{FutureExt, join_all};
 use mirror_api::{CoordinatorReport, PartitionReport, PartitionState, Report, State};
-use serde_json::{Value as Json, json};
 
+use super::report::{Description, Lag, Loss, PartitionRow, Summary, TopicRow};
 use crate::{Error, ErrorKind, Result};
 
 /// How long a broker may take to report.
@@ -85,23 +85,18 @@ fn seconds(ms: Option<i64>) -> Option<f64> {
     ms.map(|ms| (ms / 100) as f64 / 10.0)
 }
 
-/// Returns the lag of partitions together. It is null if that of one is unknown.
-fn lag<'a>(partitions: impl Iterator<Item = Option<&'a PartitionReport>>) -> Json {
+/// Returns the lag of partitions together.
+fn lag<'a>(partitions: impl Iterator<Item = Option<&'a PartitionReport>>) -> Lag {
     let open: Option<Vec<_>> =
         partitions.filter(|one| one.is_none_or(|one| one.state != PartitionState::Stopped)).collect();
     let all = |value: fn(&PartitionReport) -> Option<i64>, combine: fn(i64, i64) -> i64| {
         open.as_ref()?.iter().map(|one| value(one)).reduce(|one, other| Some(combine(one?, other?)))?
     };
-    json!({
-        "lag": all(PartitionReport::lag, i64::saturating_add),
-        "lag_seconds": seconds(all(|one| one.lag_ms, i64::max)),
-        "fetch_age_seconds": seconds(all(|one| Some(one.fetch_age_ms), i64::max)),
-    })
-}
-
-fn merged(mut object: Json, more: Json) -> Json {
-    more.as_object().into_iter().flatten().for_each(|(name, value)| object[name] = value.clone());
-    object
+    Lag {
+        lag: all(PartitionReport::lag, i64::saturating_add),
+        lag_seconds: seconds(all(|one| one.lag_ms, i64::max)),
+        fetch_age_seconds: seconds(all(|one| Some(one.fetch_age_ms), i64::max)),
+    }
 }
 
 impl Status {
@@ -139,60 +134,91 @@ impl Status {
     }
 
     /// Returns the mirror as a whole.
-    pub fn summary(&self) -> Json {
-        let summary = json!({
-            "mirror": self.name, "source": self.mirror.source, "source_cluster_id": self.mirror.source_cluster_id,
-            "state": self.mirror.state, "topic_count": self.mirror.topics.len(),
-            "failed_partitions": self.partitions.values().filter(|one| one.state == PartitionState::Failed).count(),
-            "group_offsets_age_seconds": seconds(self.mirror.groups_age_ms.filter(|_| self.mirror.state != State::Stopped)),
-        });
-        merged(summary, lag(self.all_rows().map(|row| row.2)))
+    pub fn summary(&self) -> Summary {
+        Summary {
+            mirror: self.name.clone(),
+            source: self.mirror.source.clone(),
+            source_cluster_id: self.mirror.source_cluster_id.clone(),
+            state: self.mirror.state,
+            topic_count: self.mirror.topics.len(),
+            failed_partitions: self
+                .partitions
+                .values()
+                .filter(|report| report.state == PartitionState::Failed)
+                .count(),
+            group_offsets_age_seconds: seconds(
+                self.mirror.groups_age_ms.filter(|_| self.mirror.state != State::Stopped),
+            ),
+            lag: lag(self.all_rows().map(|row| row.2)),
+        }
     }
 
     /// Returns the summary with all topics, partitions and sentences.
-    pub fn to_json(&self) -> Json {
+    pub fn describe(&self) -> Description {
         let topics = self.mirror.topics.iter().map(|(name, topic)| {
-            let states: std::collections::BTreeSet<_> =
-                self.rows(name).map(|row| row.2.map(|one| one.state)).collect();
-            merged(
-                json!({"topic": name, "partitions": topic.partitions, "state": states}),
-                lag(self.rows(name).map(|row| row.2)),
-            )
+            let states: BTreeSet<_> = self.rows(name).map(|row| row.2.map(|report| report.state)).collect();
+            TopicRow {
+                topic: name.clone(),
+                partitions: topic.partitions,
+                state: states,
+                lag: lag(self.rows(name).map(|row| row.2)),
+            }
         });
-        let partitions = self.all_rows().map(|(topic, index, report)| {
-            let row = json!({
-                "topic": topic, "partition": index, "state": report.map(|one| one.state),
-                "source_offset": report.and_then(|one| one.source_offset), "destination_offset": report.map(|one| one.offsets.end),
-                "lost": report.map(|one| &one.stored.lost), "error": report.and_then(|one| one.error.clone().or_else(|| one.problem())),
-            });
-            merged(row, lag([report].into_iter()))
+        let partitions = self.all_rows().map(|(topic, index, report)| PartitionRow {
+            topic: topic.clone(),
+            partition: index,
+            state: report.map(|report| report.state),
+            source_offset: report.and_then(|report| report.source_offset),
+            destination_offset: report.map(|report| report.offsets.end),
+            lost: report.map(|report| report.stored.lost.clone()),
+            error: report.and_then(|report| report.error.clone().or_else(|| report.problem())),
+            lag: lag([report].into_iter()),
         });
-        let details = json!({
-            "source_error": self.mirror.source_error, "problems": self.problems(), "notes": self.mirror.notes,
-            "waiting_for": self.mirror.waiting_for, "topics": topics.collect::<Json>(), "partitions": partitions.collect::<Json>(),
-        });
-        merged(self.summary(), details)
+        Description {
+            source_error: self.mirror.source_error.clone(),
+            problems: self.problems(),
+            notes: self.mirror.notes.clone(),
+            waiting_for: self.mirror.waiting_for.clone(),
+            topics: topics.collect(),
+            partitions: partitions.collect(),
+            summary: self.summary(),
+        }
     }
 
     /// Returns what a failover loses, or has lost: a row for each partition that may lack records. Unless `is_exact`, the
     /// source may have more than the last fetch saw.
-    pub fn losses(&self) -> Vec<Json> {
+    pub fn losses(&self) -> Vec<Loss> {
         let row = |(topic, index, report): (&String, i32, Option<&PartitionReport>)| {
-            let problem = report.and_then(|one| one.error.clone().or_else(|| one.stored.loss()));
-            let aborted_from = report.and_then(|one| one.open_transaction);
+            let problem = report.and_then(|report| report.error.clone().or_else(|| report.stored.loss()));
+            let aborted_from = report.and_then(|report| report.open_transaction);
             let uncopied = self.mirror.topics[topic]
                 .uncopied
                 .as_ref()
-                .filter(|_| report.is_none_or(|one| one.stored.failure.is_none()));
+                .filter(|_| report.is_none_or(|report| report.stored.failure.is_none()));
             let records = match uncopied {
                 Some(ranges) => Some(ranges.get(&index).map_or(0, |range| range.end - range.start)),
                 None => report.and_then(PartitionReport::lag),
             };
-            (uncopied.is_none() || records != Some(0) || problem.is_some() || aborted_from.is_some() || report.is_none()).then(|| json!({
-                "topic": topic, "partition": index, "copy_ends_at": report.map(|one| one.offsets.end), "not_copied": records,
-                "aborted_from": aborted_from, "is_exact": uncopied.is_some(), "earlier_problem": problem.as_ref().and_then(|text| text.split(';').next()),
-                "fetch_age_seconds": seconds(report.and_then(|one| one.source_offset.and(Some(one.fetch_age_ms)))),
-            }))
+            let is_complete = uncopied.is_some()
+                && records == Some(0)
+                && problem.is_none()
+                && aborted_from.is_none()
+                && report.is_some();
+            if is_complete {
+                return None;
+            }
+            Some(Loss {
+                topic: topic.clone(),
+                partition: index,
+                copy_ends_at: report.map(|report| report.offsets.end),
+                not_copied: records,
+                aborted_from,
+                is_exact: uncopied.is_some(),
+                earlier_problem: problem.as_ref().and_then(|text| text.split(';').next()).map(str::to_owned),
+                fetch_age_seconds: seconds(
+                    report.and_then(|report| report.source_offset.and(Some(report.fetch_age_ms))),
+                ),
+            })
         };
         let only_at_source = self.mirror.topics.iter().flat_map(|(name, topic)| {
             topic

@@ -2,10 +2,8 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
 use client::{ConsumerRecord, RecordHeader};
 use protocol::coordinator_record::CoordinatorLog;
-use serde_json::{Value as Json, json};
 
 use super::format::{check_json, hex, is_printable, looks_like_float};
 use super::frame::{Frame, Parts};
@@ -209,39 +207,6 @@ impl Decoder {
             return Ok(Some(text.into()));
         }
         self.decode(record, is_key).map(|decoded| decoded.error.map_or(Ok(decoded.text), Err)).transpose()
-    }
-
-    /// Returns a record for display. Each of its texts is cut after `length` bytes, and marked as `truncated`.
-    pub fn view(&mut self, record: &ConsumerRecord, length: usize) -> Json {
-        let cut = |text: &str| text[..text.floor_char_boundary(length)].to_owned();
-        let mut part = |is_key| {
-            self.decode_start(record, is_key, length).map(|found| {
-                json!({
-                    "decoder": found.decoder, "text": cut(&found.text), "truncated": found.text.len() > length, "json": found.is_json(),
-                    "size": record.part(is_key).map(Bytes::len), "schema_id": found.schema_id, "error": found.error,
-                })
-            })
-        };
-        let size: usize = record.key.iter().chain(&record.value).map(Bytes::len).sum();
-        let headers = record.headers.iter().take(length / 64).map(|header| {
-            json!({"key": cut(&String::from_utf8_lossy(&header.key)), "value": header_value(&header).map(|(_, text)| cut(&text))})
-        });
-        json!({
-            "partition": record.partition.0, "offset": record.offset.0, "timestamp": record.timestamp, "size": size,
-            "key": part(true), "value": part(false), "headers": headers.collect::<Json>(), "header_count": record.headers.len(),
-            "origin": super::replay::origin(record).map(|(topic, partition)| json!({"topic": topic, "partition": partition})),
-        })
-    }
-
-    /// Returns a row that shows the start of a record's key and value.
-    pub(super) fn summary(&mut self, record: &client::Record) -> Json {
-        const LENGTH: usize = 200;
-        let [key, value] = [true, false].map(|is_key| self.decode_start(record, is_key, LENGTH));
-        let text = |part: &Option<Decoded<'_>>| part.as_ref().map(|part| format!("{:.LENGTH$}", part.text));
-        json!({
-            "topic": &*record.topic, "partition": record.partition.map(|index| index.0), "key": text(&key), "value": text(&value),
-            "key_format": key.map(|key| key.decoder), "value_format": value.map(|value| value.decoder),
-        })
     }
 }
 

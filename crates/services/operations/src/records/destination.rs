@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use client::admin::ResourceType;
 use client::{Record, RecordHeader};
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 use session::record_line;
 
@@ -17,7 +18,7 @@ use super::json_conventions::JsonConventions;
 use super::limits::{self, Limits};
 use super::partitioning::Partitioning;
 use super::sample::Sample;
-use super::{Choice, Decoded, Decoder, Format, Partitioner, registry};
+use super::{Choice, Decoded, Decoder, Format, Partitioner, RecordSummary, registry};
 use crate::{Error, ErrorKind, Result, Session, snapshot, time};
 
 /// The records that a preview shows.
@@ -102,6 +103,18 @@ fn outline(record: &dyn Parts, is_key: bool, usual: Option<Format>) -> Option<Fo
         _ if Frame::of(record, is_key).is_some() => Format::Registry,
         _ => Format::of(bytes),
     })
+}
+
+/// The records that a dry run would write.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Preview {
+    /// Their number.
+    pub records: usize,
+    /// The first ones.
+    pub first: Vec<RecordSummary>,
+    /// See [`Destination::notes`].
+    pub notes: Vec<String>,
 }
 
 impl<'a> Destination<'a> {
@@ -510,10 +523,10 @@ impl<'a> Destination<'a> {
     }
 
     /// Returns the number of records, the first ones as `consume` would show them, and the notes.
-    pub fn preview(&mut self, records: &[Record]) -> Json {
+    pub fn preview(&mut self, records: &[Record]) -> Preview {
         let decoder = self.previewer.as_mut().unwrap_or(&mut self.decoder);
-        let first: Json = records.iter().take(PREVIEW).map(|record| decoder.summary(record)).collect();
-        json!({"records": records.len(), "first": first, "notes": self.notes})
+        let first = records.iter().take(PREVIEW).map(|record| decoder.summary(record)).collect();
+        Preview { records: records.len(), first, notes: self.notes.to_vec() }
     }
 
     /// Describes how keys and values would be encoded and partitioned.

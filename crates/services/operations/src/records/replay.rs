@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
 
 use client::{ConsumerRecord, Record};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 
 use super::destination::PREVIEW;
 
-use super::{Destination, Query, Scan, Start, WriteOptions, Writer};
+use super::{Destination, Query, RecordSummary, Scan, Start, WriteOptions, Writer};
 use crate::{Error, Result, Session};
 
 /// The prefixes of the headers `topic` and `partition`, in which Connect, Kafka Streams and Spring name the origin of a dead letter.
@@ -41,6 +41,34 @@ pub(super) fn origin(record: &ConsumerRecord) -> Option<(String, Option<i32>)> {
     origins.next().filter(|first| origins.all(|other| other.0 == first.0))
 }
 
+/// The records that a [`Replay`] will send.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ReplayPlan {
+    /// Their number.
+    pub records: usize,
+    /// The first ones.
+    pub first: Vec<RecordSummary>,
+    /// The topics that they go to.
+    pub topics: Vec<String>,
+    /// The partition, first offset and end offset of each span that was read.
+    pub spans: Vec<(i32, i64, i64)>,
+    /// The warnings of the scan, and the notes of the targets.
+    pub warnings: Vec<String>,
+    /// Whether the filter could not test some records, or names a field that none has.
+    pub is_filter_doubtful: bool,
+}
+
+/// The records that a [`Replay`] has sent.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Replayed {
+    /// Their number.
+    pub records: u64,
+    /// The warnings of the scan.
+    pub warnings: Vec<String>,
+}
+
 /// A replay that has been checked.
 pub struct Replay<'a> {
     session: &'a Session,
@@ -52,8 +80,7 @@ pub struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Reads the records of a query, which go to `target` or else to the origin in their headers. Also returns their number,
-    /// the first ones, their `topics`, the offsets that were read and warnings.
+    /// Reads the records of a query, which go to `target` or else to the origin in their headers.
     ///
     /// # Errors
     /// A record that has no target or that its target would refuse, or an error of reading.
@@ -62,14 +89,13 @@ impl<'a> Replay<'a> {
         query: Query,
         target: Option<&str>,
         options: WriteOptions,
-    ) -> Result<(Self, Json)> {
+    ) -> Result<(Self, ReplayPlan)> {
         // A scan from the newest record would reverse the order of each key's records.
         let start = if query.start == Start::Newest { Start::Oldest } else { query.start };
         let query = Query { follow: false, start, ..query };
         let mut scan = Scan::open(session, query.clone()).await?;
         let source = Destination::open(session, &query.topic, WriteOptions::default()).await?;
-        let spans: Json =
-            scan.remaining().iter().map(|span| json!([span.partition, span.from, span.to])).collect();
+        let spans = scan.remaining().iter().map(|span| (span.partition, span.from, span.to)).collect();
         let query = Query { resume: Some(scan.remaining()), ..query };
         let mut replay = Self {
             session,
@@ -98,11 +124,18 @@ impl<'a> Replay<'a> {
             }
         }
         let notes = replay.destinations.values().flat_map(Destination::notes).cloned();
-        let warnings: Json = scan.warnings().into_iter().chain(notes).collect();
-        let topics: Json = replay.destinations.keys().cloned().collect();
+        let warnings = scan.warnings().into_iter().chain(notes).collect();
+        let topics = replay.destinations.keys().cloned().collect();
         Ok((
             replay,
-            json!({"records": count, "first": first, "topics": topics, "spans": spans, "warnings": warnings, "is_filter_doubtful": scan.is_filter_doubtful()}),
+            ReplayPlan {
+                records: count,
+                first,
+                topics,
+                spans,
+                warnings,
+                is_filter_doubtful: scan.is_filter_doubtful(),
+            },
         ))
     }
 
@@ -151,7 +184,7 @@ impl<'a> Replay<'a> {
     ///
     /// # Errors
     /// An error of reading or writing, with the number of records that were sent.
-    pub async fn run(mut self) -> Result<Json> {
+    pub async fn run(mut self) -> Result<Replayed> {
         let (mut scan, mut writer) =
             (Scan::open(self.session, self.query.clone()).await?, Writer::new(self.session).await?);
         self.destinations.values_mut().for_each(Destination::restart_count);
@@ -161,6 +194,6 @@ impl<'a> Replay<'a> {
                 writer.send(copy).await?;
             }
         }
-        Ok(json!({"records": writer.finish().await?.0, "warnings": scan.warnings()}))
+        Ok(Replayed { records: writer.finish().await?.0, warnings: scan.warnings() })
     }
 }

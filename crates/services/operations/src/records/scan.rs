@@ -7,7 +7,8 @@ use std::ops::ControlFlow;
 use std::str::FromStr;
 
 use client::{Admin, ConsumerRecord, OffsetSpec};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
+use serde_json::Value as Json;
 use session::reader::{Reader, Span, UNBOUNDED};
 use tokio::sync::watch::Receiver;
 
@@ -122,6 +123,30 @@ struct Matcher {
     /// Records for which the filter could not be evaluated, and why for the first.
     skipped: u64,
     reason: Option<String>,
+}
+
+/// The counters of a [`Scan`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ScanProgress {
+    /// The records that were read.
+    pub scanned: u64,
+    /// Those that the query selects.
+    pub matched: u64,
+    /// Those that could not be tested.
+    pub skipped: u64,
+    /// See [`Scan::warnings`].
+    pub warnings: Vec<String>,
+    /// See [`Scan::trouble`].
+    pub trouble: Option<String>,
+    /// Whether the query has a text.
+    pub is_text_search: bool,
+    /// The offsets that were covered.
+    pub done: i64,
+    /// The offsets to cover.
+    pub total: i64,
+    /// The offsets in [`Scan::remaining`].
+    pub unread: i64,
 }
 
 impl Scan {
@@ -287,13 +312,20 @@ impl Scan {
     }
 
     /// Its counters. `done` and `total` count offsets, and mean nothing while following.
-    pub fn progress(&self) -> Json {
+    pub fn progress(&self) -> ScanProgress {
         let (matcher, open) = (&self.matcher, Vec::from_iter(self.reader.open.values().copied()));
         let waiting = self.search.as_ref().map_or_else(|| length(&self.queued), Search::uncovered);
-        json!({
-            "scanned": matcher.scanned, "matched": self.matched, "skipped": matcher.skipped, "warnings": self.warnings(), "trouble": self.trouble(), "is_text_search": matcher.text.is_some(),
-            "done": self.total - length(&open).saturating_add(waiting).min(self.total), "total": self.total, "unread": length(&self.remaining()),
-        })
+        ScanProgress {
+            scanned: matcher.scanned,
+            matched: self.matched,
+            skipped: matcher.skipped,
+            warnings: self.warnings(),
+            trouble: self.trouble(),
+            is_text_search: matcher.text.is_some(),
+            done: self.total - length(&open).saturating_add(waiting).min(self.total),
+            total: self.total,
+            unread: length(&self.remaining()),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use client::admin::{ConfigChange, ConfigSource, ResourceType};
 use client::{Admin, Offset, TopicPartition};
-use serde_json::Value as Json;
+use serde_json::json;
 use session::{Error, ErrorKind, Result, Session, access};
 
 use super::{Offsets, Outcome, Restore};
@@ -92,26 +92,23 @@ impl Restore {
         journal: &JournalWriter<'_>,
         outcome: &mut Outcome,
     ) -> Result<()> {
-        let without_value = |mut row: Json| {
-            row["value"].take();
-            row
-        };
         let present = access::quotas(session).await?;
         for quota in &self.saved.quotas {
-            let (step, key) = (format!("quota {quota}"), without_value(quota.clone()));
-            let kept = present.iter().find(|row| without_value((*row).clone()) == key);
+            let step = format!("quota {}", json!(quota));
+            let kept = present.iter().find(|row| {
+                row.quota == quota.quota
+                    && row.user == quota.user
+                    && row.client_id == quota.client_id
+                    && row.ip == quota.ip
+            });
             let is_present = kept.is_some();
-            if let Some(kept) = kept.filter(|kept| kept["value"] != quota["value"] && !self.is_done(&step)) {
+            if let Some(kept) = kept.filter(|kept| kept.value != quota.value && !self.is_done(&step)) {
                 outcome
                     .differences
-                    .push(format!("The cluster keeps {} in place of the {step}.", kept["value"]));
+                    .push(format!("The cluster keeps {} in place of the {step}.", json!(kept.value)));
             }
             let set = async {
-                if is_present {
-                    Ok(())
-                } else {
-                    access::set_quota(session, quota, quota["value"].as_f64()).await
-                }
+                if is_present { Ok(()) } else { access::set_quota(session, &json!(quota), quota.value).await }
             };
             self.once(step, set, journal, outcome).await;
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use base::ids::NodeId;
 use clap::{Args, Subcommand};
 use client::Admin;
-use operations::balance::{self, Goal, Plan, Progress};
+use operations::balance::{self, BrokerChange, Goal, Plan, PlanReport, Progress};
 use operations::{Error, Result, Session};
 use serde_json::{Value as Json, json};
 use terminal::progress::format_bytes;
@@ -91,7 +91,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
     };
     let plan = Plan::new(admin, &goal, Duration::from_secs(pace.sample.into())).await?;
-    output.print(plan.to_json(), describe)?;
+    output.print(plan.report(), describe)?;
     if !executes {
         if matches!(goal, Goal::Balance) && !plan.is_empty() {
             eprintln!("Nothing was changed. Add --execute to run the plan and elect the preferred leaders.");
@@ -160,49 +160,48 @@ fn name(ids: &BTreeSet<NodeId>) -> String {
     format!("broker{} {list}", if ids.len() == 1 { "" } else { "s" })
 }
 
-fn describe(plan: &Json) -> String {
-    let (rows, bytes) = (
-        |name: &str| plan[name].as_array().cloned().unwrap_or_default(),
-        |value: &Json| format_bytes(value.as_u64().unwrap_or(0)),
-    );
-    let brokers = rows("brokers").into_iter().map(|broker| {
-        let change = |field: &str, show: &dyn Fn(&Json) -> String| match (
-            show(&broker["before"][field]),
-            show(&broker["after"][field]),
-        ) {
-            (before, after) if before == after => before,
-            (before, after) => format!("{before} -> {after}"),
-        };
+fn describe(plan: &PlanReport) -> String {
+    let change =
+        |before: String, after: String| if before == after { before } else { format!("{before} -> {after}") };
+    let brokers = plan.brokers.iter().map(|broker| {
+        let BrokerChange { before, after, .. } = broker;
         json!({
-            "broker": broker["id"], "rack": broker["rack"], "state": broker["state"],
-            "replicas": change("replicas", &Json::to_string), "leaders": change("leaders", &Json::to_string),
-            "size": change("bytes", &bytes), "writes/s": change("bytes_per_second", &bytes),
+            "broker": broker.id,
+            "rack": broker.rack,
+            "state": broker.state,
+            "replicas": change(before.replicas.to_string(), after.replicas.to_string()),
+            "leaders": change(before.leaders.to_string(), after.leaders.to_string()),
+            "size": change(format_bytes(before.bytes), format_bytes(after.bytes)),
+            "writes/s": change(format_bytes(before.bytes_per_second), format_bytes(after.bytes_per_second)),
         })
     });
-    let mut text = table(&brokers.collect(), "broker rack state replicas leaders size writes/s");
-    let left_out = rows("left_out");
-    for reason in left_out.iter().take(MOVES_SHOWN).filter_map(Json::as_str) {
+    let mut text = table(&brokers.collect::<Json>(), "broker rack state replicas leaders size writes/s");
+    let left_out = &plan.left_out;
+    for reason in left_out.iter().take(MOVES_SHOWN) {
         text += &format!("Left out: {reason}\n");
     }
     if left_out.len() > MOVES_SHOWN {
         text += &format!("and {} more; --output json lists all\n", left_out.len() - MOVES_SHOWN);
     }
-    let mut moves = rows("moves");
+    let mut moves = Vec::from_iter(&plan.moves);
     let count = moves.len();
     if count == 0 {
         return text + "\nNothing to move.\n";
     }
-    moves.sort_by_key(|row| std::cmp::Reverse(row["bytes"].as_u64()));
-    moves.truncate(MOVES_SHOWN);
-    moves.iter_mut().for_each(|row| row["copies"] = bytes(&row["bytes"]).into());
-    text += &format!("\n{}", table(&moves.into(), "topic partition from to copies"));
+    moves.sort_by_key(|planned| std::cmp::Reverse(planned.bytes));
+    let rows = moves.iter().take(MOVES_SHOWN).map(|planned| {
+        let mut row = json!(planned);
+        row["copies"] = format_bytes(planned.bytes).into();
+        row
+    });
+    text += &format!("\n{}", table(&rows.collect::<Json>(), "topic partition from to copies"));
     if count > MOVES_SHOWN {
         text += &format!("and {} more; --output json lists all\n", count - MOVES_SHOWN);
     }
     text + &format!(
         "\nPartitions to reassign: {count} ({} in progress). New replicas: {}. To copy: {}.\n",
-        plan["in_progress"],
-        plan["new_replicas"],
-        bytes(&plan["bytes"])
+        plan.in_progress,
+        plan.new_replicas,
+        format_bytes(plan.bytes)
     )
 }

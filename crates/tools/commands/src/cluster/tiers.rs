@@ -9,7 +9,7 @@ use crate::output::{Output, offsets, printable, table};
 
 pub(super) async fn run(topics: &[String], session: &Session, output: &Output) -> Result<()> {
     let replicas = recovery::status(session.admin().await?, topics).await?;
-    output.print(json!(replicas), |_| describe(&replicas))
+    output.print(replicas, |replicas| describe(replicas))
 }
 
 fn describe(replicas: &[ReplicaStatus]) -> String {

@@ -1,8 +1,8 @@
 //! `kafka-cluster-mirrors`, with the flags of KIP-1279.
 
-use mirror_api::Action;
+use mirror_api::{Action, PartitionState};
 use operations::mirrors::{self, Mirror, Status};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, client_options, read_properties};
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
@@ -97,7 +97,7 @@ async fn act(
         "delete" => return mirror.delete().await.map(|()| format!("Deleted mirror {name}.")),
         "list" => {
             return Ok(table(
-                &mirrors::list(admin).await?.iter().map(Status::summary).collect(),
+                &mirrors::list(admin).await?.iter().map(Status::summary).collect::<Vec<_>>(),
                 "mirror topic_count source_cluster_id source",
             ));
         }
@@ -122,10 +122,13 @@ async fn act(
 
 fn describe(mirrors: &[Status], arguments: &Arguments) -> String {
     let (mut rows, mut notes) = (Vec::new(), String::new());
-    for status in mirrors.iter().map(Status::to_json) {
-        for mut row in status["partitions"].as_array().cloned().unwrap_or_default() {
-            row["mirror"] = status["mirror"].clone();
-            rows.extend((!arguments.has("failed") || row["state"] == "FAILED").then_some(row));
+    for status in mirrors.iter().map(Status::describe) {
+        for partition in &status.partitions {
+            if !arguments.has("failed") || partition.state == Some(PartitionState::Failed) {
+                let mut row = json!(partition);
+                row["mirror"] = json!(status.summary.mirror);
+                rows.push(row);
+            }
         }
         notes += &sentences(&status);
     }

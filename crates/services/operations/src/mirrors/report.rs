@@ -1,0 +1,123 @@
+//! The status of a mirror, as the commands and the console show it.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use mirror_api::{PartitionState, State};
+use serde::Serialize;
+
+/// How far some partitions are behind the source. A figure is `None` if it is unknown for one of them.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Lag {
+    /// The sum of the offsets that are not copied.
+    pub lag: Option<i64>,
+    /// The highest lag in time.
+    pub lag_seconds: Option<f64>,
+    /// The longest time since a fetch.
+    pub fetch_age_seconds: Option<f64>,
+}
+
+/// A mirror as a whole.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Its name.
+    pub mirror: String,
+    /// The address of the source cluster.
+    pub source: String,
+    /// The id of that cluster, once it is known.
+    pub source_cluster_id: Option<String>,
+    /// Its state.
+    pub state: State,
+    /// The number of its topics.
+    pub topic_count: usize,
+    /// The number of partitions that have failed.
+    pub failed_partitions: usize,
+    /// The time since the offsets of groups were copied.
+    pub group_offsets_age_seconds: Option<f64>,
+    /// The lag of all partitions.
+    #[serde(flatten)]
+    pub lag: Lag,
+}
+
+/// A mirror with its topics and partitions.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Description {
+    /// The mirror.
+    #[serde(flatten)]
+    pub summary: Summary,
+    /// Why the source cannot be read.
+    pub source_error: Option<String>,
+    /// What needs attention.
+    pub problems: Vec<String>,
+    /// What needs no action.
+    pub notes: Vec<String>,
+    /// What holds up a change of state.
+    pub waiting_for: Vec<String>,
+    /// Its topics.
+    pub topics: Vec<TopicRow>,
+    /// Their partitions.
+    pub partitions: Vec<PartitionRow>,
+}
+
+/// A mirrored topic.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct TopicRow {
+    /// Its name.
+    pub topic: String,
+    /// The number of its partitions.
+    pub partitions: i32,
+    /// Their states; `None` for a leader that does not respond.
+    pub state: BTreeSet<Option<PartitionState>>,
+    /// Their lag.
+    #[serde(flatten)]
+    pub lag: Lag,
+}
+
+/// A mirrored partition. Its figures are `None` if its leader does not respond.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct PartitionRow {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// Its state.
+    pub state: Option<PartitionState>,
+    /// The end of the source at the last fetch.
+    pub source_offset: Option<i64>,
+    /// The end of the copy.
+    pub destination_offset: Option<i64>,
+    /// The offsets that the source deleted before they were copied.
+    pub lost: Option<Vec<Range<i64>>>,
+    /// What is wrong with it.
+    pub error: Option<String>,
+    /// Its lag.
+    #[serde(flatten)]
+    pub lag: Lag,
+}
+
+/// What a failover loses in one partition.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Loss {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The end of the copy.
+    pub copy_ends_at: Option<i64>,
+    /// The number of offsets that only the source has.
+    pub not_copied: Option<i64>,
+    /// The first offset of the transactions that are open in the copy.
+    pub aborted_from: Option<i64>,
+    /// If not, the source may have more than the last fetch saw.
+    pub is_exact: bool,
+    /// An error or a loss from before the failover.
+    pub earlier_problem: Option<String>,
+    /// The time since the last fetch.
+    pub fetch_age_seconds: Option<f64>,
+}
