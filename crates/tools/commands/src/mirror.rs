@@ -11,7 +11,7 @@ use operations::mirrors::{self, Description, Mirror, Status};
 use operations::{Error, Result, Session};
 use serde_json::json;
 
-use crate::output::{Output, fields, lines, table};
+use crate::output::{Output, fields, lines, printable, table};
 #[doc(hidden)]
 pub use kafka_tool::TOOL;
 

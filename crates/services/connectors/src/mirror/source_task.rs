@@ -180,7 +180,7 @@ impl MirrorTask {
                 },
             );
         }
-        Ok(Deliveries(all.into()))
+        Ok(Deliveries(Mutex::new(all)))
     }
 
     /// Notes in their offsets which copies have lost records. Returns whether any have.
