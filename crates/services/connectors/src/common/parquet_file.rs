@@ -416,3 +416,40 @@ fn join(one: Schema, other: Schema) -> Schema {
         _ => text(),
     }
 }
+
+/// Readers skip rows by these statistics. Versions of `parquet` before 60 write both wrongly.
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use connect::Struct;
+    use parquet::file::metadata::{PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
+
+    use super::*;
+
+    fn metadata(rows: &[SchemaAndValue]) -> ParquetMetaData {
+        let file = Bytes::from(write(rows[0].schema.as_deref(), rows, ColumnCodec::None).unwrap());
+        let reader = ParquetMetaDataReader::new().with_page_index_policy(PageIndexPolicy::Required);
+        reader.parse_and_finish(&file).unwrap()
+    }
+
+    #[test]
+    fn the_bounds_of_decimals_of_different_lengths_are_right() {
+        let low = Decimal::new(32767, 2);
+        let high = Decimal::new(32768, 2);
+        let row = |price: &Decimal| {
+            let schema = Schema::structure([("price", Schema::decimal(2))]);
+            Struct::new(schema).with("price", price.clone()).unwrap().into()
+        };
+        let metadata = metadata(&[row(&low), row(&high)]);
+        let statistics = metadata.row_group(0).column(0).statistics().unwrap();
+        assert_eq!(statistics.min_bytes_opt().unwrap(), low.to_bytes());
+        assert_eq!(statistics.max_bytes_opt().unwrap(), high.to_bytes());
+    }
+
+    #[test]
+    fn a_page_of_lists_with_as_many_nulls_as_rows_is_not_a_null_page() {
+        let list = Value::Array(vec![Value::from(1_i64), Value::Null]);
+        let metadata = metadata(&[SchemaAndValue::schemaless(Value::map([("list", list)]))]);
+        assert!(!metadata.page_index().unwrap().column_index(0, 0).unwrap().is_null_page(0));
+    }
+}
