@@ -6,7 +6,7 @@ use sql_core::script::Dialect;
 pub use sql_core::script::Effect;
 
 use crate::Service::Sql;
-use crate::session::items;
+use crate::rest::items;
 use crate::{Error, Result, Session};
 
 /// Splits a script into statements. The last one needs no semicolon.
@@ -84,12 +84,10 @@ pub(crate) async fn persistent(session: &Session) -> Result<Vec<Json>> {
 pub async fn list(session: &Session) -> Result<Vec<Json>> {
     let (mut rows, groups) = tokio::try_join!(persistent(session), crate::groups::list(session))?;
     for row in &mut rows {
-        if let Some(group) = groups
-            .iter()
-            .find(|group| group["name"].as_str().and_then(query_of_group) == row["name"].as_str())
-        {
-            [row["group"], row["lag"], row["lag_at_most"]] =
-                ["name", "lag", "lag_at_most"].map(|field| group[field].clone());
+        if let Some(group) = groups.iter().find(|group| query_of_group(&group.name) == row["name"].as_str()) {
+            row["group"] = json!(group.name);
+            row["lag"] = json!(group.lag);
+            row["lag_at_most"] = json!(group.lag_at_most);
         }
     }
     Ok(rows)

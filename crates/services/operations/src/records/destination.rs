@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use client::admin::ResourceType;
 use client::{Record, RecordHeader};
+use serde::Serialize;
 use serde_json::{Value as Json, json};
+use session::record_line;
 
 use super::encode::{Encoder, Encoding, Printed};
 use super::frame::{Frame, Parts, part_name};
@@ -16,7 +18,7 @@ use super::json_conventions::JsonConventions;
 use super::limits::{self, Limits};
 use super::partitioning::Partitioning;
 use super::sample::Sample;
-use super::{Choice, Decoded, Decoder, Format, Partitioner, registry};
+use super::{Choice, Decoded, Decoder, Format, Partitioner, RecordSummary, registry};
 use crate::{Error, ErrorKind, Result, Session, snapshot, time};
 
 /// The records that a preview shows.
@@ -101,6 +103,18 @@ fn outline(record: &dyn Parts, is_key: bool, usual: Option<Format>) -> Option<Fo
         _ if Frame::of(record, is_key).is_some() => Format::Registry,
         _ => Format::of(bytes),
     })
+}
+
+/// The records that a dry run would write.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Preview {
+    /// Their number.
+    pub records: usize,
+    /// The first ones.
+    pub first: Vec<RecordSummary>,
+    /// See [`Destination::notes`].
+    pub notes: Vec<String>,
 }
 
 impl<'a> Destination<'a> {
@@ -299,7 +313,7 @@ impl<'a> Destination<'a> {
                 "null is how a tombstone is printed. Copy records with `consume -o json` and --file, or choose --value-format text.",
             ));
         }
-        if is_open && (super::export::is_line(line) || super::envelope::is_line(line)) {
+        if is_open && (record_line::is_line(line) || super::envelope::is_line(line)) {
             return Err(Error::invalid(
                 "It is a whole record. Import it with --file -, or store it as a value with --value-format json.",
             ));
@@ -509,10 +523,10 @@ impl<'a> Destination<'a> {
     }
 
     /// Returns the number of records, the first ones as `consume` would show them, and the notes.
-    pub fn preview(&mut self, records: &[Record]) -> Json {
+    pub fn preview(&mut self, records: &[Record]) -> Preview {
         let decoder = self.previewer.as_mut().unwrap_or(&mut self.decoder);
-        let first: Json = records.iter().take(PREVIEW).map(|record| decoder.summary(record)).collect();
-        json!({"records": records.len(), "first": first, "notes": self.notes})
+        let first = records.iter().take(PREVIEW).map(|record| decoder.summary(record)).collect();
+        Preview { records: records.len(), first, notes: self.notes.to_vec() }
     }
 
     /// Describes how keys and values would be encoded and partitioned.

@@ -7,11 +7,12 @@ use std::ops::ControlFlow;
 use std::str::FromStr;
 
 use client::{Admin, ConsumerRecord, OffsetSpec};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
+use serde_json::Value as Json;
+use session::reader::{Reader, Span, UNBOUNDED};
 use tokio::sync::watch::Receiver;
 
 use super::filter::Filter;
-use super::reader::{Reader, Span, UNBOUNDED};
 use super::registry::Typed;
 use super::sample::Sample;
 use super::search::Search;
@@ -124,6 +125,30 @@ struct Matcher {
     reason: Option<String>,
 }
 
+/// The counters of a [`Scan`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ScanProgress {
+    /// The records that were read.
+    pub scanned: u64,
+    /// Those that the query selects.
+    pub matched: u64,
+    /// Those that could not be tested.
+    pub skipped: u64,
+    /// See [`Scan::warnings`].
+    pub warnings: Vec<String>,
+    /// See [`Scan::trouble`].
+    pub trouble: Option<String>,
+    /// Whether the query has a text.
+    pub is_text_search: bool,
+    /// The offsets that were covered.
+    pub done: i64,
+    /// The offsets to cover.
+    pub total: i64,
+    /// The offsets in [`Scan::remaining`].
+    pub unread: i64,
+}
+
 impl Scan {
     /// Resolves the offsets of a query.
     ///
@@ -153,7 +178,7 @@ impl Scan {
         if query.follow {
             queued.iter_mut().for_each(|span| span.to = UNBOUNDED);
         }
-        queued.retain(|span| span.len() > 0);
+        queued.retain(|span| !span.is_empty());
         let total = length(&queued);
         if let Some(count) =
             limit.filter(|count| is_one_each && !query.follow && (newest || *count <= SORTED_MAX))
@@ -274,7 +299,7 @@ impl Scan {
     /// The offsets that have not been read.
     pub fn remaining(&self) -> Vec<Span> {
         if let Some(search) = &self.search {
-            return search.remaining().filter(|span| span.len() > 0).collect();
+            return search.remaining().filter(|span| !span.is_empty()).collect();
         }
         self.reader
             .open
@@ -282,18 +307,25 @@ impl Scan {
             .chain(&self.queued)
             .chain(&self.beyond)
             .copied()
-            .filter(|span| span.len() > 0)
+            .filter(|span| !span.is_empty())
             .collect()
     }
 
     /// Its counters. `done` and `total` count offsets, and mean nothing while following.
-    pub fn progress(&self) -> Json {
+    pub fn progress(&self) -> ScanProgress {
         let (matcher, open) = (&self.matcher, Vec::from_iter(self.reader.open.values().copied()));
         let waiting = self.search.as_ref().map_or_else(|| length(&self.queued), Search::uncovered);
-        json!({
-            "scanned": matcher.scanned, "matched": self.matched, "skipped": matcher.skipped, "warnings": self.warnings(), "trouble": self.trouble(), "is_text_search": matcher.text.is_some(),
-            "done": self.total - length(&open).saturating_add(waiting).min(self.total), "total": self.total, "unread": length(&self.remaining()),
-        })
+        ScanProgress {
+            scanned: matcher.scanned,
+            matched: self.matched,
+            skipped: matcher.skipped,
+            warnings: self.warnings(),
+            trouble: self.trouble(),
+            is_text_search: matcher.text.is_some(),
+            done: self.total - length(&open).saturating_add(waiting).min(self.total),
+            total: self.total,
+            unread: length(&self.remaining()),
+        }
     }
 }
 
