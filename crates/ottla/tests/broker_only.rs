@@ -2,14 +2,10 @@
 
 #![cfg(not(feature = "services"))]
 
-#[expect(dead_code, unreachable_pub, reason = "it is shared with the `it` tests")]
-#[path = "it/node.rs"]
-mod node;
-
 use std::path::Path;
 use std::process::{Command, Output};
 
-use node::{Node, free_port};
+use testkit::Cluster;
 
 /// Runs a command line in `dir`, which also holds its profiles.
 fn ottla(dir: &Path, line: &str) -> Output {
@@ -36,8 +32,8 @@ fn assert_refused(dir: &Path, line: &str) {
 fn records_are_produced_and_consumed_and_service_flags_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let node = Node::start(&dir.join("data"), free_port(), &["ottla.services=none"]);
-    let on_node = |line: &str| format!("{line} --bootstrap-server {}", node.address);
+    let node = Cluster::standalone(&["ottla.services=none"]).started();
+    let on_node = |line: &str| format!("{line} --bootstrap-server {}", node.servers());
     output_of(dir, &on_node("kafka-topics --create --topic t --partitions 1"));
     output_of(dir, &on_node("produce t hello"));
     for line in [
@@ -54,7 +50,7 @@ fn records_are_produced_and_consumed_and_service_flags_are_refused() {
     assert_eq!(output_of(dir, &on_node("consume t")), "hello\n");
     let consume = "kafka-console-consumer --topic t --from-beginning --max-messages 1 --timeout-ms 60000";
     assert_eq!(output_of(dir, &on_node(consume)), "hello\n");
-    assert!(output_of(dir, &on_node("status")).contains(&node.address));
+    assert!(output_of(dir, &on_node("status")).contains(node.servers()));
 }
 
 #[test]

@@ -38,9 +38,9 @@ fn conformance_on_a_server_with_four_partitions() {
 }
 
 fn on_server(target: &str, partitions: i32) {
-    let Some(program) = testkit::ottla_binary() else { return };
+    let Some(_) = testkit::ottla_binary() else { return };
     let stride = std::env::var("SQL_CASES_STRIDE").map_or(29, |stride| stride.parse().unwrap());
-    check(target, stride, |case| server::attempt(&program, case, partitions));
+    check(target, stride, |case| server::attempt(case, partitions));
 }
 
 /// Whether a section `[kind target…]` of the differences has this case.

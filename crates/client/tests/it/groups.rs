@@ -5,7 +5,7 @@ mod broker;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use base::ids::Offset;
@@ -14,6 +14,7 @@ use client::{
     AutoOffsetReset, Consumer, ConsumerOptions, Error, OffsetAndMetadata, RebalanceListener, Told,
     TopicPartition,
 };
+use testkit::Deadline;
 use tokio::task::JoinSet;
 
 /// Returns options with minimal backoffs.
@@ -40,9 +41,9 @@ type Seen = Arc<Mutex<BTreeSet<String>>>;
 
 /// Polls until `until` returns true, committing after each poll if `commits` is set.
 async fn read(consumer: &mut Consumer, commits: bool, seen: &Seen, until: impl Fn() -> bool) {
-    let give_up = Instant::now() + Duration::from_secs(100);
+    let deadline = Deadline::start();
     while !until() {
-        assert!(Instant::now() < give_up, "only {} records were read", seen.lock().unwrap().len());
+        assert!(!deadline.has_passed(), "only {} records were read", seen.lock().unwrap().len());
         let records = consumer.poll(Duration::from_millis(20)).await.unwrap();
         let values =
             records.into_iter().map(|record| String::from_utf8(record.value.unwrap().to_vec()).unwrap());

@@ -10,7 +10,6 @@ use wire::compress::Decompressors;
 use wire::record::Records;
 
 use crate::changing_cluster::{ChangingCluster, State};
-use crate::node::TIMEOUT;
 
 /// Sends `b` and `c`, with `change` in between, while `b` is in flight and about to fail with `error`.
 /// Returns the accepted values with their sequence numbers.
@@ -33,8 +32,7 @@ async fn send_across(
     send("a").await.await.unwrap();
     cluster.state().produce_error = Some(error);
     let b = send("b").await;
-    eventually_async("b is in flight", TIMEOUT, async || cluster.state().produce_error, Option::is_none)
-        .await;
+    eventually_async("b is in flight", async || cluster.state().produce_error, Option::is_none).await;
     change(&mut cluster.state());
     producer.cluster().refresh().await.unwrap();
     send("c").await.await.unwrap();
@@ -105,7 +103,7 @@ async fn a_partition_list_with_a_gap_is_requested_again() {
     let producer = Producer::builder(&cluster.address()).build().await.unwrap();
     let complete = async {
         let is_cached = async || producer.cluster().metadata().topics.contains_key("t");
-        eventually_async("the list is cached", TIMEOUT, is_cached, |is_cached| *is_cached).await;
+        eventually_async("the list is cached", is_cached, |is_cached| *is_cached).await;
         cluster.state().partitions = vec![0, 1, 2];
     };
     tokio::join!(producer.send(Record::new("t")), complete).0.unwrap().await.unwrap();

@@ -1,17 +1,12 @@
-//! A real one-node cluster.
+//! Topics and records on a real node.
 
 use std::time::Duration;
 
 use client::admin::{NewTopic, TopicName};
 use client::{Admin, ClientOptions, Consumer, Producer, Record};
-use testkit::{SingleNode, eventually_async};
+use testkit::{Cluster, eventually_async};
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-
-pub(crate) struct Node {
-    node: SingleNode,
-    _folder: tempfile::TempDir,
-}
+pub(crate) struct Node(Cluster);
 
 impl Node {
     /// Returns `None` if the binary is not built.
@@ -23,15 +18,12 @@ impl Node {
                           share.coordinator.state.topic.replication.factor=1\n\
                           share.coordinator.state.topic.min.isr=1\n\
                           share.coordinator.state.topic.num.partitions=1";
-        let folder = tempfile::tempdir().unwrap();
-        Some(Self {
-            node: SingleNode::start(&testkit::ottla_binary()?, folder.path(), properties),
-            _folder: folder,
-        })
+        testkit::ottla_binary()?;
+        Some(Self(Cluster::combined(1).with(properties).started()))
     }
 
     pub(crate) fn address(&self) -> &str {
-        self.node.address()
+        self.0.servers()
     }
 
     pub(crate) async fn admin(&self) -> Admin {
@@ -85,7 +77,7 @@ pub(crate) async fn read(consumer: &mut Consumer, count: usize) -> Vec<String> {
         );
         values.len()
     };
-    eventually_async("all records are read", TIMEOUT, poll, |read| *read >= count).await;
+    eventually_async("all records are read", poll, |read| *read >= count).await;
     values.sort();
     values
 }

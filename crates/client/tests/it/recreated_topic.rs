@@ -13,7 +13,7 @@ use testkit::eventually_async;
 
 use crate::changing_cluster::ChangingCluster;
 use crate::logs;
-use crate::node::{Node, TIMEOUT, read, values};
+use crate::node::{Node, read, values};
 
 const POLL: Duration = Duration::from_millis(100);
 
@@ -56,7 +56,7 @@ async fn without_a_reset_policy_poll_fails_until_a_seek() {
     let mut consumer = consumer_at_end(&node, "t", AutoOffsetReset::None).await;
     node.recreate("t", 4, &values("new", 200));
     for _ in 0..2 {
-        let error = consumer.poll(TIMEOUT).await.map(|records| records.len()).unwrap_err();
+        let error = consumer.poll(testkit::timeout()).await.map(|records| records.len()).unwrap_err();
         assert_eq!(error.code(), Some(ErrorCode::OFFSET_OUT_OF_RANGE));
         assert!(error.to_string().starts_with("Topic t was deleted and created again"), "{error}");
     }
@@ -78,9 +78,7 @@ async fn a_group_member_reads_the_whole_new_topic_and_commits_no_old_position() 
             let mut consumer = options.build().await.unwrap();
             consumer.subscribe([topic.as_str()]).unwrap();
             let positions = async || consumer.poll(POLL).await.map(|_| consumer.consumed().len());
-            eventually_async("the member is at the end", TIMEOUT, positions, |count| *count == Ok(4))
-                .await
-                .unwrap();
+            eventually_async("the member is at the end", positions, |count| *count == Ok(4)).await.unwrap();
             let old_positions = consumer.consumed();
 
             node.recreate(topic, partitions, &values("new", 200));
@@ -97,7 +95,7 @@ async fn a_group_member_reads_the_whole_new_topic_and_commits_no_old_position() 
                 let _ = consumer.commit().await;
                 committed_total(&consumer, topic, partitions).await
             };
-            eventually_async("the new positions are committed", TIMEOUT, commit, |total| *total == 200).await;
+            eventually_async("the new positions are committed", commit, |total| *total == 200).await;
             consumer.close().await.unwrap();
         }
     }
@@ -116,7 +114,7 @@ async fn a_transactional_processor_commits_no_old_position() {
         node.recreate("in", 1, &values("new", 200));
         vec![Record::new("out").value("x")]
     };
-    assert_eq!(producer.process(&mut consumer, TIMEOUT, transform).await, Ok(1));
+    assert_eq!(producer.process(&mut consumer, testkit::timeout(), transform).await, Ok(1));
     assert_eq!(committed_total(&consumer, "in", 1).await, 0);
     assert_eq!(read(&mut consumer, 1).await, values("new", 1));
 }
@@ -135,7 +133,7 @@ async fn a_producer_and_a_share_consumer_continue_in_a_smaller_topic() {
             delivery.await.unwrap();
             consumer.poll(POLL).await.unwrap().iter().any(|record| record.value == Some(value.into()))
         };
-        eventually_async("a record is delivered", TIMEOUT, round_trip, |is_delivered| *is_delivered).await;
+        eventually_async("a record is delivered", round_trip, |is_delivered| *is_delivered).await;
         node.recreate("t", 1, &[]);
         producer.cluster().refresh().await.unwrap();
     }

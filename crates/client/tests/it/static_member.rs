@@ -7,19 +7,19 @@ use client::membership::{GroupMember, MembershipOptions};
 use client::{ClientOptions, Cluster, OffsetAndMetadata, TopicPartition};
 use testkit::eventually_async;
 
-use crate::node::{Node, TIMEOUT};
+use crate::node::Node;
 
 async fn joined(node: &Node) -> GroupMember {
     let options = MembershipOptions {
         group_id: "g".to_owned(),
         protocol_type: "work".to_owned(),
-        session_timeout: TIMEOUT,
+        session_timeout: std::time::Duration::from_secs(60),
         rebalance_timeout: std::time::Duration::MAX,
     };
     let cluster = Cluster::connect(ClientOptions::new(node.address())).await.unwrap();
     let mut member = GroupMember::new(cluster, options).with_instance_id(Some("one".to_owned()));
     let join = async || member.join(&[("p", Bytes::new())]).await;
-    eventually_async("the member has joined", TIMEOUT, join, Result::is_ok).await.unwrap();
+    eventually_async("the member has joined", join, Result::is_ok).await.unwrap();
     member.sync(vec![(member.id().to_owned(), Bytes::new())]).await.unwrap();
     member
 }

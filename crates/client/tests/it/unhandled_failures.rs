@@ -14,7 +14,7 @@ use testkit::eventually_async;
 
 use crate::changing_cluster::ChangingCluster;
 use crate::logs;
-use crate::node::{Node, TIMEOUT, read, values};
+use crate::node::{Node, read, values};
 
 /// Starts a node with a topic `t` that rejects [`too_large`] records.
 async fn node() -> Option<Node> {
@@ -127,7 +127,8 @@ fn a_program_that_ends_without_close_logs_its_unsent_records() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let cluster = ChangingCluster::start().await;
-            let producer = Producer::builder(&cluster.address()).linger(TIMEOUT).build().await.unwrap();
+            let producer =
+                Producer::builder(&cluster.address()).linger(Duration::from_secs(60)).build().await.unwrap();
             for _ in 0..100 {
                 producer.send(Record::new("t")).await.unwrap();
             }
@@ -163,7 +164,7 @@ async fn a_failed_auto_commit_is_logged_and_fails_close() {
     let poll = async || {
         consumer.poll(Duration::from_millis(10)).await.map(|_| logs::lines_with("auto-commit failed"))
     };
-    eventually_async("a failure is logged", TIMEOUT, poll, |lines| *lines != Ok(Vec::new())).await.unwrap();
+    eventually_async("a failure is logged", poll, |lines| *lines != Ok(Vec::new())).await.unwrap();
     assert_eq!(consumer.close().await.unwrap_err().code(), Some(ErrorCode::GROUP_AUTHORIZATION_FAILED));
 
     let consumer = positioned(&cluster, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS).await;
@@ -199,7 +200,7 @@ async fn lost_share_acknowledgements_reach_close_or_the_log() {
             producer.send(Record::new(topic)).await.unwrap().await.unwrap();
             consumer.poll(Duration::from_millis(100)).await.unwrap().len()
         };
-        eventually_async("records are acquired", TIMEOUT, poll, |count| *count > 0).await;
+        eventually_async("records are acquired", poll, |count| *count > 0).await;
         consumer
     };
     logs::capture();

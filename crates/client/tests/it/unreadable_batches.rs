@@ -5,7 +5,7 @@ use bytes::Bytes;
 use client::{Consumer, Error, TopicPartition};
 
 use crate::changing_cluster::{ChangingCluster, batch};
-use crate::node::{TIMEOUT, read};
+use crate::node::read;
 
 /// Serves `damaged` at offsets 1 to 3 between valid records, and checks that the consumer stops at `stop`.
 async fn check_stops(damaged: Vec<u8>, check_crcs: bool, stop: usize) {
@@ -18,7 +18,7 @@ async fn check_stops(damaged: Vec<u8>, check_crcs: bool, stop: usize) {
     consumer.seek(&partition, Offset(0)).unwrap();
     assert_eq!(read(&mut consumer, stop).await, ["a", "b"][..stop]);
     for _ in 0..3 {
-        let polled = consumer.poll(TIMEOUT).await;
+        let polled = consumer.poll(testkit::timeout()).await;
         assert!(matches!(polled, Err(Error::Corrupt(_))), "{polled:?}");
         assert_eq!(consumer.position(&partition).await, Ok(Offset(stop as i64)));
     }

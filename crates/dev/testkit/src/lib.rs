@@ -1,8 +1,13 @@
 //! Test support shared by the workspace's crates. Only tests depend on it.
+//!
+//! It builds neither Tokio nor a crate of the workspace, because the unit tests of the lowest layers use it.
 
+mod binary;
+mod cluster;
+mod deadline;
 mod eventually;
-mod node;
 mod ports;
+mod process;
 mod proxy;
 mod random;
 mod require;
@@ -10,11 +15,14 @@ pub mod servers;
 mod streams;
 mod used;
 
+pub use binary::{ottla, ottla_binary, ottla_path, search_path};
+pub use cluster::{CLUSTER_ID, CONTROLLER, Cluster};
+pub use deadline::{Deadline, timeout};
 pub use eventually::{eventually, eventually_async};
-pub use node::SingleNode;
-pub use ports::free_port;
+pub use ports::{Port, free_port};
+pub use process::Process;
 pub use proxy::FaultProxy;
 pub use random::Random;
-pub use require::{cases, compat, oracle, ottla_binary, require, unsupported};
+pub use require::{cases, compat, oracle, require, require_program, unsupported};
 pub use streams::{Captured, Ran};
 pub use used::Used;

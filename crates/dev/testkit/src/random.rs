@@ -5,6 +5,11 @@
 pub struct Random(u64);
 
 impl Random {
+    /// Uses this seed.
+    pub fn new(seed: u64) -> Self {
+        Self(seed)
+    }
+
     /// Uses `OTTLA_SEED` if it is set, and a fixed seed otherwise.
     pub fn seeded() -> Self {
         Self(std::env::var("OTTLA_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1))

@@ -49,10 +49,11 @@ pub fn cases(name: &str) -> Option<PathBuf> {
     existing(root.join(name), "OTTLA_CASES")
 }
 
-/// The binary named by `OTTLA`, by default the one that `cargo test --workspace` builds.
-pub fn ottla_binary() -> Option<PathBuf> {
-    let built = || Some(std::env::current_exe().ok()?.parent()?.parent()?.join("ottla"));
-    existing(std::env::var_os("OTTLA").map(PathBuf::from).or_else(built).unwrap_or_default(), "OTTLA")
+/// Reports the test as skipped unless a program is in `PATH`.
+pub fn require_program(name: &str) -> Option<()> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_installed = std::env::split_paths(&path).any(|directory| directory.join(name).is_file());
+    require(if is_installed { Ok(()) } else { Err(format!("{name} is not installed")) })
 }
 
 /// Runs a script of `tests/` and returns its standard output. Exit status 77 means that a

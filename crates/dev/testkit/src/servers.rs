@@ -7,12 +7,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::free_port;
-
-/// The startup timeout, long enough for a loaded machine.
-const START: Duration = Duration::from_secs(90);
+use crate::process::send_signal;
+use crate::{Deadline, free_port};
 
 /// The password of the user `tester` on the database servers.
 pub const PASSWORD: &str = "it's a se cret&";
@@ -37,7 +35,7 @@ impl Server {
     }
 
     fn wait(&mut self) -> Result<(), String> {
-        let deadline = Instant::now() + START;
+        let deadline = Deadline::start();
         loop {
             // The port opens before the server is ready, so wait for the log message instead.
             let log = std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
@@ -49,7 +47,7 @@ impl Server {
             {
                 return Ok(());
             }
-            if Instant::now() > deadline || self.child.try_wait().is_ok_and(|ended| ended.is_some()) {
+            if deadline.has_passed() || self.child.try_wait().is_ok_and(|ended| ended.is_some()) {
                 return Err(format!("{} does not serve: {log}", self.program.display()));
             }
             std::thread::sleep(Duration::from_millis(50));
@@ -64,7 +62,7 @@ impl Server {
     /// Sends a signal, such as `-STOP`, to the server.
     pub fn signal(&self, signal: &str) {
         let pid = std::fs::read_to_string(self.folder.join("pid")).unwrap();
-        assert!(Command::new("kill").args([signal, pid.trim()]).status().unwrap().success());
+        send_signal(pid.trim().parse().unwrap(), signal);
     }
 
     /// Kills the server with SIGKILL and restarts it on the same data.
@@ -81,7 +79,7 @@ impl Server {
             self.child = spawn(&self.program, &self.arguments, &self.folder).unwrap();
             self.wait()
         };
-        crate::eventually("the server restarts", START, restart, Result::is_ok).unwrap();
+        crate::eventually("the server restarts", restart, Result::is_ok).unwrap();
     }
 }
 

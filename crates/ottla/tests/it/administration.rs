@@ -2,14 +2,12 @@
 //! and deleted records.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use base::ids::Offset;
 use client::admin::{ConfigChange, ConfigSource, NewTopic, ResourceType};
 use client::{Admin, ClientOptions, Error, OffsetSpec, Producer, Record, TopicPartition};
-
-use crate::node::{Node, free_port};
+use testkit::Cluster;
 
 async fn send(address: &str, topic: &str, value: &str) -> Result<i64, ErrorCode> {
     let producer = Producer::builder(address).build().await.unwrap();
@@ -28,40 +26,36 @@ async fn set(admin: &Admin, kind: ResourceType, name: &str, config: &str, change
 
 #[tokio::test]
 async fn configs_of_brokers_and_topics_count_at_once_and_after_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let port = free_port();
-    let data = dir.path().join("data");
-    let node = Node::start(&data, port, &[]);
-    let admin = Admin::connect(ClientOptions::new(node.address.as_str())).await.unwrap();
+    let mut node = Cluster::standalone(&[]).started();
+    let admin = Admin::connect(ClientOptions::new(node.servers())).await.unwrap();
     let topic = |name: &str| NewTopic::new(name).partitions(1);
     admin.create_topics(&[topic("plain"), topic("own")], false).await.unwrap();
     let large = "x".repeat(5000);
-    assert_eq!(send(&node.address, "plain", &large).await, Ok(0));
+    assert_eq!(send(node.servers(), "plain", &large).await, Ok(0));
 
     let limit = |bytes: &str| ConfigChange::Set(bytes.to_owned());
     set(&admin, ResourceType::Topic, "own", "max.message.bytes", limit("9000")).await;
     set(&admin, ResourceType::Broker, "", "message.max.bytes", limit("2000")).await;
     let too_large = Err(ErrorCode::MESSAGE_TOO_LARGE);
-    assert_eq!(send(&node.address, "plain", &large).await, too_large, "the cluster-wide default applies");
-    assert_eq!(send(&node.address, "own", &large).await, Ok(0), "the topic config takes precedence");
+    assert_eq!(send(node.servers(), "plain", &large).await, too_large, "the cluster-wide default applies");
+    assert_eq!(send(node.servers(), "own", &large).await, Ok(0), "the topic config takes precedence");
     set(&admin, ResourceType::Broker, "1", "message.max.bytes", limit("7000")).await;
     assert_eq!(
-        send(&node.address, "plain", &large).await,
+        send(node.servers(), "plain", &large).await,
         Ok(1),
         "the broker's config overrides the cluster-wide default"
     );
     assert_eq!(source(&admin, "plain").await, ("7000".to_owned(), ConfigSource::DynamicBroker));
 
-    assert!(node.stop());
-    let node = Node::start(&data, port, &[]);
-    let admin = Admin::connect(ClientOptions::new(node.address.as_str())).await.unwrap();
+    assert!(node.stop(1));
+    node.start(&[1]);
+    let admin = Admin::connect(ClientOptions::new(node.servers())).await.unwrap();
     assert_eq!(source(&admin, "plain").await, ("7000".to_owned(), ConfigSource::DynamicBroker));
     set(&admin, ResourceType::Broker, "1", "message.max.bytes", ConfigChange::Delete).await;
-    assert_eq!(send(&node.address, "plain", &large).await, too_large);
-    assert_eq!(send(&node.address, "own", &large).await, Ok(1));
+    assert_eq!(send(node.servers(), "plain", &large).await, too_large);
+    assert_eq!(send(node.servers(), "own", &large).await, Ok(1));
     set(&admin, ResourceType::Broker, "", "message.max.bytes", ConfigChange::Delete).await;
-    assert_eq!(send(&node.address, "plain", &large).await, Ok(2));
-    drop(node);
+    assert_eq!(send(node.servers(), "plain", &large).await, Ok(2));
 }
 
 /// Returns a topic's effective `max.message.bytes` and its config source.
@@ -73,14 +67,11 @@ async fn source(admin: &Admin, topic: &str) -> (String, ConfigSource) {
 
 #[tokio::test]
 async fn partitions_come_and_records_go() {
-    let dir = tempfile::tempdir().unwrap();
-    let port = free_port();
-    let data = dir.path().join("data");
-    let node = Node::start(&data, port, &[]);
-    let admin = Admin::connect(ClientOptions::new(node.address.as_str())).await.unwrap();
+    let mut node = Cluster::standalone(&[]).started();
+    let admin = Admin::connect(ClientOptions::new(node.servers())).await.unwrap();
     admin.create_topics(&[NewTopic::new("t").partitions(1)], false).await.unwrap();
     for expect in 0..4 {
-        assert_eq!(send(&node.address, "t", "v").await, Ok(expect));
+        assert_eq!(send(node.servers(), "t", "v").await, Ok(expect));
     }
     admin.create_partitions("t", 3, &[]).await.unwrap();
     let described = admin.describe_topics(&["t".into()]).await.unwrap().remove(0).unwrap();
@@ -99,19 +90,18 @@ async fn partitions_come_and_records_go() {
     let lies = dirs[0].partitions.iter().filter(|row| row.partition.topic.as_ref() == "t").count();
     assert_eq!((dirs.len(), lies), (1, 3));
 
-    assert!(node.stop());
-    let checkpoint = std::fs::read_to_string(data.join("log-start-offset-checkpoint")).unwrap();
+    assert!(node.stop(1));
+    let checkpoint = std::fs::read_to_string(node.dir(1).join("log-start-offset-checkpoint")).unwrap();
     assert!(checkpoint.lines().any(|line| line == "t 0 3"), "{checkpoint}");
-    let node = Node::start(&data, port, &[]);
-    let admin = Admin::connect(ClientOptions::new(node.address.as_str())).await.unwrap();
+    node.start(&[1]);
+    let admin = Admin::connect(ClientOptions::new(node.servers())).await.unwrap();
     assert_eq!(earliest(&admin, &first).await, 3);
     assert_eq!(deleted(admin.delete_records(&delete(-1)).await.unwrap()), Ok(Offset(4)));
-    drop(node);
 }
 
 async fn earliest(admin: &Admin, partition: &TopicPartition) -> i64 {
     let asked = [(partition.clone(), OffsetSpec::Earliest)];
-    let listed = tokio::time::timeout(Duration::from_secs(30), admin.list_offsets(&asked)).await;
+    let listed = tokio::time::timeout(testkit::timeout(), admin.list_offsets(&asked)).await;
     let mut listed = listed.expect("in time").unwrap();
     listed.remove(partition).unwrap().unwrap().offset.0
 }

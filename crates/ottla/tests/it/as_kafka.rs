@@ -30,19 +30,15 @@ use protocol::messages::offset_fetch_request::{
 use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
-use testkit::eventually;
+use testkit::{Cluster, eventually};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::piece::Piece;
 
-use crate::node::{Node, free_port};
 use crate::wire::Connection;
 
-/// The timeout for background work of the node.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-async fn admin(node: &Node) -> Admin {
-    Admin::connect(ClientOptions::new(node.address.as_str())).await.unwrap()
+async fn admin(node: &Cluster) -> Admin {
+    Admin::connect(ClientOptions::new(node.servers())).await.unwrap()
 }
 
 /// Appends a batch of an idempotent producer.
@@ -77,7 +73,6 @@ fn named(name: &str) -> MetadataRequestTopic {
 
 #[test]
 fn numbers_below_one_mean_what_they_mean_in_kafka() {
-    let dir = tempfile::tempdir().unwrap();
     let settings = [
         "connections.max.idle.ms=-1",
         "log.flush.offset.checkpoint.interval.ms=0",
@@ -91,23 +86,22 @@ fn numbers_below_one_mean_what_they_mean_in_kafka() {
         "log.flush.interval.ms=0",
         "offset.metadata.max.bytes=0",
     ];
-    let node = Node::start(dir.path(), free_port(), &settings);
-    let mut connection = Connection::dial(&node.address);
+    let node = Cluster::standalone(&settings).started();
+    let mut connection = Connection::dial(node.servers());
     assert!(connection.is_served());
-    let spent = node.cpu_time();
+    let spent = node.process(1).cpu_time();
     std::thread::sleep(Duration::from_millis(500));
     assert!(connection.is_served(), "an idle connection is still served");
-    let spent = node.cpu_time() - spent;
+    let spent = node.process(1).cpu_time() - spent;
     assert!(spent < Duration::from_millis(250), "{spent:?} of CPU while idle");
 }
 
 #[test]
 fn a_connection_too_many_waits_for_its_turn() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path(), free_port(), &["max.connections=1"]);
-    let mut first = Connection::dial(&node.address);
+    let node = Cluster::standalone(&["max.connections=1"]).started();
+    let mut first = Connection::dial(node.servers());
     assert!(first.is_served());
-    let mut second = Connection::dial(&node.address);
+    let mut second = Connection::dial(node.servers());
     let served = std::thread::spawn(move || second.is_served());
     std::thread::sleep(Duration::from_millis(100));
     assert!(!served.is_finished(), "it is neither served nor closed");
@@ -118,12 +112,12 @@ fn a_connection_too_many_waits_for_its_turn() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_address_is_served_and_the_named_host_is_told() {
-    let dir = tempfile::tempdir().unwrap();
-    let port = free_port();
+    let node = Cluster::standalone(&[]);
+    let port: u16 = node.servers().rsplit_once(':').unwrap().1.parse().unwrap();
     let listeners = format!("listeners=PLAINTEXT://:{port},OTHER://localhost:0,CONTROLLER://127.0.0.1:9093");
     let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OTHER:PLAINTEXT,CONTROLLER:PLAINTEXT";
-    let node = Node::start(dir.path(), port, &[&listeners, map]);
-    assert!(Connection::dial(&node.address).is_served());
+    let mut node = node.with(&listeners).with(map).started();
+    assert!(Connection::dial(node.servers()).is_served());
     match std::net::TcpStream::connect(("::1", port)) {
         Ok(stream) => assert!(Connection(stream).is_served()),
         Err(error) if std::net::TcpListener::bind("[::1]:0").is_err() => {
@@ -131,19 +125,18 @@ async fn every_address_is_served_and_the_named_host_is_told() {
         }
         Err(error) => panic!("{error}"),
     }
-    assert!(node.stop());
+    assert!(node.stop(1));
     let listeners = format!("listeners=PLAINTEXT://localhost:{port},CONTROLLER://127.0.0.1:9093");
-    let node = Node::start(dir.path(), port, &[&listeners]);
-    let told = metadata(&mut Connection::dial(&node.address), named("t"));
+    let node = node.with(&listeners).started();
+    let told = metadata(&mut Connection::dial(node.servers()), named("t"));
     assert_eq!((told.brokers[0].host.as_str(), told.brokers[0].port), ("localhost", i32::from(port)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_found_by_id_and_names_of_other_encodings_are_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path(), free_port(), &[]);
+    let node = Cluster::standalone(&[]).started();
     admin(&node).await.create_topics(&[NewTopic::new("hello").partitions(1)], false).await.unwrap();
-    let mut connection = Connection::dial(&node.address);
+    let mut connection = Connection::dial(node.servers());
     let topic_id = metadata(&mut connection, named("hello")).topics[0].topic_id;
     // The Java client sends an empty name with the topic id.
     let by_id = MetadataRequestTopic { topic_id, ..named("") };
@@ -162,9 +155,8 @@ async fn topics_are_found_by_id_and_names_of_other_encodings_are_refused() {
 
 #[test]
 fn what_is_wrong_with_a_request_is_said_before_who_coordinates() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path(), free_port(), &["group.coordinator.rebalance.protocols=classic"]);
-    let mut connection = Connection::dial(&node.address);
+    let node = Cluster::standalone(&["group.coordinator.rebalance.protocols=classic"]).started();
+    let mut connection = Connection::dial(node.servers());
     let request =
         ConsumerGroupHeartbeatRequest { group_id: "g".into(), ..ConsumerGroupHeartbeatRequest::default() };
     let answer: ConsumerGroupHeartbeatResponse =
@@ -208,11 +200,10 @@ fn what_is_wrong_with_a_request_is_said_before_who_coordinates() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_producers_are_forgotten_while_the_node_runs() {
-    let dir = tempfile::tempdir().unwrap();
     let settings = ["producer.id.expiration.ms=1", "producer.id.expiration.check.interval.ms=50"];
-    let node = Node::start(dir.path(), free_port(), &settings);
+    let node = Cluster::standalone(&settings).started();
     admin(&node).await.create_topics(&[NewTopic::new("t").partitions(1)], false).await.unwrap();
-    let mut connection = Connection::dial(&node.address);
+    let mut connection = Connection::dial(node.servers());
     let topic = metadata(&mut connection, named("t")).topics[0].topic_id;
     produce(&mut connection, topic, 0, b"v");
     let topics = vec![TopicRequest { name: "t".into(), partition_indexes: vec![0] }];
@@ -222,13 +213,12 @@ async fn idle_producers_are_forgotten_while_the_node_runs() {
             connection.ask(ApiKey::DESCRIBE_PRODUCERS, 0, &request).unwrap();
         response.topics[0].partitions[0].active_producers.clone()
     };
-    eventually("the producer has expired", PATIENCE, producers, Vec::is_empty);
+    eventually("the producer has expired", producers, Vec::is_empty);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fetch_does_not_wait_where_a_segment_ends() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path(), free_port(), &[]);
+    let node = Cluster::standalone(&[]).started();
     let client = admin(&node).await;
     client.create_topics(&[NewTopic::new("t").partitions(1)], false).await.unwrap();
     let small = ConfigChange::Set("1000".to_owned());
@@ -236,7 +226,7 @@ async fn a_fetch_does_not_wait_where_a_segment_ends() {
         .alter_config(ResourceType::Topic, "t", &[("internal.segment.bytes".to_owned(), small)])
         .await
         .unwrap();
-    let mut connection = Connection::dial(&node.address);
+    let mut connection = Connection::dial(node.servers());
     let topic_id = metadata(&mut connection, named("t")).topics[0].topic_id;
     (0..3).for_each(|sequence| produce(&mut connection, topic_id, sequence, &[b'x'; 900]));
     let fetch = |connection: &mut Connection, offset: i64, max_wait_ms: i32, max_bytes: i32| -> usize {
@@ -269,32 +259,29 @@ async fn a_fetch_does_not_wait_where_a_segment_ends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_segments_go_after_their_delay_and_stray_logs_stay() {
-    let dir = tempfile::tempdir().unwrap();
-    let port = free_port();
     let settings = ["log.initial.task.delay.ms=2000", "log.retention.check.interval.ms=3600000"];
-    let node = Node::start(dir.path(), port, &settings);
+    let mut node = Cluster::standalone(&settings).started();
     let client = admin(&node).await;
     client.create_topics(&[NewTopic::new("t").partitions(1)], false).await.unwrap();
-    let mut connection = Connection::dial(&node.address);
+    let mut connection = Connection::dial(node.servers());
     let topic = metadata(&mut connection, named("t")).topics[0].topic_id;
     produce(&mut connection, topic, 0, b"v");
-    assert!(node.stop());
+    assert!(node.stop(1));
     // A stray log, which belongs to no topic of the cluster.
-    let (known, stray) = (dir.path().join("t-0"), dir.path().join("u-0"));
+    let (known, stray) = (node.dir(1).join("t-0"), node.dir(1).join("u-0"));
     std::fs::create_dir(&stray).unwrap();
     std::fs::copy(known.join("00000000000000000000.log"), stray.join("00000000000000000000.log")).unwrap();
 
     // The first retention check, the only one within an hour, deletes the old record's segment.
-    let more = ["log.segment.delete.delay.ms=1500", "log.retention.ms=1000"];
-    let settings: Vec<&str> = settings.into_iter().chain(more).collect();
-    let node = Node::start(dir.path(), port, &settings);
+    let mut node = node.with("log.segment.delete.delay.ms=1500\nlog.retention.ms=1000").started();
     let has_deleted = |names: &[String]| names.iter().any(|name| name.ends_with(".deleted"));
-    eventually("a segment is marked as deleted", PATIENCE, || names(&known), |names| has_deleted(names));
-    eventually("its files are removed", PATIENCE, || names(&known), |names| !has_deleted(names));
-    let strays = || names(dir.path()).into_iter().filter(|name| name.starts_with("u-0")).collect::<Vec<_>>();
+    eventually("a segment is marked as deleted", || names(&known), |names| has_deleted(names));
+    eventually("its files are removed", || names(&known), |names| !has_deleted(names));
+    let dir = node.dir(1);
+    let strays = || names(&dir).into_iter().filter(|name| name.starts_with("u-0")).collect::<Vec<_>>();
     assert!(matches!(&strays()[..], [one] if one.ends_with("-stray")), "{:?}", strays());
-    assert!(node.stop());
-    let _node = Node::start(dir.path(), port, &settings);
+    assert!(node.stop(1));
+    node.start(&[1]);
     assert!(matches!(&strays()[..], [one] if one.ends_with("-stray")), "{:?}", strays());
 }
 
@@ -304,24 +291,23 @@ fn names(dir: &Path) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_configuration_nothing_is_complained_of_and_the_first_consumer_need_not_wait() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(dir.path(), free_port(), &[]);
-    assert!(!node.said.iter().any(|line| line.contains("WARN")), "{:#?}", node.said);
+    let node = Cluster::standalone(&[]).started();
+    assert!(!node.log(1).contains("WARN"));
     let configs = admin(&node).await.describe_config(ResourceType::Broker, "1", false).await.unwrap();
     let delay = configs.iter().find(|config| config.name == "group.initial.rebalance.delay.ms").unwrap();
     assert_eq!(delay.value.as_deref(), Some("0"));
 
     let client = admin(&node).await;
     client.create_topics(&[NewTopic::new("t").partitions(1)], false).await.unwrap();
-    let mut connection = Connection::dial(&node.address);
+    let mut connection = Connection::dial(node.servers());
     let topic = metadata(&mut connection, named("t")).topics[0].topic_id;
     produce(&mut connection, topic, 0, b"v");
     let began = Instant::now();
     let consumer =
-        Consumer::builder(&node.address).group_id("g").auto_offset_reset(AutoOffsetReset::Earliest);
+        Consumer::builder(node.servers()).group_id("g").auto_offset_reset(AutoOffsetReset::Earliest);
     let mut consumer = consumer.build().await.unwrap();
     consumer.subscribe(["t"]).unwrap();
-    while consumer.poll(PATIENCE).await.unwrap().is_empty() {}
-    // Kafka's default `group.initial.rebalance.delay.ms` is 3 s.
-    assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+    while consumer.poll(testkit::timeout()).await.unwrap().is_empty() {}
+    // Kafka's default `group.initial.rebalance.delay.ms` is 3 s, as is this limit on an idle machine.
+    assert!(began.elapsed() < testkit::timeout() / 20, "{:?}", began.elapsed());
 }

@@ -12,9 +12,10 @@ use client::admin::{NewTopic, TopicName};
 use client::{
     Acks, Admin, AutoOffsetReset, ClientOptions, Consumer, OffsetSpec, Producer, Record, TopicPartition,
 };
+use testkit::Deadline;
 use wire::compress::CompressionType;
 
-use crate::node::Cluster;
+use crate::shared::SharedCluster;
 
 fn unique(name: &str) -> String {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
@@ -38,7 +39,7 @@ async fn end(admin: &Admin, topic: &str, partitions: i32) -> i64 {
 
 #[tokio::test]
 async fn topics_come_and_go() {
-    let cluster = Cluster::shared();
+    let cluster = SharedCluster::join();
     let servers = cluster.servers.as_str();
     let (admin, name) = topic(servers, "admin", 3).await;
     assert!(admin.list_topics(false).await.unwrap().iter().any(|one| **one == name));
@@ -53,7 +54,7 @@ async fn topics_come_and_go() {
 
 #[tokio::test]
 async fn every_codec_and_acks_is_taken() {
-    let cluster = Cluster::shared();
+    let cluster = SharedCluster::join();
     let servers = cluster.servers.as_str();
     let (admin, name) = topic(servers, "codecs", 2).await;
     let mut sent = 0;
@@ -76,12 +77,12 @@ async fn every_codec_and_acks_is_taken() {
     }
     // Records sent with `acks=0` may still be in the broker's socket buffer.
     let all = async { while end(&admin, &name, 2).await < sent {} };
-    tokio::time::timeout(Duration::from_secs(20), all).await.unwrap();
+    tokio::time::timeout(testkit::timeout(), all).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_small_buffer_slows_the_sender_down_and_loses_nothing() {
-    let cluster = Cluster::shared();
+    let cluster = SharedCluster::join();
     let servers = cluster.servers.as_str();
     let (admin, name) = topic(servers, "memory", 3).await;
     let options = Producer::builder(servers).buffer_memory(20_000).linger(Duration::from_secs(5));
@@ -107,7 +108,7 @@ fn calls_can_be_spawned() {
 
 #[tokio::test]
 async fn what_is_produced_is_consumed_in_order() {
-    let cluster = Cluster::shared();
+    let cluster = SharedCluster::join();
     let servers = cluster.servers.as_str();
     let (_, name) = topic(servers, "order", 3).await;
     for (round, codec) in CompressionType::ALL.into_iter().enumerate() {
@@ -127,7 +128,7 @@ async fn what_is_produced_is_consumed_in_order() {
     let mut positions = std::collections::HashMap::new();
     let mut count = 0;
     while count < 100_000 {
-        let records = consumer.poll(Duration::from_secs(20)).await.unwrap();
+        let records = consumer.poll(testkit::timeout()).await.unwrap();
         assert!(!records.is_empty(), "only {count} records arrived");
         for record in records {
             let number: i64 = std::str::from_utf8(&record.value.unwrap()).unwrap().parse().unwrap();
@@ -147,7 +148,7 @@ async fn what_is_produced_is_consumed_in_order() {
 
 #[tokio::test]
 async fn seeking_moves_the_position() {
-    let cluster = Cluster::shared();
+    let cluster = SharedCluster::join();
     let servers = cluster.servers.as_str();
     let (_, name) = topic(servers, "seek", 1).await;
     let producer = Producer::builder(servers).build().await.unwrap();
@@ -163,7 +164,7 @@ async fn seeking_moves_the_position() {
     let mut consumer = Consumer::builder(servers).max_poll_records(10).build().await.unwrap();
     consumer.assign([partition.clone()]).unwrap();
     assert_eq!(consumer.position(&partition).await.unwrap(), Offset(100), "the default is the end");
-    let long = Duration::from_secs(20);
+    let long = testkit::timeout();
     consumer.seek(&partition, Offset(42)).unwrap();
     let records = consumer.poll(long).await.unwrap();
     assert_eq!((records.len(), records[0].offset, records[9].offset), (10, Offset(42), Offset(51)));
@@ -187,7 +188,7 @@ async fn seeking_moves_the_position() {
 
 #[tokio::test]
 async fn batches_that_are_too_large_are_halved_until_they_fit() {
-    let cluster = Cluster::shared();
+    let cluster = SharedCluster::join();
     let servers = cluster.servers.as_str();
     let admin = Admin::connect(ClientOptions::new(servers)).await.unwrap();
     let name = unique("halves");
@@ -216,7 +217,7 @@ async fn batches_that_are_too_large_are_halved_until_they_fit() {
 /// Streams waits for an input until its lag is known.
 #[tokio::test]
 async fn the_lag_of_an_empty_partition_is_known_again_after_a_reassignment() {
-    let cluster = Cluster::shared();
+    let cluster = SharedCluster::join();
     let (_, name) = topic(&cluster.servers, "reassigned", 1).await;
     let partition = TopicPartition::new(name.as_str(), 0);
     let mut consumer = Consumer::builder(&cluster.servers).build().await.unwrap();
@@ -224,9 +225,9 @@ async fn the_lag_of_an_empty_partition_is_known_again_after_a_reassignment() {
         consumer.assign([]).unwrap();
         consumer.assign([partition.clone()]).unwrap();
         consumer.seek(&partition, Offset(0)).unwrap();
-        let start = std::time::Instant::now();
+        let deadline = Deadline::start();
         while consumer.lag(&partition) != Some(0) {
-            assert!(start.elapsed() < Duration::from_secs(20), "the lag stays unknown in round {round}");
+            assert!(!deadline.has_passed(), "the lag stays unknown in round {round}");
             consumer.poll(Duration::from_millis(50)).await.unwrap();
         }
     }

@@ -4,12 +4,9 @@
 //! The `ottla cluster` commands need fixed ports, and are tested in `quorum`.
 
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
+use std::process::{Command, Output};
 
-use testkit::eventually;
-
-use crate::node::free_port;
+use testkit::{Process, eventually, free_port, ottla_path};
 
 const PAGE: &str = include_str!("../../../../docs/cluster.md");
 const HOSTS: [&str; 4] = ["a", "b", "c", "d"];
@@ -21,21 +18,9 @@ fn blocks(kind: &str, heading: &str) -> Vec<String> {
     page.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap_or_default().to_owned()).collect()
 }
 
-/// Node processes that are killed on drop.
-struct Nodes(Vec<Child>);
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for child in &mut self.0 {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
 /// Runs a command line of the page in Bash and returns its output.
-pub fn shell(dir: &Path, line: &str) -> Output {
-    let line = line.replacen("ottla ", &format!("'{}' ", env!("CARGO_BIN_EXE_ottla")), 1);
+fn shell(dir: &Path, line: &str) -> Output {
+    let line = line.replacen("ottla ", &format!("'{}' ", ottla_path()), 1);
     Command::new("bash").args(["-c", &line]).current_dir(dir).output().expect("bash starts")
 }
 
@@ -70,7 +55,7 @@ fn each_command_of_the_page_runs() {
     let text = blocks("sh", heading).concat().replace("\\\n", "");
     let commands = text.lines().map(|line| line.split(" # ").next().unwrap_or_default().trim());
     let mut ids = Vec::new();
-    let mut nodes = Nodes(Vec::new());
+    let mut nodes = Vec::new();
     for line in commands.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let of = |host: &str, line: &str| line.replace("server.properties", &format!("{host}.properties"));
         if line == "ottla storage random-uuid" {
@@ -84,18 +69,22 @@ fn each_command_of_the_page_runs() {
             hosts.iter().for_each(|host| _ = said(dir, &of(host, &line)));
         } else if line == "ottla server server.properties" {
             for host in HOSTS {
-                let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+                let mut command = Command::new(ottla_path());
                 command.args(["server", &format!("{host}.properties")]).current_dir(dir);
-                nodes.0.push(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+                nodes.push(Process::spawn(&mut command));
             }
             let status = || shell(dir, &here("ottla status --bootstrap-server a:9092"));
-            eventually("the cluster forms", Duration::from_secs(60), status, |it| it.status.success());
+            eventually("the cluster forms", status, |it| it.status.success());
             let topic = "--create --topic orders --partitions 3 --replication-factor 3";
             said(dir, &here(&format!("ottla kafka-topics --bootstrap-server a:9092 {topic}")));
         } else if line.starts_with("ottla kafka-replica-verification") {
             // This tool runs until it is killed.
-            let output = shell(dir, &format!("{} & sleep 3; kill $!", here(line)));
-            assert!(!output.stdout.is_empty(), "{output:?}");
+            let tool = Process::spawn(
+                Command::new("bash")
+                    .args(["-c", &format!("exec {}", here(line))])
+                    .env("PATH", testkit::search_path()),
+            );
+            tool.await_log("verification process is started");
         } else {
             let out = said(dir, &here(line));
             if line.contains("--generate") {
@@ -104,5 +93,5 @@ fn each_command_of_the_page_runs() {
             }
         }
     }
-    assert_eq!(nodes.0.len(), HOSTS.len(), "the page starts them");
+    assert_eq!(nodes.len(), HOSTS.len(), "the page starts them");
 }

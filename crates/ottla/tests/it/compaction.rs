@@ -2,19 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use client::{Acks, Consumer, Producer, Record};
-
-use crate::node::{Node, free_port};
+use testkit::{Cluster, Deadline};
 
 const TOPIC: &str = "latest";
 const COUNT: usize = 200;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_newest_of_each_key_stays() {
-    let dir = tempfile::tempdir().unwrap();
-    let port = free_port();
     let settings = [
         "log.cleanup.policy=compact",
         "log.cleaner.min.cleanable.ratio=0",
@@ -22,8 +18,8 @@ async fn the_newest_of_each_key_stays() {
         "log.roll.ms=1",
         "num.partitions=1",
     ];
-    let node = Node::start(dir.path(), port, &settings);
-    let producer = Producer::builder(&node.address).acks(Acks::All).idempotence(true).build().await.unwrap();
+    let mut node = Cluster::standalone(&settings).started();
+    let producer = Producer::builder(node.servers()).acks(Acks::All).idempotence(true).build().await.unwrap();
     let send = async |key: String, value: String| {
         let record = Record::new(TOPIC).partition(0).key(key).value(value);
         producer.send(record).await.unwrap().await.unwrap();
@@ -31,19 +27,19 @@ async fn the_newest_of_each_key_stays() {
     for index in 0..COUNT {
         send(format!("key {}", index % 5), index.to_string()).await;
     }
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Deadline::start();
     let mut more = 0;
-    while first_dirty(dir.path()) < COUNT as i64 {
-        assert!(Instant::now() < deadline, "the topic was not compacted");
+    while first_dirty(&node.dir(1)) < COUNT as i64 {
+        assert!(!deadline.has_passed(), "the topic was not compacted");
         // The active segment is not compacted, so append until it rolls.
         send("more".into(), more.to_string()).await;
         more += 1;
     }
     send("end".into(), "end".into()).await;
-    let before = read(&node.address).await;
-    node.kill();
-    let node = Node::start(dir.path(), port, &settings);
-    let after = read(&node.address).await;
+    let before = read(node.servers()).await;
+    node.kill(1);
+    node.start(&[1]);
+    let after = read(node.servers()).await;
     for found in [before, after] {
         assert!(found.len() < COUNT, "{} records", found.len());
         let newest: BTreeMap<&str, &str> =
@@ -53,7 +49,7 @@ async fn the_newest_of_each_key_stays() {
         }
         assert_eq!(newest["more"], (more - 1).to_string());
     }
-    assert!(node.stop());
+    assert!(node.stop(1));
 }
 
 fn first_dirty(dir: &Path) -> i64 {
@@ -70,7 +66,7 @@ async fn read(address: &str) -> Vec<(String, String)> {
     consumer.seek_to_beginning(&[]).unwrap();
     let mut found: Vec<(String, String)> = Vec::new();
     while found.last().is_none_or(|(key, _)| key != "end") {
-        let records = consumer.poll(Duration::from_secs(30)).await.unwrap();
+        let records = consumer.poll(testkit::timeout()).await.unwrap();
         assert!(!records.is_empty(), "no end after {} records", found.len());
         for record in records {
             let text = |bytes: Option<bytes::Bytes>| String::from_utf8(bytes.unwrap().to_vec()).unwrap();

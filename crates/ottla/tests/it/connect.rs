@@ -12,21 +12,17 @@ mod owners;
 mod published;
 mod rest;
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
 use serde_json::Value;
-use testkit::eventually;
-
-/// The timeout of every wait, long enough for a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+use testkit::{Process, eventually, ottla_path};
 
 /// A worker in a process of its own.
 pub struct Worker {
-    child: Child,
+    process: Process,
     pub address: String,
 }
 
@@ -47,43 +43,26 @@ impl Worker {
         for (key, value) in more {
             text.push_str(&format!("{key}={value}\n"));
         }
-        let file = folder.join(format!("worker-{}.properties", crate::node::free_port()));
+        let file = tempfile::NamedTempFile::with_suffix_in(".properties", folder).unwrap().keep().unwrap().1;
         std::fs::write(&file, text).unwrap();
-        let mut child = Command::new(env!("CARGO_BIN_EXE_ottla"))
-            .arg(command)
-            .arg(&file)
-            .args(files)
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the binary starts");
-        let mut lines =
-            BufReader::new(child.stderr.take().expect("the stream is piped")).lines().map_while(Result::ok);
-        let mut said = Vec::new();
-        let address = loop {
-            let line = lines.next().unwrap_or_else(|| panic!("the worker never listened: {said:#?}"));
-            if let Some((_, address)) = line.split_once("REST API is on http://") {
-                break address.trim().to_owned();
-            }
-            said.push(line);
-        };
-        std::thread::spawn(move || lines.for_each(|line| eprintln!("worker: {line}")));
-        Self { child, address }
+        let process = Process::spawn(Command::new(ottla_path()).arg(command).arg(&file).args(files));
+        let announcement = "REST API is on http://";
+        process.await_log(announcement);
+        // The rest of the line may be written separately.
+        let address =
+            || Some(process.log().split_once(announcement)?.1.split_once('\n')?.0.trim().to_owned());
+        let address = eventually("the address is logged", address, Option::is_some).unwrap();
+        Self { process, address }
     }
 
     /// Kills the worker with SIGKILL.
-    pub fn kill(mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+    pub fn kill(self) {
+        self.process.kill();
     }
 
     /// Sends SIGTERM and returns whether the worker exited successfully.
-    pub fn stop(mut self) -> bool {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
-        let status =
-            eventually("the worker exits", PATIENCE, || self.child.try_wait().unwrap(), Option::is_some);
-        status.unwrap().success()
+    pub fn stop(self) -> bool {
+        self.process.stop()
     }
 
     /// Sends a REST request and returns the response's status and body.
@@ -107,7 +86,7 @@ impl Worker {
         wanted: impl Fn(&str) -> bool,
     ) -> (u16, String) {
         let what = format!("{method} {path} returns the expected body");
-        eventually(&what, PATIENCE, || self.ask(method, path, body), |(_, body)| wanted(body))
+        eventually(&what, || self.ask(method, path, body), |(_, body)| wanted(body))
     }
 
     /// Waits until the connector has `count` tasks, all RUNNING, and returns its status.
@@ -125,7 +104,7 @@ impl Worker {
 /// Sends an HTTP request and returns the response's status and body, or the I/O error.
 pub fn ask(address: &str, method: &str, path: &str, body: &str) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(testkit::timeout()))?;
     let length = body.len();
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: worker\r\nConnection: close\r\nContent-Type: application/json\r\n"
@@ -136,13 +115,6 @@ pub fn ask(address: &str, method: &str, path: &str, body: &str) -> std::io::Resu
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0);
     Ok((status, body.to_owned()))
-}
-
-impl Drop for Worker {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 /// Broker settings for tests whose sinks start before their topics exist. A sink learns of a new topic at its

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use client::{Acks, Producer, Record};
 use storage::disk::Disk;
 use storage::disk::os::OsDisk;
+use testkit::Cluster;
 use tokio::sync::watch;
 
 use self::load::Load;
 use crate::first_light::read_topic;
-use crate::node::{Node, free_port};
 
 /// Acknowledged records between two kills.
 const BETWEEN: u64 = 2_000;
@@ -27,10 +27,8 @@ const BETWEEN_MIXED: u64 = 3_000;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kills_under_load_lose_and_double_nothing() {
     let crashes = crashes();
-    let dir = tempfile::tempdir().unwrap();
-    let port = free_port();
-    let mut node = Node::start(dir.path(), port, &[]);
-    let producer = Producer::builder(&node.address).acks(Acks::All).idempotence(true).build().await.unwrap();
+    let mut node = Cluster::standalone(&[]).started();
+    let producer = Producer::builder(node.servers()).acks(Acks::All).idempotence(true).build().await.unwrap();
     let (acked, mut watched) = watch::channel(0u64);
     let (stop, stopped) = watch::channel(false);
     let load = tokio::spawn(async move {
@@ -58,47 +56,45 @@ async fn kills_under_load_lose_and_double_nothing() {
     });
     for round in 1..=crashes {
         watched.wait_for(|count| *count >= round * BETWEEN).await.unwrap();
-        node.kill();
-        check_directory(dir.path(), "a kill");
-        node = Node::start(dir.path(), port, &[]);
-        check_noted(dir.path());
+        node.kill(1);
+        check_directory(&node.dir(1), "a kill");
+        node.start(&[1]);
+        check_noted(&node.dir(1));
     }
     stop.send(true).unwrap();
     let acknowledged = load.await.unwrap();
     assert!(acknowledged.len() as u64 >= crashes * BETWEEN);
-    let stored = read_topic(&node.address, "numbers", acknowledged.len()).await;
+    let stored = read_topic(node.servers(), "numbers", acknowledged.len()).await;
     let unique: HashSet<&String> = stored.iter().collect();
     assert_eq!(unique.len(), stored.len(), "a record is duplicated");
     assert!(acknowledged.iter().all(|value| unique.contains(value)), "an acknowledged record is lost");
     let numbers: Vec<u64> = stored.iter().map(|value| value.parse().unwrap()).collect();
     assert!(numbers.is_sorted(), "the records are not in send order");
-    assert!(node.stop(), "the node stops cleanly");
-    check_directory(dir.path(), "a clean stop");
+    assert!(node.stop(1), "the node stops cleanly");
+    check_directory(&node.dir(1), "a clean stop");
     println!("{crashes} kills, {} acknowledged, {} stored", acknowledged.len(), stored.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kills_under_mixed_load_lose_and_double_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let port = free_port();
-    let mut node = Node::start(dir.path(), port, &load::SETTINGS);
-    let mut load = Load::start(&node.address).await;
+    let mut node = Cluster::standalone(&load::SETTINGS).started();
+    let mut load = Load::start(node.servers()).await;
     let (mut compacted, mut slowest) = (0, Duration::ZERO);
     for round in 0..crashes() {
         let until = *load.acknowledged.borrow() + BETWEEN_MIXED + round * 37 % 2000;
         load.acknowledged.wait_for(|count| *count >= until).await.unwrap();
-        node.kill();
-        check_directory(dir.path(), "a kill");
+        node.kill(1);
+        check_directory(&node.dir(1), "a kill");
         let cleaned =
-            std::fs::read_to_string(dir.path().join("cleaner-offset-checkpoint")).unwrap_or_default();
+            std::fs::read_to_string(node.dir(1).join("cleaner-offset-checkpoint")).unwrap_or_default();
         compacted += u64::from(cleaned.contains("latest 0 "));
         let begun = Instant::now();
-        node = Node::start(dir.path(), port, &load::SETTINGS);
+        node.start(&[1]);
         slowest = slowest.max(begun.elapsed());
     }
-    let said = load.finish().await.check(&node.address).await;
-    assert!(node.stop(), "the node stops cleanly");
-    check_directory(dir.path(), "a clean stop");
+    let said = load.finish().await.check(node.servers()).await;
+    assert!(node.stop(1), "the node stops cleanly");
+    check_directory(&node.dir(1), "a clean stop");
     println!("{} kills, {compacted} after a compaction, slowest start {slowest:?}; {said}", crashes());
 }
 

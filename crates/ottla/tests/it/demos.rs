@@ -6,9 +6,11 @@
 
 use std::process::Command;
 
+use testkit::ottla_path;
+
 /// Runs a demo, on `cluster` if given, asserts that it succeeds, and returns its output.
 fn play(line: &str, cluster: Option<&str>) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = Command::new(ottla_path());
     command.arg("demo").args(line.split(' '));
     if let Some(servers) = cluster {
         command.args(["--bootstrap-server", servers]);

@@ -9,12 +9,13 @@ use base::error_code::ErrorCode;
 use protocol::api::ApiKey;
 use protocol::messages::api_versions_response::ApiVersionsResponse;
 use protocol::messages::current::api_versions_request::ApiVersionsRequest;
+use testkit::{CONTROLLER, ottla};
 use wire::batch::{BATCH_HEADER_SIZE, Batch, Batches};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
 use crate::mirroring::check;
-use crate::operations::rig::{CONTROLLER, Rig, ottla};
+use crate::rig::Rig;
 
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {

@@ -20,24 +20,19 @@ mod manual;
 mod mirror_maker;
 mod mirroring;
 mod monitoring;
-mod node;
 mod operations;
 mod platforms;
 mod queue_tools;
 mod queues;
 mod quorum;
 mod refusals;
+mod rig;
 mod scaling;
 mod security;
 mod service_tenants;
 mod services;
+mod shared;
 mod signals;
 mod tiering;
 mod tools;
 mod wire;
-
-/// Returns `None`, after a visible skip, if the program is not installed.
-fn require_program(name: &str) -> Option<()> {
-    let found = std::process::Command::new(name).arg("--help").output();
-    testkit::require(found.map(drop).map_err(|error| format!("{name}: {error}")))
-}

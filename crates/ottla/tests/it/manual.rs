@@ -18,7 +18,11 @@ use std::process::{Command, Stdio};
 const ISOLATE: [&str; 7] =
     ["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
-/// Runs a Bash script in namespaces of its own, which end with it. Returns `None` if the machine cannot do that.
+/// The programs in scripts that a minimal system lacks.
+const TOOLS: [&str; 8] = ["curl", "jq", "openssl", "pgrep", "ps", "psql", "python3", "ss"];
+
+/// Runs a Bash script in namespaces of its own, which end with it. Returns `None` if the machine cannot do that,
+/// or lacks a tool that the script names.
 pub fn run_isolated(directory: &Path, script: &str) -> Option<String> {
     let probe = Command::new("unshare").args(ISOLATE).args(["ip", "link", "set", "lo", "up"]).output();
     testkit::require(
@@ -27,13 +31,15 @@ pub fn run_isolated(directory: &Path, script: &str) -> Option<String> {
             .filter(|output| output.status.success())
             .ok_or("unshare or ip cannot create a network namespace"),
     )?;
-    let program = std::env::var("OTTLA").unwrap_or(env!("CARGO_BIN_EXE_ottla").into());
-    let binaries = Path::new(&program).parent().unwrap();
+    let words: Vec<_> = script.split(|c: char| c.is_whitespace() || "(|;'\"".contains(c)).collect();
+    for tool in TOOLS.iter().filter(|tool| words.contains(tool)) {
+        testkit::require_program(tool)?;
+    }
     let output = Command::new("unshare")
         .args(ISOLATE)
         .args(["timeout", "400", "bash", "-c", &format!("set -e; ip link set lo up; exec 2>&1\n{script}")])
         .current_dir(directory)
-        .env("PATH", format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap()))
+        .env("PATH", testkit::search_path())
         .env("HOME", directory)
         .env("no_proxy", "*")
         .stdin(Stdio::null())
@@ -167,7 +173,6 @@ fn console() {
 
 #[test]
 fn plugins() {
-    let Some(()) = crate::require_program("python3") else { return };
     check(include_str!("../../../../docs/plugins.md"));
 }
 

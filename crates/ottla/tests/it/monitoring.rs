@@ -9,9 +9,9 @@ use protocol::messages::get_telemetry_subscriptions_response::GetTelemetrySubscr
 use protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use protocol::messages::push_telemetry_response::PushTelemetryResponse;
 use serde_json::Value;
+use testkit::Cluster;
 
 use crate::manual::run_isolated;
-use crate::node::{Node, free_port};
 use crate::wire::Connection;
 
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/monitoring");
@@ -162,9 +162,8 @@ fn a_java_client_pushes_its_metrics() {
 /// CVE-2026-111073.
 #[test]
 fn a_compressed_oversized_early_or_stale_push_is_refused() {
-    let directory = tempfile::tempdir().unwrap();
-    let node = Node::start(directory.path(), free_port(), &["telemetry.max.bytes=100"]);
-    let mut connection = Connection::dial(&node.address);
+    let node = Cluster::standalone(&["telemetry.max.bytes=100"]).started();
+    let mut connection = Connection::dial(node.servers());
     let wanted: GetTelemetrySubscriptionsResponse = connection
         .ask(ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, 0, &GetTelemetrySubscriptionsRequest::default())
         .unwrap();

@@ -1,4 +1,4 @@
-//! Everyday operator events on clusters of real processes. `OTTLA_UNDER_TEST` names another binary to run them against.
+//! Everyday operator events on clusters of real processes.
 
 mod failover;
 mod first_transaction;
@@ -10,6 +10,5 @@ mod messages;
 mod process;
 mod requests;
 mod resources;
-pub mod rig;
 mod settings;
 mod tool_options;

@@ -1,5 +1,7 @@
 //! What differs on other systems: the portable fallbacks, file names that ignore case, and the other clouds' stores.
 
+use testkit::ottla_path;
+
 use crate::manual::run_isolated;
 
 const START: &str = "start() { : > server.log; ottla server \"$@\" >> server.log 2>&1 & until grep -q serving server.log; do kill -0 $!; sleep 0.1; done; }";
@@ -54,6 +56,6 @@ fn a_partition_whose_log_cannot_be_created_is_unhealthy() {
 
 #[test]
 fn tiering_a_restore_and_the_connectors_work_on_azure_and_gcs() {
-    let Some(output) = testkit::compat("faults/clouds/run", &[env!("CARGO_BIN_EXE_ottla")]) else { return };
+    let Some(output) = testkit::compat("faults/clouds/run", &[ottla_path()]) else { return };
     assert!(output.contains("azure: passed") && output.contains("gcs: passed"), "{output}");
 }

@@ -8,22 +8,21 @@ use std::time::{Duration, SystemTime};
 use client::share::{AcknowledgeType, AcknowledgementMode, AcquireMode};
 use client::{Offset, Producer, Record, ShareConsumer, ShareRecord};
 use serde_json::{Value, json};
+use testkit::ottla_path;
 
 use crate::console::{Ran, run_with};
-use crate::node::Cluster;
-
-const WAIT: Duration = Duration::from_secs(60);
+use crate::shared::SharedCluster;
 
 /// A topic of one partition, and a share group of the same name that starts at the earliest offset.
 struct Queue {
-    cluster: Cluster,
+    cluster: SharedCluster,
     name: String,
 }
 
 impl Queue {
     fn new(records: &str) -> Self {
         let nanos = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_nanos();
-        let queue = Self { cluster: Cluster::shared(), name: format!("q{nanos}") };
+        let queue = Self { cluster: SharedCluster::join(), name: format!("q{nanos}") };
         queue.output("kafka-topics --create --topic NAME --partitions 1");
         queue.output("kafka-configs --alter --group NAME --add-config share.auto.offset.reset=earliest");
         assert_eq!(queue.run("kafka-console-producer --topic NAME --timeout 1000", records).code, 0);
@@ -56,7 +55,7 @@ impl Queue {
 
     /// Runs `ottla queue redrive` for the group, and returns its exit code and JSON result.
     fn redrive(&self, flag: &str) -> (i32, Value) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut command = Command::new(ottla_path());
         command.args([
             "queue",
             "redrive",
@@ -89,23 +88,23 @@ async fn each_record_gets_its_own_outcome() {
     let mut first = explicit.max_poll_records(4).build().await.unwrap();
     first.subscribe([queue.name.as_str()]).unwrap();
     let mut results = first.acknowledgement_results();
-    let records = first.poll(WAIT).await.unwrap();
+    let records = first.poll(testkit::timeout()).await.unwrap();
     assert_eq!(seen(&records), [(0, 1), (1, 1), (2, 1), (3, 1)]);
-    assert!(first.poll(WAIT).await.is_err(), "nothing is acknowledged yet");
+    assert!(first.poll(testkit::timeout()).await.is_err(), "nothing is acknowledged yet");
     let outcomes =
         [AcknowledgeType::Accept, AcknowledgeType::Release, AcknowledgeType::Reject, AcknowledgeType::Renew];
     records.iter().zip(outcomes).for_each(|(record, outcome)| first.acknowledge(record, outcome).unwrap());
     assert_eq!(first.commit().await.into_values().collect::<Vec<_>>(), [Ok(())]);
     assert_eq!(results.try_recv().unwrap().offsets, [0, 1, 2, 3].map(Offset));
-    assert_eq!(seen(&first.poll(WAIT).await.unwrap()), [(3, 1)]);
+    assert_eq!(seen(&first.poll(testkit::timeout()).await.unwrap()), [(3, 1)]);
 
     // A second member acquires the records that the first has not, and then those that the first releases on
     // close.
     let mut second = options.build().await.unwrap();
     second.subscribe([queue.name.as_str()]).unwrap();
-    assert_eq!(seen(&second.poll(WAIT).await.unwrap()), [(1, 2), (4, 1), (5, 1)]);
+    assert_eq!(seen(&second.poll(testkit::timeout()).await.unwrap()), [(1, 2), (4, 1), (5, 1)]);
     first.close().await.unwrap();
-    assert_eq!(seen(&second.poll(WAIT).await.unwrap()), [(3, 2)]);
+    assert_eq!(seen(&second.poll(testkit::timeout()).await.unwrap()), [(3, 2)]);
     assert_eq!(second.commit().await.into_values().collect::<Vec<_>>(), [Ok(())]);
     assert_eq!(seen(&second.poll(Duration::from_millis(200)).await.unwrap()), []);
     second.close().await.unwrap();

@@ -22,12 +22,12 @@ use protocol::messages::share_fetch_request::{
 use protocol::messages::share_fetch_response::{PartitionData, ShareFetchResponse};
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::record::RecordHeader;
 
-use crate::operations::rig::{CONTROLLER, Rig, TIMEOUT, batch};
+use crate::rig::{Rig, batch};
 use crate::wire::Connection;
 
 const ACCEPT: i8 = 1;
@@ -69,7 +69,7 @@ fn coordinator(rig: &Rig, key_type: i8, key: &str) -> i32 {
         let response: FindCoordinatorResponse = rig.ask(rig.leader(), ApiKey::FIND_COORDINATOR, 4, &request);
         response.coordinators[0].node_id
     };
-    eventually("there is a coordinator", TIMEOUT, find, |node| *node >= 0)
+    eventually("there is a coordinator", find, |node| *node >= 0)
 }
 
 fn heartbeat(rig: &Rig, member: &str, member_epoch: i32) -> ShareGroupHeartbeatResponse {
@@ -95,7 +95,7 @@ struct Member {
 impl Member {
     fn join(rig: &Rig, id: &'static str) -> Self {
         let assigned = || heartbeat(rig, id, 0).assignment.and_then(|mut all| all.topic_partitions.pop());
-        let topic = eventually("the partition is assigned", TIMEOUT, assigned, Option::is_some);
+        let topic = eventually("the partition is assigned", assigned, Option::is_some);
         Self {
             id,
             connection: Connection::dial(&rig.address(rig.leader())),
@@ -167,7 +167,7 @@ fn confirmed_acknowledgements_survive_the_loss_of_each_broker() {
         assert_eq!(member.acknowledge(&[(0, last - 1, RELEASE), (last, last, ACCEPT)]), ErrorCode::NONE);
         let leader = rig.leader();
         rig.end(leader, "-KILL");
-        eventually("another broker leads", TIMEOUT, || rig.leader(), |id| ![leader, -1].contains(id));
+        eventually("another broker leads", || rig.leader(), |id| ![leader, -1].contains(id));
         rig.start(&[leader]);
         rig.await_isr(&[1, 2, 3]);
     }
@@ -269,7 +269,7 @@ fn read_committed_skips_aborted_transactions_and_waits_for_open_ones() {
         ..Default::default()
     };
     let init = || rig.ask::<InitProducerIdResponse>(1, ApiKey::INIT_PRODUCER_ID, 4, &request);
-    let response = eventually("the producer has an id", TIMEOUT, init, |it| it.error_code.is_none());
+    let response = eventually("the producer has an id", init, |it| it.error_code.is_none());
     let mut producer = (response.producer_id, response.producer_epoch);
     let mut member = Member::join(&rig, "a");
     for committed in [false, true] {
@@ -285,7 +285,7 @@ fn read_committed_skips_aborted_transactions_and_waits_for_open_ones() {
             rig.ask::<ProduceResponse>(1, ApiKey::PRODUCE, 12, &request).responses[0].partition_responses[0]
                 .error_code
         };
-        eventually("the record is written", TIMEOUT, produce, |code| code.is_none());
+        eventually("the record is written", produce, |code| code.is_none());
         assert_eq!(member.fetch_within(10, 200), []);
         let request = EndTxnRequest {
             transactional_id: "x".to_owned(),
@@ -306,7 +306,7 @@ fn deleted_records_are_skipped_with_a_warning() {
     rig.write(6, 10);
     let mut member = Member::join(&rig, "a");
     assert_eq!(member.fetch(2), [(0, 1, 1)]);
-    let plan = rig.home.path().join("delete.json");
+    let plan = rig.path("delete.json");
     std::fs::write(&plan, r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":4}]}"#).unwrap();
     rig.tool(&format!("kafka-delete-records --offset-json-file {}", plan.display()));
     assert_eq!(
@@ -376,7 +376,7 @@ fn a_partition_that_is_added_later_is_read_from_its_start() {
     heartbeat(&rig, "a", -1);
     rig.tool("kafka-topics --alter --topic t --partitions 2");
     let produce = || rig.produce_to(1, &[1], &batch(3, None), 20_000);
-    eventually("the new partition accepts a record", TIMEOUT, produce, |code| code.is_none());
+    eventually("the new partition accepts a record", produce, |code| code.is_none());
     assert!(
         rig.tool("kafka-console-share-consumer --topic t --group g --max-messages 1 --timeout-ms 15000")
             .contains("xxx")
@@ -399,7 +399,7 @@ fn a_share_group_follows_a_log_that_was_truncated() {
         rig.end(1, "-TERM");
         std::fs::File::options().write(true).open(&segment).unwrap().set_len(kept_bytes).unwrap();
         rig.start(&[1]);
-        eventually("the replica serves again", TIMEOUT, || rig.leader(), |leader| *leader == 1);
+        eventually("the replica serves again", || rig.leader(), |leader| *leader == 1);
         rig.await_status(true, "healthy");
         produce(&rig, &vec![Vec::new(); 10]);
         let mut member = Member::join(&rig, "a");
@@ -414,7 +414,7 @@ fn a_share_group_follows_a_log_that_was_truncated() {
     heartbeat(&rig, "a", -1);
     let reset =
         || rig.try_tool("kafka-share-groups --group g --topic t --reset-offsets --to-latest --execute");
-    eventually("the offsets are reset", TIMEOUT, reset, |(is_ok, _)| *is_ok);
+    eventually("the offsets are reset", reset, |(is_ok, _)| *is_ok);
     rig.write(1, 10);
     assert_eq!(Member::join(&rig, "a").fetch(100), [(15, 15, 1)]);
 }
@@ -427,11 +427,11 @@ fn a_leader_without_a_controller_delivers_nothing() {
     rig.end(CONTROLLER, "-KILL");
     let mut fetch = || member.send(&[], 10, 100).unwrap();
     let is_refused = |data: &PartitionData| data.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER;
-    eventually("the broker's session is over", TIMEOUT, &mut fetch, is_refused);
+    eventually("the broker's session is over", &mut fetch, is_refused);
     produce(&rig, &[Vec::new()]);
     assert_eq!(fetch().acquired_records, []);
     rig.start(&[CONTROLLER]);
-    eventually("delivery resumes", TIMEOUT, fetch, |data| !data.acquired_records.is_empty());
+    eventually("delivery resumes", fetch, |data| !data.acquired_records.is_empty());
 }
 
 #[test]
@@ -472,7 +472,7 @@ fn a_corrupt_batch_is_repaired_before_it_is_delivered() {
     rig.write(40, 100_000);
     let mut member = Member::join(&rig, "a");
     let fetch = || member.send(&[], 1, 1_000).unwrap();
-    let data = eventually("a record is delivered", TIMEOUT, fetch, |it| !it.acquired_records.is_empty());
+    let data = eventually("a record is delivered", fetch, |it| !it.acquired_records.is_empty());
     assert_eq!((data.acquired_records[0].first_offset, data.acquired_records[0].delivery_count), (0, 1));
     assert!(std::fs::read(&segment).unwrap().starts_with(&intact), "it was delivered before the repair");
 }
@@ -488,18 +488,18 @@ fn status_names_a_group_whose_state_is_lost() {
         std::fs::remove_dir_all(rig.dir(1).join(format!("__share_group_state-{index}"))).unwrap();
     }
     rig.start(&[1]);
-    eventually("the broker leads", TIMEOUT, || rig.leader(), |leader| *leader == 1);
+    eventually("the broker leads", || rig.leader(), |leader| *leader == 1);
     let mut member = Member::join(&rig, "a");
     let status = || {
         member.send(&[], 1, 100).unwrap();
         rig.try_tool("status")
     };
-    eventually("the group is named", TIMEOUT, status, |(is_ok, said)| {
+    eventually("the group is named", status, |(is_ok, said)| {
         !is_ok && said.contains("share group g gets no records")
     });
     heartbeat(&rig, "a", -1);
     let reset = "kafka-share-groups --group g --topic t --reset-offsets --to-earliest --execute";
-    eventually("the offsets are reset", TIMEOUT, || rig.try_tool(reset), |(is_ok, _)| *is_ok);
+    eventually("the offsets are reset", || rig.try_tool(reset), |(is_ok, _)| *is_ok);
     assert_eq!(Member::join(&rig, "b").fetch(1), [(0, 0, 1)]);
     rig.await_status(true, "healthy");
 }
@@ -511,9 +511,7 @@ fn a_redrive_notices_that_offsets_were_reused() {
     rig.tool("kafka-topics --create --topic dlq.t --config errors.deadletterqueue.group.enable=true");
     let await_letters = |rig: &Rig, end: i64| {
         let offsets = || rig.tool("kafka-get-offsets --topic dlq.t");
-        eventually("the dead letters are written", TIMEOUT, offsets, |it| {
-            it.trim() == format!("dlq.t:0:{end}")
-        });
+        eventually("the dead letters are written", offsets, |it| it.trim() == format!("dlq.t:0:{end}"));
     };
     let reject = |rig: &Rig, member: &'static str, count: usize, end: i64| {
         rig.write(count, 10);
@@ -546,7 +544,7 @@ fn a_redrive_notices_that_offsets_were_reused() {
     redrive(&rig, true, &["redriven: 0."]);
 
     reject(&rig, "d", 1, 11);
-    let file = rig.home.path().join("delete.json");
+    let file = rig.path("delete.json");
     std::fs::write(&file, r#"{"version":1,"partitions":[{"topic":"dlq.t","partition":0,"offset":7}]}"#)
         .unwrap();
     rig.tool(&format!("kafka-delete-records --offset-json-file {}", file.display()));

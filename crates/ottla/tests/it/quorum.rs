@@ -4,42 +4,20 @@
 //! `OTTLA_CRASHES` sets the number of kills (3).
 
 use std::collections::HashSet;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use client::admin::{NewTopic, UpgradeType};
 use client::{Acks, Admin, ClientOptions, Producer, Record};
+use testkit::{Port, Process, eventually, ottla_path};
 use tokio::sync::watch;
 
 use crate::first_light::read_topic;
-use crate::node::free_port;
-
-/// A cluster that is stopped on drop.
-struct Cluster(Child);
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 fn ottla(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = Command::new(ottla_path());
     command.arg("cluster").args(arguments);
     command
-}
-
-/// Returns the first of `count` consecutive free ports. The ports 100 above them are free too.
-fn free_ports(count: u16) -> u16 {
-    let is_free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
-    loop {
-        let first = free_port();
-        if (0..count).all(|place| is_free(first + place) && is_free(first + 100 + place)) {
-            return first;
-        }
-    }
 }
 
 /// The partition count of each topic that is created while controllers are killed.
@@ -106,16 +84,15 @@ async fn make(admin: Admin, stop: watch::Receiver<bool>) -> (usize, Vec<String>)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whichever_controller_dies_nothing_is_lost_or_half_made() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, port) = (dir.path().display().to_string(), free_ports(3));
+    let dir = dir.path().display().to_string();
+    // The brokers have consecutive ports, and the controllers those 100 above.
+    let reserved = Port::reserve_with(&[1, 2, 100, 101, 102]);
+    let port = reserved.number();
     let text = port.to_string();
     let at = ["--dir", dir.as_str(), "--port", text.as_str()];
-    let mut child = ottla(&[&["3"], &at[..]].concat()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
-    let _cluster = Cluster(child);
-    assert!(
-        lines.any(|line| line.contains("3 nodes") && line.contains("ready")),
-        "the cluster never became ready"
-    );
+    let cluster = Process::spawn(&mut ottla(&[&["3"], &at[..]].concat()));
+    let is_ready = |line: &str| line.contains("3 nodes") && line.contains("ready");
+    eventually("the cluster is ready", || cluster.log(), |log| log.lines().any(is_ready));
 
     let servers: Vec<_> = (0..3).map(|place| format!("127.0.0.1:{}", port + place)).collect();
     let admin = Admin::connect(options(&servers)).await.unwrap();

@@ -3,9 +3,11 @@
 use std::ffi::OsStr;
 use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt;
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::Command;
 
-use crate::node::{Node, command, free_port, refusal};
+use testkit::{Cluster, Process, free_port, ottla_path};
+
 use crate::wire::Connection;
 
 #[track_caller]
@@ -16,13 +18,20 @@ fn check(said: &str, expect: &[&str]) {
     }
 }
 
+fn refusal(setting: &str) -> String {
+    Cluster::standalone(&[setting]).refusal(1)
+}
+
+fn log_dirs(dir: &Path) -> String {
+    format!("log.dirs={}", dir.display())
+}
+
 #[test]
 fn a_port_in_use() {
-    let dir = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     check(
-        &refusal(command(dir.path(), port, &[])),
+        &refusal(&format!("listeners=PLAINTEXT://127.0.0.1:{port}")),
         &[&port.to_string(), "the port is in use by another process"],
     );
 }
@@ -32,26 +41,25 @@ fn a_directory_that_is_not_ours() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("photo.jpg"), "not a log").unwrap();
     let path = dir.path().display().to_string();
-    check(&refusal(command(dir.path(), free_port(), &[])), &[&path, "never formatted"]);
+    check(&refusal(&log_dirs(dir.path())), &[&path, "never formatted"]);
     assert!(!dir.path().join("meta.properties").exists(), "the directory is unchanged");
 }
 
 #[test]
 fn another_process_has_the_directory() {
     let dir = tempfile::tempdir().unwrap();
-    let _node = Node::start(dir.path(), free_port(), &[]);
+    let _node = Cluster::standalone(&[&log_dirs(dir.path())]).started();
     let path = dir.path().display().to_string();
-    check(&refusal(command(dir.path(), free_port(), &[])), &[&path, "another process"]);
+    check(&refusal(&log_dirs(dir.path())), &[&path, "another process"]);
 }
 
 #[test]
 fn settings_that_are_not_built() {
-    let dir = tempfile::tempdir().unwrap();
     let ssl = "listeners=SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:9093";
-    check(&refusal(command(dir.path(), 0, &[ssl])), &["SSL"]);
+    check(&refusal(ssl), &["SSL"]);
     let authorizer = "authorizer.class.name=com.example.Authorizer";
-    check(&refusal(command(dir.path(), 0, &[authorizer])), &["authorizer.class.name"]);
-    check(&refusal(command(dir.path(), 0, &["num.partitions=none"])), &["num.partitions", "none"]);
+    check(&refusal(authorizer), &["authorizer.class.name"]);
+    check(&refusal("num.partitions=none"), &["num.partitions", "none"]);
 }
 
 #[test]
@@ -65,16 +73,16 @@ fn a_configuration_from_zookeepers_days_runs_as_one_node() {
         data.display()
     );
     std::fs::write(&file, text).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = Command::new(ottla_path());
     command.arg("server").arg(&file).args(["--override", "ottla.http.address=127.0.0.1:0"]);
-    command.stdout(Stdio::null()).stderr(Stdio::piped());
-    let node = Node::run(command, port);
-    let warned: Vec<_> = node.said.iter().filter(|line| line.contains("WARN")).collect();
+    let node = Process::spawn(&mut command);
+    let log = node.await_log("serving");
+    let warned: Vec<_> = log.lines().filter(|line| line.contains("WARN")).collect();
     assert!(
         matches!(warned[..], [one] if one.contains("process.roles replaces zookeeper.connect")),
         "{warned:?}"
     );
-    assert!(Connection::dial(&node.address).is_served());
+    assert!(Connection::dial(&format!("127.0.0.1:{port}")).is_served());
     let meta = std::fs::read_to_string(data.join("meta.properties")).unwrap();
     assert!(meta.contains("node.id=7"), "{meta}");
 }
@@ -88,7 +96,7 @@ fn data_from_zookeepers_days_stay_as_they_are() {
     ];
     std::fs::create_dir(dir.path().join("t-0")).unwrap();
     files.iter().for_each(|(name, text)| std::fs::write(dir.path().join(name), text).unwrap());
-    let said = refusal(command(dir.path(), free_port(), &[]));
+    let said = refusal(&log_dirs(dir.path()));
     check(&said, &[&dir.path().display().to_string(), "ZooKeeper-mode cluster and is left", "MirrorMaker"]);
     for (name, text) in files {
         assert_eq!(std::fs::read_to_string(dir.path().join(name)).unwrap(), text, "{name}");
@@ -98,7 +106,7 @@ fn data_from_zookeepers_days_stay_as_they_are() {
 #[test]
 fn words_of_another_encoding_are_read() {
     let word = OsStr::from_bytes(b"gr\xf6\xdfe");
-    let ran = Command::new(env!("CARGO_BIN_EXE_ottla")).arg(word).output().unwrap();
+    let ran = Command::new(ottla_path()).arg(word).output().unwrap();
     let said = String::from_utf8(ran.stderr).unwrap();
     assert!(ran.status.code() == Some(2) && said.starts_with("unknown command 'gr\u{f6}\u{df}e'"), "{said}");
 }

@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::{Producer, Record};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually, ottla, ottla_path};
 
-use crate::operations::rig::{CONTROLLER, Rig, TIMEOUT, ottla, program};
+use crate::rig::Rig;
 
 const SETTINGS: &str = "min.insync.replicas=2 offsets.topic.num.partitions=3 broker.session.timeout.ms=4000 broker.heartbeat.interval.ms=500";
 
@@ -31,7 +32,7 @@ fn cluster(rig: &Rig, line: &str) -> (bool, String) {
 
 fn spawn(rig: &Rig, line: &str) -> Child {
     let line = format!("cluster {line} --yes -b {}", rig.address(1));
-    Command::new(program())
+    Command::new(ottla_path())
         .args(line.split(' '))
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -41,7 +42,7 @@ fn spawn(rig: &Rig, line: &str) -> Child {
 
 fn await_moves(rig: &Rig) {
     let list = || rig.tool("kafka-reassign-partitions --list");
-    eventually("moves are in progress", TIMEOUT, list, |output| output.contains("Current partition"));
+    eventually("moves are in progress", list, |output| output.contains("Current partition"));
 }
 
 fn assignments(rig: &Rig, topic: &str) -> Vec<Vec<i32>> {
@@ -96,7 +97,7 @@ fn assert_even(rig: &Rig, brokers: &[i32]) {
 fn assert_unthrottled(rig: &Rig) {
     for kind in ["topics", "brokers"] {
         let configs = || rig.tool(&format!("kafka-configs --describe --entity-type {kind}"));
-        eventually("no throttle is left", TIMEOUT, configs, |output| !output.contains("throttled"));
+        eventually("no throttle is left", configs, |output| !output.contains("throttled"));
     }
 }
 
@@ -139,7 +140,7 @@ fn a_loaded_cluster_grows_and_shrinks_through_controller_kills() {
         let output = command.wait_with_output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let partitions = || rig.partitions("t");
-        eventually("the broker has the final metadata", TIMEOUT, partitions, |all| {
+        eventually("the broker has the final metadata", partitions, |all| {
             all.iter().all(|one| one.replica_nodes.len() == 3 && one.leader_id == one.replica_nodes[0])
         });
         assert_even(&rig, brokers);
@@ -182,7 +183,7 @@ fn moves_are_refused_cancelled_and_resumed() {
     let interrupt = |rig: &Rig| {
         let command = spawn(rig, "replicate 3 t --throttle 1000 --sample 0");
         await_moves(rig);
-        Command::new("kill").args(["-INT", &command.id().to_string()]).status().unwrap();
+        kill_process(Pid::from_child(&command), Signal::INT).unwrap();
         let output = command.wait_with_output().unwrap();
         assert!(
             !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("again to resume"),
@@ -191,7 +192,7 @@ fn moves_are_refused_cancelled_and_resumed() {
     };
     interrupt(&rig);
     assert!(cluster(&rig, "balance --cancel").0);
-    eventually("the moves are reverted", TIMEOUT, || assignments(&rig, "t"), |now| *now == before);
+    eventually("the moves are reverted", || assignments(&rig, "t"), |now| *now == before);
     assert_unthrottled(&rig);
 
     interrupt(&rig);
@@ -199,13 +200,13 @@ fn moves_are_refused_cancelled_and_resumed() {
     assert!(is_ok && !said.contains("(0 in progress)"), "{said}");
     for topic in ["t", "__consumer_offsets"] {
         let isr_sizes = || rig.partitions(topic).iter().map(|one| one.isr_nodes.len()).collect::<Vec<_>>();
-        eventually("all replicas are in sync", TIMEOUT, isr_sizes, |sizes| *sizes == [3, 3, 3]);
+        eventually("all replicas are in sync", isr_sizes, |sizes| *sizes == [3, 3, 3]);
     }
     assert_unthrottled(&rig);
 
     rig.end(3, "-TERM");
     let plan = || cluster(&rig, "balance --sample 0").1;
-    eventually("a plan is refused", TIMEOUT, plan, |output| output.contains("Broker 3 is down"));
+    eventually("a plan is refused", plan, |output| output.contains("Broker 3 is down"));
     assert!(cluster(&rig, "decommission 3 --sample 0").1.contains("needs 3 replicas, and only 2 brokers"));
 }
 
@@ -218,10 +219,10 @@ fn the_balancer_replaces_the_replicas_of_a_lost_broker() {
     );
     fill(&rig, 6, 3, 60);
     rig.start(&[4]);
-    eventually("broker 4 gets replicas", TIMEOUT, || assignments(&rig, "t"), |all| all.concat().contains(&4));
+    eventually("broker 4 gets replicas", || assignments(&rig, "t"), |all| all.concat().contains(&4));
     rig.end(1, "-KILL");
     let partitions = || rig.partitions("t");
-    eventually("the lost replicas are replaced", TIMEOUT, partitions, |all| {
+    eventually("the lost replicas are replaced", partitions, |all| {
         all.iter().all(|one| one.isr_nodes.len() == 3 && !one.replica_nodes.contains(&1))
     });
     rig.await_log(2, "lost brokers [1]");
@@ -242,7 +243,7 @@ fn the_number_of_replica_fetchers_changes_under_load() {
         let before = [1, 2, 3].map(assignments);
         rig.tool(&format!("kafka-configs --alter --entity-type brokers --entity-default --add-config num.replica.fetchers={count}"));
         let counts = || [1, 2, 3].map(assignments);
-        eventually("every broker has reassigned its partitions", TIMEOUT, counts, |now| {
+        eventually("every broker has reassigned its partitions", counts, |now| {
             now.iter().zip(&before).all(|(now, before)| now > before)
         });
         assert!(
@@ -259,7 +260,7 @@ fn the_number_of_replica_fetchers_changes_under_load() {
     assert!(rig.partitions("t").iter().all(|partition| partition.isr_nodes.len() == 3));
     for id in 1..=3 {
         let records = || (0..12).map(|partition| rig.records_of(id, partition)).sum::<i64>();
-        eventually(&format!("broker {id} has {count} records"), TIMEOUT, records, |found| *found == count);
+        eventually(&format!("broker {id} has {count} records"), records, |found| *found == count);
     }
     rig.end(2, "-TERM");
     assert!(rig.dir(2).join(".kafka_cleanshutdown").exists(), "the fetchers released the log directories");

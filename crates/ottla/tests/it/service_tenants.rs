@@ -5,22 +5,21 @@ mod connector_owners;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command};
+use std::ops::Deref;
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{eventually, eventually_async, free_port};
+use testkit::{Cluster, eventually, eventually_async};
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const PASSWORD: &str = "hunter2";
 const RECORDS: &str = "application/vnd.kafka.json.v2+json";
 
 /// A node from `ottla security init` with the super user admin. Its services listen without TLS.
 struct Node {
-    directory: tempfile::TempDir,
+    cluster: Cluster,
     environment: String,
-    process: Option<Child>,
     registry: String,
     connect: String,
     console: String,
@@ -33,22 +32,18 @@ impl Node {
     }
 
     fn start_with(environment: &str, settings: &str) -> Self {
-        let [client, internal, controller, registry, connect, console, proxy] =
-            [(); 7].map(|()| format!("127.0.0.1:{}", free_port()));
-        let listeners = format!("CLIENT://{client},INTERNAL://{internal},CONTROLLER://{controller}");
         let login = "org.apache.kafka.common.security.plain.PlainLoginModule required";
         let own = format!(
-            "listeners={listeners}\nadvertised.listeners={listeners}\ncontroller.quorum.voters=1@{controller}\n\
-             listener.name.client.plain.sasl.jaas.config={login} user_admin={PASSWORD};\nottla.http.address=127.0.0.1:0\n\
-             offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1\ngroup.initial.rebalance.delay.ms=0\n\
-             ottla.services=registry,connect,console,proxy\nottla.connect.config.providers=file,dir\n\
-             ottla.registry.listeners=http://{registry}\nottla.connect.listeners=http://{connect}\n\
-             ottla.console.listeners=http://{console}\nottla.proxy.listeners=http://{proxy}\n"
+            "listener.name.client.plain.sasl.jaas.config={login} user_admin={PASSWORD};\n\
+             offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1\n\
+             ottla.connect.config.providers=file,dir"
         );
-        let (directory, environment) = (tempfile::tempdir().unwrap(), environment.to_owned());
-        let mut node = Self { directory, environment, process: None, registry, connect, console, proxy };
-        node.sh("ottla security init --dir keys");
-        node.write("server.properties", &(node.read("keys/node-1.properties") + &own + settings));
+        let services = ["registry", "connect", "console", "proxy"];
+        let mut cluster = Cluster::secured().with_services(&services).with(&own).with(settings);
+        let [registry, connect, console, proxy] = services.map(|name| cluster.named_address(name));
+        let client = cluster.address(1);
+        let mut node =
+            Self { cluster, environment: environment.to_owned(), registry, connect, console, proxy };
         let admin = format!(
             "bootstrap.servers={client}\nsasl.mechanism=PLAIN\nsasl.jaas.config={login} username=admin password={PASSWORD};\n"
         );
@@ -58,27 +53,16 @@ impl Node {
     }
 
     fn restart(&mut self) {
-        self.kill();
-        self.write("log", "");
-        let line = format!("exec env {} ottla server server.properties >>log 2>&1", self.environment);
-        self.process = Some(self.shell(&line).spawn().unwrap());
-        eventually("the services listen", TIMEOUT, || self.read("log"), |log| log.contains(&self.console));
+        self.cluster.kill(1);
+        let mut server = self.shell(&format!("exec env {} ottla server server.properties", self.environment));
+        self.cluster.spawn_with(1, &mut server);
+        self.await_log(1, &self.console);
     }
 
-    fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill().unwrap();
-            process.wait().unwrap();
-        }
-    }
-
-    /// `OTTLA` may name another build, whose file is also called `ottla`.
     fn shell(&self, line: &str) -> Command {
-        let binary = std::env::var("OTTLA").unwrap_or(env!("CARGO_BIN_EXE_ottla").to_owned());
-        let path = format!("{}:/usr/bin:/bin", binary.rsplit_once('/').unwrap().0);
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &line.replace(" @admin", " --command-config admin")]).current_dir(&self.directory);
-        shell.env_clear().env("PATH", path).env("HOME", self.directory.path());
+        shell.args(["-ec", &line.replace(" @admin", " --command-config admin")]).current_dir(&self.folder);
+        shell.env_clear().env("PATH", testkit::search_path()).env("HOME", self.folder.path());
         shell
     }
 
@@ -91,14 +75,6 @@ impl Node {
     #[track_caller]
     fn sh(&self, line: &str) -> String {
         self.try_sh(line).unwrap_or_else(|error| panic!("{line}: {error}"))
-    }
-
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()
-    }
-
-    fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.directory.path().join(name), text).unwrap();
     }
 
     /// Adds the user alice, who may do everything with the topic of her name.
@@ -143,7 +119,7 @@ impl Node {
 
     /// The peak memory of the node and its child processes, in MiB.
     fn peak_memory(&self) -> usize {
-        let id = self.process.as_ref().unwrap().id();
+        let id = self.process(1).id();
         let peaks = self.sh(&format!(
             "for id in {id} $(cat /proc/{id}/task/*/children 2>/dev/null); do grep VmHWM /proc/$id/status; done"
         ));
@@ -151,14 +127,11 @@ impl Node {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
-        self.read("log")
-            .lines()
-            .filter(|line| !line.contains(" INFO "))
-            .take(30)
-            .for_each(|line| println!("{line}"));
+impl Deref for Node {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
     }
 }
 
@@ -172,7 +145,7 @@ async fn call(address: &str, request: &str, headers: &[(&str, &str)], body: Stri
     let (method, path) = request.split_once(' ').unwrap();
     let request = service::http::client().request(method.parse().unwrap(), format!("http://{address}{path}"));
     let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-    let response = match request.body(body).timeout(TIMEOUT).send().await {
+    let response = match request.body(body).timeout(testkit::timeout()).send().await {
         Ok(response) => response,
         Err(error) => return (0, service::http::describe(error).into()),
     };
@@ -311,7 +284,7 @@ async fn a_live_tail_ends_with_its_login() {
     assert_eq!(node.console(&cookies[0], "logout", "{}".to_owned()).await.0, 200);
     node.sh("ottla user delete alice --yes @admin");
     for response in [logged_out, deleted] {
-        assert!(tokio::time::timeout(TIMEOUT, response.text()).await.expect("it ends").is_err());
+        assert!(tokio::time::timeout(testkit::timeout(), response.text()).await.expect("it ends").is_err());
     }
     node.sh("ottla produce alice later @admin");
     while !String::from_utf8_lossy(&kept.chunk().await.unwrap().unwrap()).contains("later") {}
@@ -322,7 +295,7 @@ async fn a_streaming_produce_request_ends_with_its_login() {
     let node = Node::start("");
     node.add_alice();
     let mut socket = TcpStream::connect(&node.proxy).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.set_read_timeout(Some(testkit::timeout())).unwrap();
     let (cluster, record) = (node.cluster_id().await, r#"{"value":{"type":"JSON","data":1}}"#);
     let head = format!("POST /v3/clusters/{cluster}/topics/alice/records HTTP/1.1\r\nhost: localhost");
     let (login, size) = (basic("alice"), record.len());
@@ -344,7 +317,10 @@ async fn unfinished_uploads_do_not_keep_out_others_and_end_with_their_login() {
     node.add_alice();
     let unfinished = |address: &str, path: &str, declared: usize, sent: usize| {
         let (mut socket, login) = (TcpStream::connect(address).unwrap(), basic("alice"));
-        socket.set_read_timeout(Some(TIMEOUT)).and(socket.set_write_timeout(Some(TIMEOUT))).unwrap();
+        socket
+            .set_read_timeout(Some(testkit::timeout()))
+            .and(socket.set_write_timeout(Some(testkit::timeout())))
+            .unwrap();
         let head = format!("POST {path} HTTP/1.1\r\nhost: localhost\r\nauthorization: {login}");
         write!(socket, "{head}\r\ncontent-length: {declared}\r\n\r\n{{\"a\":\"{}", "x".repeat(sent)).unwrap();
         socket
@@ -361,7 +337,7 @@ async fn unfinished_uploads_do_not_keep_out_others_and_end_with_their_login() {
     node.sh("ottla user delete alice --yes @admin");
     assert!(v2.iter().all(|socket| status(socket).contains("401")));
     let subjects = async || node.registry("alice", "GET /subjects", Value::Null).await.0;
-    eventually_async("the registry refuses her", TIMEOUT, subjects, |status| *status == 401).await;
+    eventually_async("the registry refuses her", subjects, |status| *status == 401).await;
     // A login is not checked twice for a body that arrives within a second.
     tokio::time::sleep(Duration::from_millis(1100)).await;
     schema.write_all(b"\"}").unwrap();
@@ -382,9 +358,9 @@ async fn a_consumer_of_the_proxy_leaves_its_group_when_its_password_changes() {
         || node.try_sh("ottla kafka-consumer-groups @admin --describe --group g --state").unwrap_or_default();
     let poll =
         async || (alice("GET /consumers/g/instances/i/records?timeout=100", Value::Null).await, state());
-    eventually_async("she has joined", TIMEOUT, poll, |(_, state)| state.contains("Stable")).await;
+    eventually_async("she has joined", poll, |(_, state)| state.contains("Stable")).await;
     node.sh("echo another | ottla user set alice @admin");
-    eventually("she has left", TIMEOUT, state, |state| state.contains("Empty"));
+    eventually("she has left", state, |state| state.contains("Empty"));
 }
 
 #[tokio::test]
@@ -464,8 +440,7 @@ async fn ordinary_commands_do_not_change_internal_topics() {
     (source["transforms"], source["topic"]) = (json!("r"), json!("t"));
     assert_eq!(node.connect("PUT /connectors/c/config", source).await.0, 201);
     let status = async || node.connect("GET /connectors/c/status", Value::Null).await.1.to_string();
-    eventually_async("the task fails", TIMEOUT, status, |status| status.contains("_schemas is internal"))
-        .await;
+    eventually_async("the task fails", status, |status| status.contains("_schemas is internal")).await;
     assert_eq!(state(), before);
     node.sh("ottla topic describe t @admin; ottla topic delete _schemas --yes --internal @admin");
 }
@@ -476,7 +451,7 @@ async fn a_registry_without_its_topic_says_so_and_reuses_no_id() {
     assert_eq!(node.registry("admin", "POST /subjects/a/versions", fixed(1)).await.1["id"], 1);
     node.sh("ottla kafka-topics @admin --delete --topic _schemas");
     let list = || node.sh("ottla kafka-topics @admin --list");
-    eventually("the topic is gone", TIMEOUT, list, |topics| !topics.contains("_schemas"));
+    eventually("the topic is gone", list, |topics| !topics.contains("_schemas"));
     assert_refused(
         node.registry("admin", "POST /subjects/b/versions", fixed(2)).await,
         500,
@@ -484,11 +459,10 @@ async fn a_registry_without_its_topic_says_so_and_reuses_no_id() {
     );
     node.restart();
     let register = async || node.registry("admin", "POST /subjects/b/versions", fixed(2)).await;
-    let response =
-        eventually_async("the registry responds", TIMEOUT, register, |(status, _)| *status != 0).await;
+    let response = eventually_async("the registry responds", register, |(status, _)| *status != 0).await;
     assert_refused(response, 503, "_schemas was deleted");
     node.sh("ottla topic create _schemas --partitions 1 --config cleanup.policy=compact @admin");
-    eventually_async("the registry starts anew", TIMEOUT, register, |(status, _)| *status == 200).await;
+    eventually_async("the registry starts anew", register, |(status, _)| *status == 200).await;
 }
 
 #[tokio::test]
@@ -519,10 +493,7 @@ async fn an_s3_sink_uses_its_own_endpoint_and_keys_or_those_of_the_profile() {
         config.as_object_mut().unwrap().extend(common.as_object().unwrap().clone());
         assert_eq!(node.connect(&format!("PUT /connectors/s{index}/config"), config).await.0, 201);
         let upload = async || requests.lock().unwrap().get(index).cloned();
-        assert_eq!(
-            eventually_async("the sink uploads", TIMEOUT, upload, Option::is_some).await.unwrap(),
-            expected
-        );
+        assert_eq!(eventually_async("the sink uploads", upload, Option::is_some).await.unwrap(), expected);
     }
 }
 
@@ -544,9 +515,8 @@ async fn connectors_of_a_secured_node_cannot_use_its_keys_configuration_or_data(
     let mut sink = json!({"connector.class": "FileStreamSink", "topics": "t", "file": "keys/new"});
     assert_eq!(node.connect("PUT /connectors/sink/config", sink.clone()).await.0, 201);
     let status = async || node.connect("GET /connectors/sink/status", Value::Null).await.1.to_string();
-    eventually_async("the task fails", TIMEOUT, status, |status| status.contains("may not use the path"))
-        .await;
-    assert!(!node.directory.path().join("keys/new").exists());
+    eventually_async("the task fails", status, |status| status.contains("may not use the path")).await;
+    assert!(!node.path("keys/new").exists());
     sink["value.converter.schema.registry.ssl.keystore.location"] = "keys/node-1.pem".into();
     assert_refused(node.connect("PUT /connectors/sink/config", sink).await, 400, "may not use the path");
 }

@@ -11,20 +11,17 @@ mod releases;
 mod web;
 
 use std::io::Write;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::ops::{Deref, DerefMut};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
-use testkit::eventually_async;
+use testkit::{Cluster, eventually_async};
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 
 /// `ottla` without a configuration file, on ports of its own.
 struct Platform {
-    folder: tempfile::TempDir,
-    arguments: Vec<String>,
-    child: Option<Child>,
+    cluster: Cluster,
     kafka: String,
     registry: String,
     connect: String,
@@ -33,18 +30,13 @@ struct Platform {
 
 impl Platform {
     fn new(settings: &[&str]) -> Self {
-        let [kafka, registry, connect, sql] = ["", "http://", "http://", "http://"]
-            .map(|scheme| format!("{scheme}127.0.0.1:{}", testkit::free_port()));
-        let own = format!(
-            "listeners=PLAINTEXT://{kafka} ottla.http.address=127.0.0.1:0 ottla.services=all ottla.registry.listeners={registry} ottla.connect.listeners={connect} ottla.sql.listeners={sql}"
-        );
-        let arguments = own
-            .split(' ')
-            .chain(settings.iter().copied())
-            .flat_map(|setting| ["--override", setting])
-            .map(str::to_owned)
-            .collect();
-        Self { folder: tempfile::tempdir().unwrap(), arguments, child: None, kafka, registry, connect, sql }
+        let services = ["registry", "connect", "sql"];
+        let mut cluster = Cluster::standalone(&[])
+            .with_services(&services)
+            .with("ottla.services=all")
+            .with(&settings.join("\n"));
+        let [registry, connect, sql] = services.map(|name| format!("http://{}", cluster.named_address(name)));
+        Self { kafka: cluster.address(1), cluster, registry, connect, sql }
     }
 
     async fn start(settings: &[&str]) -> Self {
@@ -54,32 +46,19 @@ impl Platform {
     }
 
     /// Kills the process, if there is one, and starts it with this command.
-    async fn restart(&mut self, command: &[&str]) {
+    async fn restart(&mut self, words: &[&str]) {
+        self.restart_with(&mut self.command(words)).await;
+    }
+
+    async fn restart_with(&mut self, command: &mut Command) {
         self.kill();
-        let log = std::fs::File::create(self.path("log")).unwrap();
-        let mut process = Command::new(std::env::var("OTTLA").unwrap_or(OTTLA.into()));
-        process
-            .args(command)
-            .args(&self.arguments)
-            .current_dir(&self.folder)
-            .env("OTTLA_FAILPOINTS", self.folder.path());
-        self.child = Some(process.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
-        until(true, async || self.read("log").contains("SQL   ")).await;
+        command.env("OTTLA_FAILPOINTS", self.folder.path());
+        self.spawn_with(1, command);
+        until(true, async || self.log(1).contains("SQL   ")).await;
     }
 
     fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
-    }
-
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.path(name)).unwrap_or_default()
+        self.cluster.kill(1);
     }
 
     async fn execute(&self, sql: &str) {
@@ -125,14 +104,17 @@ impl Platform {
     }
 }
 
-impl Drop for Platform {
-    fn drop(&mut self) {
-        self.kill();
-        self.read("log")
-            .lines()
-            .filter(|line| !line.contains(" INFO "))
-            .take(30)
-            .for_each(|line| println!("{line}"));
+impl Deref for Platform {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl DerefMut for Platform {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
     }
 }
 
@@ -144,7 +126,7 @@ async fn request(method: &str, url: &str, headers: &[(&str, &str)], body: Value)
     match headers
         .iter()
         .fold(request, |request, (name, value)| request.header(*name, *value))
-        .timeout(Duration::from_secs(60))
+        .timeout(testkit::timeout())
         .send()
         .await
     {
@@ -158,7 +140,7 @@ async fn until<E: std::fmt::Debug, F: PartialEq<E> + std::fmt::Debug>(
     find: impl AsyncFn() -> F,
 ) {
     let what = format!("the result is {expected:?}");
-    eventually_async(&what, Duration::from_secs(90), find, |found| *found == expected).await;
+    eventually_async(&what, find, |found| *found == expected).await;
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use crate::node::{Node, command, free_port};
+use testkit::Cluster;
 
 #[test]
 fn sigterm_during_the_last_steps_of_startup_stops_the_node() {
@@ -14,12 +14,13 @@ fn sigterm_during_the_last_steps_of_startup_stops_the_node() {
     output.set_nonblocking(true).unwrap();
     while output.write(&[0; 512]).is_ok() {}
     output.set_nonblocking(false).unwrap();
-    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
-    let mut server = command(dir.path(), port, &[]);
-    server.stdout(OwnedFd::from(output));
-    let node = Node::run(server, port);
-    node.terminate();
+    let mut node = Cluster::standalone(&[]);
+    // The shell turns its standard input, the socket, into the node's standard output.
+    node.prelude = "exec >&0 </dev/null";
+    node.spawn_with(1, node.server_command(1).stdin(OwnedFd::from(output)));
+    node.await_log(1, "serving");
+    node.signal(1, "-TERM");
     std::thread::sleep(Duration::from_millis(500));
     std::thread::spawn(move || std::io::copy(&mut reader, &mut std::io::sink()));
-    assert!(node.await_exit());
+    assert!(node.process(1).await_exit().success());
 }

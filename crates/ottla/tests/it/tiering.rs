@@ -15,9 +15,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use client::{Consumer, IsolationLevel, Offset, Producer, Record, TopicPartition, TransactionalProducer};
 use serde_json::Value;
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually};
 
-use crate::operations::rig::{CONTROLLER, Rig, TIMEOUT};
+use crate::rig::Rig;
 
 const SETTINGS: &str = "remote.log.storage.system.enable=true remote.log.manager.task.interval.ms=200 \
     remote.log.manager.task.retry.backoff.max.ms=1000 rlmm.config.remote.log.metadata.topic.num.partitions=2 rsm.config.chunk.size=4096 \
@@ -131,7 +131,7 @@ fn read_for(
 }
 
 fn read(address: &str, partition: i32) -> Records {
-    read_for(address, "t", (partition, None), IsolationLevel::ReadCommitted, Duration::from_secs(90))
+    read_for(address, "t", (partition, None), IsolationLevel::ReadCommitted, testkit::timeout())
 }
 
 /// Compares without printing a kilobyte for each record.
@@ -160,7 +160,7 @@ fn await_offloaded(rig: &Rig) -> Vec<Value> {
             && number(row, "pending_bytes") == 0
     };
     let holds = |rows: &Vec<Value>| !rows.is_empty() && rows.iter().all(is_offloaded);
-    eventually("the replicas have deleted their uploaded segments", TIMEOUT, || tiers(rig), holds)
+    eventually("the replicas have deleted their uploaded segments", || tiers(rig), holds)
 }
 
 /// The files below a directory whose path contains `part`, sorted.
@@ -201,7 +201,7 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
         "t",
         (0, Some(local_start)),
         IsolationLevel::ReadCommitted,
-        Duration::from_secs(60),
+        testkit::timeout(),
     );
     assert_same(&tail, &written[&0][written[&0].partition_point(|record| record.0 < local_start)..]);
     assert!(tiers(&rig).iter().all(|row| number(row, "local_start") <= number(row, "uploaded_end")
@@ -213,7 +213,7 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
 
     rig.tool(&format!("{} --execute", rig.reassignment(r#""replicas":[3]"#)));
     let replicas = || rig.partitions("t")[0].replica_nodes.clone();
-    eventually("broker 3 alone has the partition", TIMEOUT, replicas, |replicas| *replicas == [3]);
+    eventually("broker 3 alone has the partition", replicas, |replicas| *replicas == [3]);
     assert!(rig.log(3).contains("continuing after the remote segments"));
     rig.end(3, "-KILL");
     rig.start(&[3]);
@@ -239,14 +239,14 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
     rig.tool("kafka-topics --create --topic large --replica-assignment 2 --config remote.storage.enable=true --config min.insync.replicas=1 --config segment.bytes=18000000 --config local.retention.bytes=1");
     rig.tool("kafka-producer-perf-test --topic large --num-records 200 --record-size 100000 --throughput -1");
     let local_start = || rig.tool("kafka-get-offsets --topic large --time earliest-local");
-    eventually("a segment is uploaded", TIMEOUT, local_start, |output| output.trim() != "large:0:0");
+    eventually("a segment is uploaded", local_start, |output| output.trim() != "large:0:0");
     assert_eq!(
         read_for(
             &rig.address(2),
             "large",
             (0, Some(170)),
             IsolationLevel::ReadUncommitted,
-            Duration::from_secs(60)
+            testkit::timeout()
         )
         .len(),
         30
@@ -255,7 +255,7 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
     assert!(!files(&minio.data(), "tiers/one/t-").is_empty());
     rig.tool("kafka-topics --delete --topic t");
     let objects = || files(&minio.data(), "tiers/one/t-");
-    eventually("the topic's objects are deleted", TIMEOUT, objects, Vec::is_empty);
+    eventually("the topic's objects are deleted", objects, Vec::is_empty);
     assert!(!files(&minio.data(), "tiers/one/large-").is_empty());
 }
 
@@ -291,9 +291,7 @@ fn a_corrupt_or_missing_object_stops_readers_until_it_is_back() {
             assert_same(&records, &written[&0][..records.len()]);
             rig.tool("cluster tiers")
         };
-        eventually(&format!("the status says '{message}'"), TIMEOUT, status_after_read, |it| {
-            it.contains(message)
-        });
+        eventually(&format!("the status says '{message}'"), status_after_read, |it| it.contains(message));
         fs::write(&path, intact).unwrap();
         assert_same(&read(&rig.address(1), 0), &written[&0]);
     }
@@ -315,7 +313,7 @@ fn a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept() {
     fs::remove_file(rig.dir(1).join("t-0/leader-epoch-checkpoint")).unwrap();
     rig.start(&[1]);
     assert_same(&read(&rig.address(1), 0), &written[&0]);
-    eventually("the orphan is deleted", TIMEOUT, || &orphan, |path| !path.exists());
+    eventually("the orphan is deleted", || &orphan, |path| !path.exists());
     assert!(foreign.exists());
 }
 
@@ -340,7 +338,7 @@ fn retention_and_disabling_delete_objects_and_invalid_configs_are_refused() {
     assert!(configure(&rig, "remote.copy.lag.ms=3600000,remote.copy.lag.bytes=9000000").0);
     write(&rig.address(1), 1, 21, &mut written);
     let status = || rig.tool("cluster tiers");
-    eventually("the status names the lag", TIMEOUT, status, |it| it.contains("wait for remote.copy.lag.ms"));
+    eventually("the status names the lag", status, |it| it.contains("wait for remote.copy.lag.ms"));
     assert!(files(store.path(), ".log").is_empty());
     assert!(configure(&rig, "remote.copy.lag.ms=0").0);
     await_offloaded(&rig);
@@ -360,7 +358,7 @@ fn retention_and_disabling_delete_objects_and_invalid_configs_are_refused() {
 
     assert!(configure(&rig, "retention.bytes=100000").0);
     let observe = || (tiers(&rig), files(store.path(), ".log").len());
-    eventually("expired objects are deleted", TIMEOUT, observe, |(rows, objects)| {
+    eventually("expired objects are deleted", observe, |(rows, objects)| {
         matches!(&rows[..], [row] if number(row, "log_start") > 0 && number(row, "expired_bytes") <= 0)
             && *objects < count - 3
     });
@@ -370,7 +368,7 @@ fn retention_and_disabling_delete_objects_and_invalid_configs_are_refused() {
 
     let local_start = number(&tiers(&rig)[0], "local_start");
     assert!(configure(&rig, "remote.storage.enable=false,remote.log.delete.on.disable=true").0);
-    eventually("all objects are deleted", TIMEOUT, || files(store.path(), "/t-"), Vec::is_empty);
+    eventually("all objects are deleted", || files(store.path(), "/t-"), Vec::is_empty);
     assert_eq!(rig.tool("kafka-get-offsets --topic t --time earliest").trim(), format!("t:0:{local_start}"));
 }
 
@@ -399,12 +397,7 @@ fn nothing_is_uploaded_while_the_directory_is_replaced() {
     let home = tempfile::tempdir().unwrap();
     let (store, away) = (home.path().join("store"), home.path().join("away"));
     let (rig, mut written) = (single(&store, ""), BTreeMap::new());
-    eventually(
-        "the store has a marker",
-        TIMEOUT,
-        || store.join("ottla-owner/heartbeat"),
-        |path| path.exists(),
-    );
+    eventually("the store has a marker", || store.join("ottla-owner/heartbeat"), |path| path.exists());
     fs::rename(&store, &away).and_then(|()| fs::create_dir(&store)).unwrap();
     write(&rig.address(1), 1, 15, &mut written);
     rig.await_status(false, "removed, replaced or unmounted");

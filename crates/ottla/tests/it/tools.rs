@@ -6,10 +6,10 @@
 use std::time::SystemTime;
 
 use crate::console::{Ran, run_with};
-use crate::node::Cluster;
+use crate::shared::SharedCluster;
 
 struct Live {
-    cluster: Cluster,
+    cluster: SharedCluster,
     topic: String,
 }
 
@@ -20,7 +20,7 @@ const NEWER_PROTOCOL: &str = "The consumer rebalance protocol (KIP-848) is produ
 impl Live {
     fn new(name: &str) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-        Self { cluster: Cluster::shared(), topic: format!("{name}-{}", since.as_nanos()) }
+        Self { cluster: SharedCluster::join(), topic: format!("{name}-{}", since.as_nanos()) }
     }
 
     /// Runs a command line in which `TOPIC` stands for the test's own topic.

@@ -2,7 +2,6 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::Message;
@@ -12,9 +11,6 @@ use protocol::messages::api_versions_response::ApiVersionsResponse;
 use protocol::request::{RequestHeader, decode_response_header};
 use wire::output::Output;
 use wire::reader::Reader;
-
-/// The response timeout, long enough for a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Connection(pub TcpStream);
 
@@ -50,11 +46,11 @@ impl Connection {
     /// connection.
     pub fn exchange(&mut self, request: &[u8]) -> Option<Bytes> {
         self.0.write_all(&[&(request.len() as u32).to_be_bytes(), request].concat()).ok()?;
-        self.0.set_read_timeout(Some(PATIENCE)).unwrap();
+        self.0.set_read_timeout(Some(testkit::timeout())).unwrap();
         let mut size = [0; 4];
         match self.0.read_exact(&mut size) {
             Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("no response within {PATIENCE:?}"),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("no response in time"),
             Err(_) => return None,
         }
         let mut answer = vec![0; i32::from_be_bytes(size) as usize];

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use base::time::{MonoTime, Now, WallTime};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -74,8 +74,7 @@ impl Realm {
         ]));
         let kdc = Process(command("krb5kdc").arg("-n").stderr(Stdio::null()).spawn().unwrap());
         let connect = || TcpStream::connect(("127.0.0.1", port));
-        testkit::eventually("the KDC listens", Duration::from_secs(60), connect, std::io::Result::is_ok)
-            .unwrap();
+        testkit::eventually("the KDC listens", connect, std::io::Result::is_ok).unwrap();
         Some(Self { _kdc: kdc, directory })
     }
 
@@ -137,7 +136,7 @@ impl Environment for Realm {
 impl Kdc for Realm {
     async fn exchange(&self, addresses: &[String], request: Vec<u8>) -> Result<Vec<u8>> {
         let (mut stream, mut length) = (TcpStream::connect(&addresses[0]).unwrap(), [0; 4]);
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        stream.set_read_timeout(Some(testkit::timeout())).unwrap();
         stream.write_all(&[&(request.len() as u32).to_be_bytes()[..], &request].concat()).unwrap();
         stream.read_exact(&mut length).unwrap();
         let mut response = vec![0; u32::from_be_bytes(length) as usize];

@@ -1,7 +1,6 @@
 //! One case on a node of its own, over HTTP, with the registry as it is shipped. Input records are sent one at a time, each after
 //! the queries have committed the one before.
 
-use std::path::Path;
 use std::time::Duration;
 
 use client::admin::NewTopic;
@@ -21,13 +20,10 @@ impl From<client::Error> for Failure {
     }
 }
 
-pub(super) fn attempt(program: &Path, case: &Case, partitions: i32) -> Result<(), Failure> {
-    let folder = tempfile::tempdir().unwrap();
-    let node = testkit::SingleNode::start(
-        program,
-        folder.path(),
-        "log.retention.ms=-1\nlog.message.timestamp.after.max.ms=9223372036854775807",
-    );
+pub(super) fn attempt(case: &Case, partitions: i32) -> Result<(), Failure> {
+    let node = testkit::Cluster::combined(1)
+        .with("log.retention.ms=-1\nlog.message.timestamp.after.max.ms=9223372036854775807")
+        .started();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .thread_stack_size(crate::STACK_BYTES)
@@ -38,18 +34,18 @@ pub(super) fn attempt(program: &Path, case: &Case, partitions: i32) -> Result<()
         let any = ([127, 0, 0, 1], 0).into();
         let quick = [("commit.interval.ms", "10"), ("linger.ms", "0"), ("retry.backoff.ms", "10")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let beside = crate::beside_node_with(node.address(), folder.path(), any, any, &quick).await?;
-        let producer = Producer::builder(node.address()).linger(Duration::ZERO).build().await?;
+        let beside = crate::beside_node_with(node.servers(), node.folder.path(), any, any, &quick).await?;
+        let producer = Producer::builder(node.servers()).linger(Duration::ZERO).build().await?;
         let run = Run {
             case,
             partitions,
-            node: node.address(),
+            node: node.servers(),
             admin: Admin::of(producer.cluster().clone()),
             producer,
             sql: Address::parse(&beside.sql.to_string())?,
             beside,
         };
-        let result = tokio::time::timeout(Duration::from_secs(60), run.run()).await;
+        let result = tokio::time::timeout(testkit::timeout(), run.run()).await;
         run.beside.close().await;
         result.map_err(|_| "TIMEOUT".to_owned())?
     })

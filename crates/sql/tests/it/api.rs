@@ -7,7 +7,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value as Json, json};
-use testkit::eventually_async;
+use testkit::{Deadline, eventually_async};
 use tokio::net::TcpStream;
 
 use crate::node::Node;
@@ -118,11 +118,11 @@ async fn rows_follow_their_header_at_once() {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
     tokio::spawn(connection);
     let query = Bytes::from(json!({"sql": "SELECT * FROM t WHERE k = 'a';"}).to_string());
-    let begun = Instant::now();
+    let deadline = Deadline::start();
     let mut took = Vec::new();
     while took.len() < 40 {
         let asked = Instant::now();
-        assert!(begun.elapsed() < Duration::from_secs(60), "no row comes");
+        assert!(!deadline.has_passed(), "no row comes");
         let request = hyper::Request::post("/query-stream").header("host", server.to_string());
         sender.ready().await.unwrap();
         let answer = sender.send_request(request.body(Full::new(query.clone())).unwrap()).await.unwrap();
@@ -152,12 +152,12 @@ async fn what_a_query_kept_goes_with_it() {
         // A query left over from the previous round would raise the count.
         let response = async || ask(server, "POST", "/query-stream", &query).await.1;
         let what = format!("the count is 2 in round {round}");
-        eventually_async(&what, Duration::from_secs(45), response, |it| it.ends_with("[1,2]\n")).await;
+        eventually_async(&what, response, |it| it.ends_with("[1,2]\n")).await;
         let begun = Instant::now();
         let (status, answer) =
             statements(server, "DROP TABLE t DELETE TOPIC; DROP STREAM s DELETE TOPIC;").await;
         assert_eq!(status, 200, "{answer}");
-        assert!(begun.elapsed() < Duration::from_secs(15), "dropping took {:?}", begun.elapsed());
+        assert!(begun.elapsed() < testkit::timeout() / 4, "dropping took {:?}", begun.elapsed());
         let left = admin.list_topics(true).await.unwrap();
         let left: Vec<_> =
             left.iter().filter(|topic| !topic.starts_with('_') || topic.contains("query")).collect();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value as Json, json};
 use testkit::{Random, eventually_async};
 
-use crate::secured_node::{PATIENCE, SecuredNode, stream};
+use crate::secured_node::{SecuredNode, stream};
 
 const VICTIM: &str = "_confluent-ksql-default_query_CTAS_PAY-EU_1";
 
@@ -99,7 +99,7 @@ const PROPERTIES: [&str; 12] = [
 fn paths(directory: &Path, state: &Path) -> BTreeSet<PathBuf> {
     let mut all = BTreeSet::new();
     for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
-        if path.is_dir() && directory != state && !path.ends_with("data") {
+        if path.is_dir() && directory != state && !path.ends_with("ottla-data") {
             all.extend(paths(&path, state));
         }
         all.insert(path);
@@ -123,7 +123,7 @@ async fn remove_objects(node: &SecuredNode) {
     let has_started = |queries: &Vec<Json>| queries.iter().all(|query| query["state"] != "REBALANCING");
     let quoted =
         |name: &Json| format!("`{}`", name.as_str().unwrap().replace('`', "``").replace("${", "$${"));
-    for query in eventually_async("the queries have started", PATIENCE, queries, has_started).await {
+    for query in eventually_async("the queries have started", queries, has_started).await {
         if query["sinks"][0] != "PAY-EU" {
             node.execute("alice", &format!("TERMINATE {};", quoted(&query["id"]))).await;
         }
@@ -152,7 +152,7 @@ async fn awkward_text_changes_nothing_outside_its_own_object() {
     let (insert, count) = ("INSERT INTO s VALUES ('k', 'v');", "SELECT n FROM `PAY-EU`;");
     node.execute("bob", &format!("{}{victim}{insert}", stream("s", "bob.s"))).await;
     node.expect_rows(count, &[json!([1])]).await;
-    let files = || (paths(root.path(), &state), paths(node.directory.path(), &state));
+    let files = || (paths(root.path(), &state), paths(node.cluster.folder.path(), &state));
     let before = (files(), others(&node).await);
     assert!(before.0.0.contains(&state.join(VICTIM)), "{before:?}");
 
@@ -191,14 +191,14 @@ async fn awkward_text_changes_nothing_outside_its_own_object() {
         assert_eq!(outside(&files().0), outside(&before.0.0));
         remove_objects(&node).await;
         let now = async || (files(), others(&node).await);
-        eventually_async(&format!("all is as before: {before:?}"), PATIENCE, now, |now| *now == before).await;
+        eventually_async(&format!("all is as before: {before:?}"), now, |now| *now == before).await;
     }
     assert!(accepted > rounds * 8, "only {accepted} statements were accepted");
     assert!(canaries.iter().all(|canary| std::fs::read_to_string(canary).unwrap() == "kept"));
     node.execute("bob", insert).await;
     node.expect_rows(count, &[json!([2])]).await;
     for log in ["log", "audit"] {
-        let log = std::fs::read_to_string(node.directory.path().join(log)).unwrap();
+        let log = std::fs::read_to_string(node.cluster.path(log)).unwrap();
         assert_eq!(log.lines().find(|line| line.starts_with("FORGED")), None);
     }
 }
@@ -224,7 +224,7 @@ async fn an_abandoned_push_query_loses_exactly_its_own_topics() {
             .map(|topic| topic.to_string())
             .collect::<Vec<_>>()
     };
-    let own = eventually_async("it has topics", PATIENCE, &transient, |topics| topics.len() == 2).await;
+    let own = eventually_async("it has topics", &transient, |topics| topics.len() == 2).await;
     let other = format!("{}-copy", own[0]);
     admin.create_topics(&[client::admin::NewTopic::new(&other)], false).await.unwrap().remove(0).unwrap();
 
@@ -238,7 +238,7 @@ async fn an_abandoned_push_query_loses_exactly_its_own_topics() {
         std::fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
     }
     sql::beside_node(&node.address, abandoned.path(), any, any).await.unwrap();
-    eventually_async("its directory is deleted", PATIENCE, async || copy.exists(), |exists| !exists).await;
+    eventually_async("its directory is deleted", async || copy.exists(), |exists| !exists).await;
     let is_deleted = |topics: &Vec<String>| own.iter().all(|topic| !topics.contains(topic));
-    assert_eq!(eventually_async("they are deleted", PATIENCE, &transient, is_deleted).await, [other]);
+    assert_eq!(eventually_async("they are deleted", &transient, is_deleted).await, [other]);
 }

@@ -25,18 +25,16 @@ use base::ids::Offset;
 use client::admin::{NewTopic, OffsetSpec, TopicName};
 use client::{Admin, ClientOptions, Producer, Record, TopicPartition};
 use serde_json::json;
+use testkit::{eventually_async, free_port};
 
 use crate::api::ask;
 use crate::node::Node;
 use crate::servers::Server;
-use testkit::{eventually_async, free_port};
-
-/// Some scripts keep an unoptimized server busy for many seconds, on a machine that other tests share.
-const TIMEOUT: Duration = Duration::from_secs(150);
 
 /// How long a read is repeated. `CORPUS_SECONDS` shortens that, to see failures sooner.
 fn patience() -> Duration {
-    std::env::var("CORPUS_SECONDS").map_or(TIMEOUT, |seconds| Duration::from_secs(seconds.parse().unwrap()))
+    std::env::var("CORPUS_SECONDS")
+        .map_or(testkit::timeout(), |seconds| Duration::from_secs(seconds.parse().unwrap()))
 }
 
 struct Run {
@@ -72,7 +70,7 @@ impl Run {
 
     async fn wait_for_server(&self) {
         let connect = async || std::net::TcpStream::connect(self.server.address);
-        eventually_async("the server listens", TIMEOUT, connect, Result::is_ok).await.unwrap();
+        eventually_async("the server listens", connect, Result::is_ok).await.unwrap();
     }
 
     async fn change_topic(&self, admin: &Admin, verb: &str, name: &str, rest: &str) {
@@ -116,7 +114,7 @@ impl Run {
                 let mut consumer = client::Secured::from(client).consumer().build().await.unwrap();
                 consumer.assign([TopicPartition::new(name, 0)]).unwrap();
                 consumer.seek(&TopicPartition::new(name, 0), Offset(0)).unwrap();
-                let found = consumer.poll(TIMEOUT).await.unwrap().remove(0);
+                let found = consumer.poll(testkit::timeout()).await.unwrap().remove(0);
                 let copy = Record::new(name).partition(rest.parse().unwrap()).timestamp(found.timestamp);
                 let copy = Record { key: found.key.clone(), value: found.value.clone(), ..copy };
                 self.producer.send(copy).await.unwrap().await.unwrap();
@@ -222,9 +220,9 @@ impl Run {
             let is_read = ["SELECT", "GET", "SHOW", "EXPLAIN", "TOPICS", "HEALTH", "START"]
                 .iter()
                 .any(|verb| action.starts_with(verb));
-            let deadline = Instant::now() + if failures.is_empty() { patience() } else { patience() / 10 };
+            let start = Instant::now();
             loop {
-                let (status, result) = tokio::time::timeout(TIMEOUT, self.act(action))
+                let (status, result) = tokio::time::timeout(testkit::timeout(), self.act(action))
                     .await
                     .unwrap_or((0, "timeout".to_owned()));
                 let holds = |line: &&str| match line.split_once(' ').unwrap() {
@@ -235,7 +233,8 @@ impl Run {
                 if expected.iter().all(holds) && (status == 200 || !expected.is_empty()) {
                     break;
                 }
-                if !is_read || Instant::now() > deadline {
+                let limit = if failures.is_empty() { patience() } else { patience() / 10 };
+                if !is_read || start.elapsed() > limit {
                     println!("WRONG {action}\n  {expected:?} but {result}");
                     failures.push(action);
                     break;
@@ -315,8 +314,13 @@ async fn a_push_query_sends_a_line_per_chunk_and_is_cleared_after_a_crash() {
         .unwrap();
     let mut received = String::new();
     while !received.ends_with("\r\n{\"row\":{\"columns\":[2]}},\n\r\n") {
-        received
-            .push(tokio::time::timeout(TIMEOUT, socket.read_u8()).await.expect(&received).unwrap().into());
+        received.push(
+            tokio::time::timeout(testkit::timeout(), socket.read_u8())
+                .await
+                .expect(&received)
+                .unwrap()
+                .into(),
+        );
     }
     run.play(
         "SHOW QUERIES;\n~ \"queryType\":\"PUSH\"\n~ SELECT k FROM t\nSHOW QUERIES EXTENDED;\n~ transient_T_",
@@ -384,10 +388,13 @@ async fn a_server_does_not_start_with_unsafe_settings() {
             "--set",
             setting,
         ]);
-        let output = tokio::time::timeout(TIMEOUT, command.current_dir(&folder).kill_on_drop(true).output())
-            .await
-            .unwrap()
-            .unwrap();
+        let output = tokio::time::timeout(
+            testkit::timeout(),
+            command.current_dir(&folder).kill_on_drop(true).output(),
+        )
+        .await
+        .unwrap()
+        .unwrap();
         assert!(
             !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(cause),
             "{output:?}"

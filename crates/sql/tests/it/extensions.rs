@@ -104,8 +104,7 @@ async fn a_queries_file_runs_once_and_forbids_other_changes() {
         &setting,
     ]);
     let output = edited.current_dir(&directory).kill_on_drop(true).output();
-    let errors =
-        tokio::time::timeout(std::time::Duration::from_secs(60), output).await.unwrap().unwrap().stderr;
+    let errors = tokio::time::timeout(testkit::timeout(), output).await.unwrap().unwrap().stderr;
     assert!(String::from_utf8_lossy(&errors).contains("writes to the same stream"));
 }
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 use testkit::eventually_async;
 
-use crate::secured_node::{PATIENCE, SecuredNode, stream};
+use crate::secured_node::{SecuredNode, stream};
 
 const BUDGET: &str = "ksql.query.row.memory.bytes";
 
@@ -84,13 +84,8 @@ async fn the_operator_limits_threads_and_queries_for_each_user() {
     );
     assert_eq!(node.sql("guest", "SELECT 1;").await.0, 200);
     drop(push);
-    eventually_async(
-        "the slot is free",
-        PATIENCE,
-        async || node.sql("bob", scan).await,
-        |response| response.0 == 200,
-    )
-    .await;
+    eventually_async("the slot is free", async || node.sql("bob", scan).await, |response| response.0 == 200)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,7 +111,7 @@ async fn a_batch_that_expands_stops_only_the_readers_of_its_topic() {
     }
     for select in ["SELECT LEN(v) FROM a_t;", "SELECT n FROM n WHERE k = 'k';", "SELECT LEN(v) FROM a;"] {
         let response = async || node.sql("alice", select).await.1;
-        eventually_async(select, PATIENCE, response, |response| response.contains("200000")).await;
+        eventually_async(select, response, |response| response.contains("200000")).await;
     }
     node.explain_until("CTAS_N_1", |query| query["state"] == "ERROR" && query.to_string().contains("200000"))
         .await;

@@ -1,6 +1,8 @@
 //! Runs the manual's examples in order, and checks each result against the documented output.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use testkit::Deadline;
 
 use crate::api::ask;
 use crate::node::Node;
@@ -18,9 +20,6 @@ fn blocks(text: &str) -> Vec<(&str, String)> {
     blocks
 }
 
-/// How long to wait for a query's results.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_manual_of_sql_is_right() {
     let Some(node) = Node::start().await else { return };
@@ -31,7 +30,7 @@ async fn the_manual_of_sql_is_right() {
     for pair in blocks.windows(2) {
         let [("sql", statements), ("text", expect)] = pair else { continue };
         count += 1;
-        let began = Instant::now();
+        let deadline = Deadline::start();
         loop {
             let mut command = tokio::process::Command::new(&node.program);
             let answer = command.args(["sql", &url, "--execute", statements]).output().await.unwrap();
@@ -43,7 +42,7 @@ async fn the_manual_of_sql_is_right() {
             let is_query = statements.starts_with("SELECT");
             let errors = String::from_utf8_lossy(&answer.stderr).into_owned();
             assert!(
-                is_query && began.elapsed() < PATIENCE,
+                is_query && !deadline.has_passed(),
                 "{statements}\n--- expected\n{expect}\n--- found\n{found}\n{errors}"
             );
             tokio::time::sleep(Duration::from_millis(200)).await;

@@ -1,15 +1,15 @@
-//! An Ottla node for tests: its own process, its own port, its own data; SQL and the registry run in the test.
+//! A real node, with SQL and the registry beside it in the test's process.
 
 use std::path::PathBuf;
 
 use sql::Beside;
+use testkit::Cluster;
 
 pub(crate) struct Node {
     pub(crate) program: PathBuf,
     pub(crate) beside: Beside,
     pub(crate) address: String,
-    _node: testkit::SingleNode,
-    data: tempfile::TempDir,
+    _cluster: Cluster,
 }
 
 impl Node {
@@ -21,12 +21,11 @@ impl Node {
     /// Like `start`, with more properties for the broker.
     pub(crate) async fn start_with(properties: &str) -> Option<Self> {
         let program = testkit::ottla_binary()?;
-        let data = tempfile::tempdir().unwrap();
-        let node = testkit::SingleNode::start(&program, data.path(), properties);
-        let address = node.address().to_owned();
+        let cluster = Cluster::combined(1).with(properties).started();
+        let address = cluster.address(1);
         let any = "127.0.0.1:0".parse().unwrap();
-        let beside = sql::beside_node(&address, data.path(), any, any).await.unwrap();
-        Some(Self { program, beside, address, _node: node, data })
+        let beside = sql::beside_node(&address, cluster.folder.path(), any, any).await.unwrap();
+        Some(Self { program, beside, address, _cluster: cluster })
     }
 
     /// Like `start`, but closes the embedded SQL server. Otherwise it would join the service of a server that the test starts, and run
@@ -54,14 +53,6 @@ impl Node {
         }
         for delivery in deliveries {
             delivery.await.unwrap();
-        }
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("{}", std::fs::read_to_string(self.data.path().join("log")).unwrap_or_default());
         }
     }
 }

@@ -1,18 +1,16 @@
 //! Tests the prompt's input and output.
 
 use std::process::Stdio;
-use std::time::Duration;
 
 use client::{Admin, ClientOptions, Producer, Record};
 use serde_json::json;
+use testkit::{Process, eventually_async, free_port};
 use tokio::process::Command;
 
 use crate::api::ask;
 use crate::node::Node;
 use crate::servers::Server;
-use testkit::{eventually_async, free_port};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const SALES: &str =
     "CREATE STREAM s (k STRING KEY, v INT) WITH (kafka_topic='s', value_format='JSON', partitions=2);";
 
@@ -36,7 +34,8 @@ impl<'a> Prompt<'a> {
 
     /// Runs statements and returns the output as one line.
     async fn say(&self, sql: &str) -> String {
-        let said = tokio::time::timeout(PATIENCE, self.command(sql).output()).await.expect(sql).unwrap();
+        let said =
+            tokio::time::timeout(testkit::timeout(), self.command(sql).output()).await.expect(sql).unwrap();
         let said = String::from_utf8([said.stdout, said.stderr].concat()).unwrap();
         said.split_whitespace().collect::<Vec<_>>().join(" ")
     }
@@ -48,8 +47,7 @@ impl<'a> Prompt<'a> {
 
     async fn until(&self, sql: &str, expect: &str) {
         let what = format!("{sql} prints {expect}");
-        eventually_async(&what, PATIENCE, async || self.say(sql).await, |output| output.contains(expect))
-            .await;
+        eventually_async(&what, async || self.say(sql).await, |output| output.contains(expect)).await;
     }
 }
 
@@ -121,7 +119,7 @@ async fn servers_share_tables_and_nothing_of_their_clients() {
     let until_kept = async |is_kept: bool| {
         let topics = async || admin.list_topics(true).await.unwrap();
         let what = if is_kept { "a transient topic exists" } else { "no transient topic exists" };
-        eventually_async(what, PATIENCE, topics, |topics| {
+        eventually_async(what, topics, |topics| {
             topics.iter().any(|topic| topic.contains("transient")) == is_kept
         })
         .await;
@@ -171,9 +169,9 @@ async fn a_script_makes_a_connector() {
         "bootstrap.servers={}\nlisteners={url}\nkey.converter={text}\nvalue.converter={text}\noffset.storage.file.filename=offsets",
         node.address
     );
-    let mut command = Command::new(&node.program);
+    let mut command = std::process::Command::new(&node.program);
     command.args(["connect-standalone", &write("worker.properties", &worker)]).current_dir(folder.path());
-    let _worker = command.stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let _worker = Process::spawn(&mut command);
     prompt.until("SHOW CONNECTOR PLUGINS;", "FileStreamSourceConnector | source").await;
     write("in", "{\"v\": 5}\n");
     let create = "DEFINE to = 's'; CREATE SOURCE CONNECTOR IF NOT EXISTS `a b?` \

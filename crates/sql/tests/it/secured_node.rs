@@ -7,7 +7,6 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use client::admin::ScramMechanism;
 use client::{Admin, ClientOptions, Secured};
@@ -16,23 +15,19 @@ use security::acl::{Acl, AclFilter, Operation, PatternType, PermissionType, Reso
 use security::sasl::Login;
 use serde_json::{Value as Json, json};
 use service::http::{Access, Caller, Credentials, KafkaUsers, Pending, Permissions, Settings, Users};
-use testkit::{SingleNode, eventually_async, free_port};
+use testkit::{Cluster, eventually_async, free_port};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 const PASSWORD: &str = "secret";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
 /// `admin` is a super user. `alice` and `bob` may do everything on topics with their prefix, such as `alice.`, and `mon` may
 /// describe the cluster. `guest` has no ACL. Only `alice` has a SCRAM password; the others are PLAIN users.
 pub(crate) struct SecuredNode {
-    node: SingleNode,
+    pub(crate) cluster: Cluster,
     server: Option<sql::Server>,
     users: Arc<AuditedUsers>,
-    program: PathBuf,
-    node_properties: String,
     sql_properties: Vec<(String, String)>,
     address: String,
-    pub(crate) directory: tempfile::TempDir,
     /// From the next restart on.
     pub(crate) serves_only_router: bool,
 }
@@ -88,8 +83,8 @@ fn is_beside_node() -> bool {
     std::env::var_os("SQL_BESIDE_NODE").is_some()
 }
 
-fn client_of(node: &SingleNode) -> Secured {
-    let mut client = Secured::from(ClientOptions::new(node.address()));
+fn client_of(node: &Cluster) -> Secured {
+    let mut client = Secured::from(ClientOptions::new(node.servers()));
     let login = format!("{PLAIN} username=admin password={PASSWORD};");
     for (name, value) in
         [("security.protocol", "SASL_PLAINTEXT"), ("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", &login)]
@@ -99,15 +94,17 @@ fn client_of(node: &SingleNode) -> Secured {
     client
 }
 
-fn users_of(node: &SingleNode) -> Arc<KafkaUsers> {
+fn users_of(node: &Cluster) -> Arc<KafkaUsers> {
     Arc::new(KafkaUsers::new(&client_of(node), &Settings::default()).unwrap())
 }
 
 impl SecuredNode {
     /// `more` has properties of the SQL server, one per line.
     pub(crate) async fn start(more: &str) -> Option<Self> {
-        let (program, directory) = (testkit::ottla_binary()?, tempfile::tempdir().unwrap());
-        let (address, log) = (format!("127.0.0.1:{}", free_port()), directory.path().join("audit"));
+        testkit::ottla_binary()?;
+        let mut cluster = Cluster::combined(1);
+        let address = cluster.named_address("sql");
+        let log = cluster.path("audit");
         let sql_properties = format!(
             "ksql.streams.auto.offset.reset=earliest\nksql.streams.processing.guarantee=exactly_once_v2\n\
              ksql.streams.session.timeout.ms=6000\n{more}"
@@ -122,28 +119,16 @@ impl SecuredNode {
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:admin\n"
         );
         if is_beside_node() {
-            node_properties += &format!(
-                "ottla.audit.log.file={}\nottla.services=registry,sql\nottla.registry.listeners=http://127.0.0.1:0\n\
-                 ottla.sql.listeners=http://{address}\n",
-                log.display()
-            );
+            cluster = cluster.with_services(&["registry", "sql"]);
+            node_properties += &format!("ottla.audit.log.file={}\n", log.display());
             node_properties.extend(sql_properties.lines().map(|line| format!("ottla.sql.{line}\n")));
         }
-        let node = SingleNode::start(&program, directory.path(), &node_properties);
-        let users = Arc::new(AuditedUsers { cluster: Mutex::new(users_of(&node)), log });
+        let cluster = cluster.with(&node_properties).started();
+        let users = Arc::new(AuditedUsers { cluster: Mutex::new(users_of(&cluster)), log });
         let pairs = sql_properties.lines().filter_map(|line| line.split_once('='));
         let sql_properties = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let mut node = Self {
-            node,
-            server: None,
-            users,
-            program,
-            node_properties,
-            sql_properties,
-            address,
-            directory,
-            serves_only_router: false,
-        };
+        let mut node =
+            Self { cluster, server: None, users, sql_properties, address, serves_only_router: false };
         for user in ["alice", "bob"] {
             node.allow(user, Operation::All, &format!("{user}.")).await;
         }
@@ -159,10 +144,8 @@ impl SecuredNode {
     /// Starts the SQL server again on its data.
     pub(crate) async fn restart(&mut self) {
         if is_beside_node() {
-            let other = tempfile::tempdir().unwrap();
-            // The old node must end before the new one starts.
-            self.node = SingleNode::start(&self.program, other.path(), "");
-            self.node = SingleNode::start(&self.program, self.directory.path(), &self.node_properties);
+            self.cluster.kill(1);
+            self.cluster.start(&[1]);
             return;
         }
         if let Some(server) = self.server.take() {
@@ -171,7 +154,7 @@ impl SecuredNode {
         let client = self.client();
         let registry = client.security.attach(registry::Options::new(client.options.clone()));
         let mut options = sql::Options::new(client.options.clone());
-        options.state_dir = self.directory.path().join("data-sql");
+        options.state_dir = self.cluster.path("ottla-data-sql");
         options.properties =
             client.security.properties().clone().into_iter().chain(self.sql_properties.clone()).collect();
         let server = sql::Server::open(options, registry::SchemaRegistry::open(registry).await.unwrap())
@@ -189,7 +172,7 @@ impl SecuredNode {
     }
 
     pub(crate) fn client(&self) -> Secured {
-        client_of(&self.node)
+        client_of(&self.cluster)
     }
 
     /// Waits until the broker has applied a change of ACLs.
@@ -197,12 +180,11 @@ impl SecuredNode {
         let admin = self.admin().await;
         eventually_async(
             "the ACLs have changed",
-            PATIENCE,
             async || admin.describe_acls(AclFilter::any()).await.unwrap(),
             holds,
         )
         .await;
-        *self.users.cluster.lock().unwrap() = users_of(&self.node);
+        *self.users.cluster.lock().unwrap() = users_of(&self.cluster);
     }
 
     async fn create_acl(&self, acl: Acl) {
@@ -251,7 +233,7 @@ impl SecuredNode {
         let is_served = |response: &Result<service::http::Response, _>| {
             response.as_ref().is_ok_and(|response| response.status() != 503)
         };
-        eventually_async("the SQL service responds", PATIENCE, send, is_served).await.unwrap()
+        eventually_async("the SQL service responds", send, is_served).await.unwrap()
     }
 
     pub(crate) async fn post(&self, user: &str, path: &str, body: String) -> (u16, String) {
@@ -292,7 +274,6 @@ impl SecuredNode {
     pub(crate) async fn expect_rows(&self, sql: &str, rows: &[Json]) {
         eventually_async(
             &format!("{sql} returns {rows:?}"),
-            PATIENCE,
             async || self.rows(sql).await,
             |found| found == rows,
         )
@@ -305,7 +286,7 @@ impl SecuredNode {
             let response = self.sql("admin", &format!("EXPLAIN `{id}`;")).await.1;
             serde_json::from_str::<Json>(&response).unwrap()[0]["queryDescription"].clone()
         };
-        eventually_async(&format!("{id} has the expected status"), PATIENCE, explain, holds).await
+        eventually_async(&format!("{id} has the expected status"), explain, holds).await
     }
 
     pub(crate) async fn expect_paused(&self, id: &str, reason: &str) {
@@ -317,15 +298,6 @@ impl SecuredNode {
 
 fn acl(user: &str, operation: Operation, resource: (ResourceType, String, PatternType)) -> Acl {
     Acl::new(resource, (format!("User:{user}"), "*".to_owned(), operation, PermissionType::Allow))
-}
-
-impl Drop for SecuredNode {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
-            log.lines().rev().take(20).for_each(|line| eprintln!("{line:.300}"));
-        }
-    }
 }
 
 /// The statement that declares a stream with the columns K and V on a new topic.

@@ -1,61 +1,57 @@
 //! Three servers of one service. If any is killed, the others keep responding and the tables end up correct.
 
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use client::{Producer, Record};
 use serde_json::{Value as Json, json};
+use testkit::{Deadline, Process, eventually_async, free_port};
 
 use crate::api::ask;
 use crate::node::Node;
-use testkit::{eventually_async, free_port};
 
 const KILLS: usize = 10;
 const KEYS: usize = 20;
 const RECORDS: usize = 400;
 const ROW: &str = "SELECT * FROM totals WHERE store = 'store 7';";
 
-/// How long a table may take to converge on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(120);
-
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
+    process: Process,
     folder: tempfile::TempDir,
-    child: Child,
 }
 
 impl Server {
     pub(crate) fn start(node: &Node, more: &[&str]) -> Self {
         let (folder, address) = (tempfile::tempdir().unwrap(), ([127, 0, 0, 1], free_port()).into());
-        Self { child: Self::run(node, &folder, address, more), folder, address }
+        Self { process: Self::run(node, &folder, address, more), folder, address }
     }
 
     pub(crate) fn restart(&mut self, node: &Node, more: &[&str]) {
         self.kill();
-        self.child = Self::run(node, &self.folder, self.address, more);
+        self.process = Self::run(node, &self.folder, self.address, more);
     }
 
-    fn run(node: &Node, folder: &tempfile::TempDir, address: SocketAddr, more: &[&str]) -> Child {
+    fn run(node: &Node, folder: &tempfile::TempDir, address: SocketAddr, more: &[&str]) -> Process {
         let mut command = Command::new(&node.program);
         command.args(["sql", "server", &node.address, "--registry", "127.0.0.1:0", "--listen"]);
         command.arg(address.to_string()).args(more).current_dir(folder.path());
-        command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+        Process::spawn(&mut command)
     }
 
     /// Sends SIGKILL, without restarting the server.
     fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.process.kill();
     }
 
     fn start_again(&mut self, node: &Node) {
-        self.child = Self::run(node, &self.folder, self.address, &[]);
+        self.process = Self::run(node, &self.folder, self.address, &[]);
     }
 
     pub(crate) async fn listens(&self) {
         let connect = async || std::net::TcpStream::connect(self.address);
-        eventually_async("the server listens", PATIENCE, connect, Result::is_ok).await.unwrap();
+        eventually_async("the server listens", connect, Result::is_ok).await.unwrap();
     }
 
     pub(crate) async fn try_execute(&self, statements: &str) -> (u16, String) {
@@ -77,19 +73,14 @@ impl Server {
 
     pub(crate) async fn expect_metric(&self, name: &str, expected: u64) {
         let what = format!("{name} is {expected}");
-        eventually_async(&what, PATIENCE, async || self.metric(name).await, |found| *found == expected).await;
+        eventually_async(&what, async || self.metric(name).await, |found| *found == expected).await;
     }
 
     pub(crate) async fn expect(&self, sql: &str, rows: &[Json]) {
         let what = format!("{sql} returns {rows:?}");
-        eventually_async(
-            &what,
-            PATIENCE,
-            async || self.rows(sql).await,
-            |found| found.as_deref() == Ok(rows),
-        )
-        .await
-        .unwrap();
+        eventually_async(&what, async || self.rows(sql).await, |found| found.as_deref() == Ok(rows))
+            .await
+            .unwrap();
     }
 
     /// The rows of a query, or the response if it failed.
@@ -101,13 +92,6 @@ impl Server {
             return Err(answer);
         }
         Ok(lines.iter().filter_map(|line| line["row"].get("columns").cloned()).collect())
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -143,11 +127,12 @@ async fn whichever_server_dies_the_others_answer() {
         if kill < KILLS {
             let dies = kill % 3;
             servers[dies].kill();
-            let (other, begun) = (&servers[(dies + 1) % 3], Instant::now());
+            let other = &servers[(dies + 1) % 3];
+            let deadline = Deadline::start();
             while !other.rows(ROW).await.is_ok_and(|rows| rows.len() == 1) {
-                assert!(begun.elapsed() < PATIENCE, "no answer");
+                assert!(!deadline.has_passed(), "no answer");
             }
-            slowest = slowest.max(begun.elapsed());
+            slowest = slowest.max(deadline.elapsed());
             tokio::time::sleep(Duration::from_millis(300 * (kill as u64 % 4))).await;
             servers[dies].start_again(&node);
             servers[dies].listens().await;
@@ -182,7 +167,7 @@ async fn servers_share_the_rows_of_a_table_and_take_over_from_a_dead_one() {
         }
         counts.iter().sum::<u64>()
     };
-    eventually_async("the servers have 32 shards", PATIENCE, shards, |count| *count == 32).await;
+    eventually_async("the servers have 32 shards", shards, |count| *count == 32).await;
 
     servers[0].kill();
     for item in 0..50 {
@@ -199,11 +184,9 @@ async fn expect(servers: &[Server], rounds: usize) {
     let count = rounds * RECORDS / KEYS;
     let right =
         |rows: &[Json]| rows.len() == KEYS && rows.iter().all(|row| row[1] == count && row[2] == 5 * count);
-    let deadline = Instant::now() + PATIENCE;
     for server in servers {
-        let remaining = deadline.saturating_duration_since(Instant::now());
         let totals = async || server.rows("SELECT * FROM totals;").await;
-        eventually_async(&format!("every count is {count}"), remaining, totals, |found| {
+        eventually_async(&format!("every count is {count}"), totals, |found| {
             found.as_ref().is_ok_and(|rows| right(rows))
         })
         .await

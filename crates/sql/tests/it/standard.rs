@@ -3,11 +3,12 @@
 use futures_util::TryStreamExt;
 use security::acl::Operation;
 use serde_json::json;
+use testkit::Cluster;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 use crate::history::write_orders;
 use crate::node::Node;
-use crate::secured_node::{PATIENCE, SecuredNode, stream};
+use crate::secured_node::{SecuredNode, stream};
 use crate::servers::Server;
 
 const ROWS: &str = "
@@ -31,7 +32,7 @@ impl Connection {
     /// The names and the rows of the last result, or the code and the message of an error.
     async fn run(&self, sql: &str) -> Result<(String, String), (String, String)> {
         // Unoptimized, the spilling join of one key takes a minute of CPU time on a slow machine.
-        let messages = tokio::time::timeout(4 * PATIENCE, self.0.simple_query(sql))
+        let messages = tokio::time::timeout(4 * testkit::timeout(), self.0.simple_query(sql))
             .await
             .expect(sql)
             .map_err(|error| {
@@ -407,10 +408,8 @@ async fn scans_include_tiered_history() {
         let found = admin.list_offsets(&wanted).await.unwrap();
         found.into_values().map(|one| one.unwrap().offset.0).min()
     };
-    testkit::eventually_async("old records are only in the store", PATIENCE, local_start, |start| {
-        *start > Some(10)
-    })
-    .await;
+    testkit::eventually_async("old records are only in the store", local_start, |start| *start > Some(10))
+        .await;
     client.expect("SELECT count(*), sum(n) FROM old", "80|3240").await;
     client
         .expect("SELECT n FROM old WHERE rowtime > to_timestamp(4) AND rowoffset < 3 ORDER BY n", "5; 6")
@@ -558,10 +557,8 @@ async fn logins_acls_and_quotas_apply() {
             .err()
             .map(|error| error.0)
     };
-    testkit::eventually_async("the quota delays the query", PATIENCE, read, |code| {
-        code.as_deref() == Some("57014")
-    })
-    .await;
+    testkit::eventually_async("the quota delays the query", read, |code| code.as_deref() == Some("57014"))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -598,18 +595,10 @@ async fn the_prompt_selects_the_dialect_and_exports() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_of_the_port_starts_the_service_of_a_node() {
-    let (Some(program), data, port) =
-        (testkit::ottla_binary(), tempfile::tempdir().unwrap(), testkit::free_port())
-    else {
-        return;
-    };
-    let properties = format!(
-        "ottla.services=sql\nottla.sql.listeners=http://127.0.0.1:0\nottla.sql.postgres.listener=127.0.0.1:{port}\n"
-    );
-    let _node = testkit::SingleNode::start(&program, data.path(), &properties);
+    let Some(_) = testkit::ottla_binary() else { return };
+    let port = testkit::free_port();
+    let listener = format!("ottla.sql.postgres.listener=127.0.0.1:{port}");
+    let _node = Cluster::combined(1).with_services(&["sql"]).with(&listener).started();
     let query = async || Connection::open(port, "user=me").await.ok()?.run("SELECT current_user").await.ok();
-    assert_eq!(
-        testkit::eventually_async("the port responds", PATIENCE, query, Option::is_some).await.unwrap().1,
-        "me"
-    );
+    assert_eq!(testkit::eventually_async("the port responds", query, Option::is_some).await.unwrap().1, "me");
 }

@@ -7,7 +7,7 @@ use security::acl::Operation;
 use serde_json::{Value as Json, json};
 use testkit::eventually_async;
 
-use crate::secured_node::{PATIENCE, SecuredNode, stream};
+use crate::secured_node::{SecuredNode, stream};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_is_paused_while_its_owner_lacks_a_permission_or_a_password() {
@@ -43,7 +43,7 @@ async fn a_query_is_paused_while_its_owner_lacks_a_permission_or_a_password() {
     node.revoke("alice", "alice.").await;
     node.expect_paused(id, "lacks WRITE on topic alice.u").await;
     node.execute("admin", &format!("TERMINATE {id};")).await;
-    let state = node.directory.path().join(format!("data-sql/_confluent-ksql-default_query_{id}"));
+    let state = node.cluster.path(&format!("ottla-data-sql/_confluent-ksql-default_query_{id}"));
     assert!(!state.exists(), "the state of a paused query is deleted too");
 }
 
@@ -153,7 +153,7 @@ async fn a_statement_is_authorized_as_it_is_planned_and_audited_with_its_resourc
     node.execute("bob", "INSERT INTO s VALUES ('k', 'classified');").await;
 
     let events = async || {
-        let log = std::fs::read_to_string(node.directory.path().join("audit")).unwrap();
+        let log = std::fs::read_to_string(node.cluster.path("audit")).unwrap();
         let events = log.lines().filter_map(|line| serde_json::from_str::<Json>(line).ok());
         events
             .map(|event| {
@@ -173,7 +173,7 @@ async fn a_statement_is_authorized_as_it_is_planned_and_audited_with_its_resourc
         r#""User:bob" 200 INSERT INTO "S" VALUES; topics "bob.s""#,
     ];
     let has_all = |events: &Vec<String>| expected.iter().all(|line| events.iter().any(|event| event == line));
-    let events = eventually_async("the statements are audited", PATIENCE, events, has_all).await;
+    let events = eventually_async("the statements are audited", events, has_all).await;
     assert!(!events.concat().contains("classified"));
 }
 
@@ -222,7 +222,7 @@ async fn names_and_settings_do_not_reach_the_topics_of_others() {
             let post = async || node.post("alice", path, body.to_string()).await;
             let is_refused =
                 |(status, text): &(u16, String)| *status == expected.0 && text.contains(expected.1);
-            eventually_async(&format!("{sql} is refused"), PATIENCE, post, is_refused).await;
+            eventually_async(&format!("{sql} is refused"), post, is_refused).await;
         }
     }
 }
@@ -233,25 +233,14 @@ async fn a_former_reader_does_not_keep_a_source_from_being_dropped() {
     node.execute("bob", &stream("b", "bob.public")).await;
     node.allow("alice", Operation::Read, "bob.public").await;
     let copy = "CREATE STREAM a WITH (kafka_topic='alice.a') AS SELECT * FROM b;";
-    eventually_async(
-        "she may read it",
-        PATIENCE,
-        async || node.sql("alice", copy).await,
-        |(status, _)| *status == 200,
-    )
-    .await;
+    eventually_async("she may read it", async || node.sql("alice", copy).await, |(status, _)| *status == 200)
+        .await;
     node.execute("alice", "PAUSE CSAS_A_1;").await;
     let terminate = async |user| node.sql(user, "TERMINATE CSAS_A_1;").await.0;
     assert_eq!(terminate("bob").await, 403);
     node.revoke("alice", "bob.public").await;
     assert_eq!(terminate("guest").await, 403);
-    eventually_async(
-        "he may terminate it",
-        PATIENCE,
-        async || terminate("bob").await,
-        |status| *status == 200,
-    )
-    .await;
+    eventually_async("he may terminate it", async || terminate("bob").await, |status| *status == 200).await;
     node.execute("bob", "DROP STREAM b;").await;
 }
 
@@ -297,7 +286,7 @@ async fn a_source_table_is_followed_only_while_its_owner_may_read_it() {
     let select = "SELECT v FROM hers WHERE k = 'k';";
     let expect_halt = async |reason: &str| {
         let response = async || node.sql("admin", select).await.1;
-        eventually_async(reason, PATIENCE, response, |response| response.contains(reason)).await;
+        eventually_async(reason, response, |response| response.contains(reason)).await;
     };
     node.expect_rows(select, &[json!(["1"])]).await;
     node.set_password("alice", false).await;
@@ -358,7 +347,7 @@ async fn errors_quote_records_only_to_readers_of_the_input() {
         assert!(!response.contains("ksql.logging"), "{user}: {response}");
     }
     let logged = async || node.rows("SELECT * FROM ksql_processing_log;").await;
-    let logged = eventually_async("the error is logged", PATIENCE, logged, |rows| !rows.is_empty()).await;
+    let logged = eventually_async("the error is logged", logged, |rows| !rows.is_empty()).await;
     assert!(!json!(logged).to_string().contains("classified"));
 }
 
@@ -416,8 +405,7 @@ async fn no_statement_changes_an_internal_topic() {
         200
     );
     let topics = async || admin.list_topics(true).await.unwrap();
-    let topics =
-        eventually_async("S is deleted", PATIENCE, topics, |topics| !topics.contains(&"s".into())).await;
+    let topics = eventually_async("S is deleted", topics, |topics| !topics.contains(&"s".into())).await;
     assert!(topics.contains(&"_schemas".into()), "{topics:?}");
 }
 
@@ -430,7 +418,7 @@ async fn every_way_to_read_and_write_waits_for_the_users_quota() {
         let entity: client::admin::QuotaEntity = [("user".to_owned(), Some(user.to_owned()))].into();
         admin.alter_client_quotas(entity.clone(), &[(key, rate)]).await.unwrap();
         let stored = async || admin.describe_client_quotas().await.unwrap().remove(&entity)?.remove(key);
-        eventually_async("the broker has the quota", PATIENCE, stored, |stored| *stored == rate).await;
+        eventually_async("the broker has the quota", stored, |stored| *stored == rate).await;
     };
     // The records take more than three minutes at this rate, after a burst of eleven.
     set_quota("alice", "consumer_byte_rate", Some(1000.0)).await;
@@ -483,7 +471,7 @@ async fn every_way_to_read_and_write_waits_for_the_users_quota() {
             // Its first record can wait behind those of the user's other requests.
             let _ = tokio::time::timeout(
                 Duration::from_secs(3),
-                eventually_async("", PATIENCE, &count, |count| *count == RECORDS),
+                eventually_async("", &count, |count| *count == RECORDS),
             )
             .await;
             assert!(count().await < RECORDS, "the query into {sink} did not wait");
@@ -493,9 +481,11 @@ async fn every_way_to_read_and_write_waits_for_the_users_quota() {
         set_quota("bob", "producer_byte_rate", None).await;
         set_quota("bob", "controller_mutation_rate", None).await;
     };
-    tokio::time::timeout(PATIENCE, async { tokio::join!(join_all(requests.iter().map(request)), lift) })
-        .await
-        .unwrap();
+    tokio::time::timeout(testkit::timeout(), async {
+        tokio::join!(join_all(requests.iter().map(request)), lift)
+    })
+    .await
+    .unwrap();
     for sink in ["a", "b"] {
         node.expect_rows(&format!("SELECT COUNT(DISTINCT k) FROM {sink};"), &[json!([RECORDS])]).await;
     }

@@ -11,7 +11,6 @@ use testkit::eventually_async;
 
 use crate::node::Node;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 
 /// A full hour in the recent past, so that retention keeps the records.
@@ -55,18 +54,12 @@ pub(crate) fn at(second: i64, topic: &'static str, key: impl ToString, value: im
 }
 
 pub(crate) async fn wait_for_state(streams: &Streams, state: StreamsState) {
-    eventually_async(
-        &format!("the state is {state:?}"),
-        PATIENCE,
-        async || streams.state(),
-        |it| *it == state,
-    )
-    .await;
+    eventually_async(&format!("the state is {state:?}"), async || streams.state(), |it| *it == state).await;
 }
 
 /// Returns the error that stops an application.
 pub(crate) async fn failure(streams: &Streams) -> String {
-    tokio::time::timeout(PATIENCE, streams.wait()).await.expect("it stops").unwrap_err().to_string()
+    tokio::time::timeout(testkit::timeout(), streams.wait()).await.expect("it stops").unwrap_err().to_string()
 }
 
 /// Collects what the current thread logs, until the guard is dropped.
@@ -130,7 +123,7 @@ impl App {
     pub(crate) async fn catch_up(&self, topics: &[&str]) {
         for topic in topics {
             let lag = async || self.lag(&[topic]).await;
-            eventually_async(&format!("{topic} is committed"), PATIENCE, lag, |lag| *lag == 0).await;
+            eventually_async(&format!("{topic} is committed"), lag, |lag| *lag == 0).await;
         }
     }
 
@@ -189,7 +182,7 @@ impl App {
         let name = client::admin::TopicName::Name(topic.into());
         self.admin.delete_topics(&[name]).await.unwrap().pop().unwrap().unwrap();
         let topics = async || self.admin.list_topics(false).await.unwrap();
-        eventually_async("the topic is gone", PATIENCE, topics, |all| !all.contains(&topic.into())).await;
+        eventually_async("the topic is gone", topics, |all| !all.contains(&topic.into())).await;
     }
 
     pub(crate) async fn recreate(&self, topic: &str, partitions: i32) {

@@ -179,13 +179,7 @@ async fn a_restart_during_a_call_skips_no_punctuation() {
     let settings = [("processing.guarantee", "exactly_once_v2")];
     app.send([at(1, "in", "k", 1), at(5, "in", "k", 5), at(12, "other", "k", "filtered")]).await;
     let streams = app.start(&settings, &topology).await;
-    testkit::eventually_async(
-        "it is read",
-        crate::app::PATIENCE,
-        async || was_filtered.load(Ordering::Relaxed),
-        |it| *it,
-    )
-    .await;
+    testkit::eventually_async("it is read", async || was_filtered.load(Ordering::Relaxed), |it| *it).await;
     streams.close().await.unwrap();
     hangs.store(false, Ordering::Relaxed);
     app.send([at(15, "in", "k", 15), at(25, "in", "k", 25)]).await;

@@ -99,7 +99,7 @@ async fn a_global_table_reads_new_partitions_and_keeps_the_latest_row() {
     tokio::select! {
         biased;
         stopped = streams.wait() => panic!("it has only a global table, and must go on: {stopped:?}"),
-        _ = testkit::eventually_async("the rows are new", crate::app::PATIENCE, async || has_new_rows(&streams).await, |it| *it) => {}
+        _ = testkit::eventually_async("the rows are new", async || has_new_rows(&streams).await, |it| *it) => {}
     }
     streams.close().await.unwrap();
     assert!(has_new_rows(&app.start(&[], &topology).await).await);

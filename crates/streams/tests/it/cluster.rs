@@ -1,10 +1,10 @@
 //! Applications that run against a node.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use streams::{DefaultStore, JoinWindows, Streams, StreamsBuilder, StreamsOptions, StreamsState, Topology};
-use testkit::eventually_async;
+use testkit::{Deadline, eventually_async};
 
 use crate::node::Node;
 
@@ -33,17 +33,13 @@ fn options(node: &Node, state: &std::path::Path) -> StreamsOptions {
 
 /// Waits until the latest counts match the expected ones.
 pub(crate) async fn expect_counts(node: &Node, topic: &str, expect: &[(&str, i64)]) {
-    expect_counts_within(Duration::from_secs(45), node, topic, expect).await;
-}
-
-pub(crate) async fn expect_counts_within(time: Duration, node: &Node, topic: &str, expect: &[(&str, i64)]) {
     let mut consumer = node.reader(topic).await;
     let mut counts = BTreeMap::new();
-    let deadline = Instant::now() + time;
+    let deadline = Deadline::start();
     let expect: BTreeMap<String, i64> =
         expect.iter().map(|(word, count)| ((*word).to_owned(), *count)).collect();
     while counts != expect {
-        assert!(Instant::now() < deadline, "{counts:?} instead of {expect:?}");
+        assert!(!deadline.has_passed(), "{counts:?} instead of {expect:?}");
         for record in consumer.poll(Duration::from_millis(200)).await.unwrap() {
             let word = String::from_utf8(record.key.unwrap().to_vec()).unwrap();
             counts.insert(word, i64::from_be_bytes(record.value.unwrap()[..].try_into().unwrap()));
@@ -142,8 +138,7 @@ async fn what_is_committed_has_left_its_results_in_the_cluster() {
         .unwrap();
     let lines = client::TopicPartition::new("lines", 0);
     let committed = async || group.committed(std::slice::from_ref(&lines)).await.unwrap();
-    eventually_async("an offset is committed", Duration::from_secs(45), committed, |it| it[&lines].is_some())
-        .await;
+    eventually_async("an offset is committed", committed, |it| it[&lines].is_some()).await;
     assert_eq!(node.records_of("words-words-repartition").await, 6);
     streams.close().await.unwrap();
     assert_eq!(node.records_of("counts").await, 6);
@@ -151,8 +146,7 @@ async fn what_is_committed_has_left_its_results_in_the_cluster() {
 
 async fn await_running(streams: &streams::Streams) {
     let is_running = |state: &StreamsState| *state == StreamsState::Running;
-    eventually_async("the instance runs", Duration::from_secs(45), async || streams.state(), is_running)
-        .await;
+    eventually_async("the instance runs", async || streams.state(), is_running).await;
 }
 
 /// Sends a GET request to an instance, and retries while it responds with 503 because tasks are moving.
@@ -168,7 +162,7 @@ pub(crate) async fn ask(server: &str, path: &str) -> (u16, serde_json::Value) {
         (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
     };
     let what = format!("{path} is available");
-    let (status, body) = eventually_async(&what, Duration::from_secs(60), get, |it| it.0 != 503).await;
+    let (status, body) = eventually_async(&what, get, |it| it.0 != 503).await;
     (status, serde_json::from_str(&body).unwrap())
 }
 
@@ -225,12 +219,12 @@ async fn steps_that_wait_keep_the_order() {
     };
     builder.stream::<String, String>("numbers").map_values_async(50, slow).to("answers");
     let state = tempfile::tempdir().unwrap();
-    let begun = Instant::now();
+    let deadline = Deadline::start();
     let streams = options(&node, state.path()).start(builder.build().unwrap()).await.unwrap();
     let mut answers = node.reader("answers").await;
     let mut found = Vec::new();
     while found.len() < 200 {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{} answers", found.len());
+        assert!(!deadline.has_passed(), "{} answers", found.len());
         let records = answers.poll(Duration::from_millis(100)).await.unwrap();
         found.extend(records.into_iter().map(|record| record.value.unwrap()));
     }
@@ -261,8 +255,7 @@ async fn records_that_are_repartitioned_are_not_overtaken() {
     let state = tempfile::tempdir().unwrap();
     let streams = options(&node, state.path()).start(builder.build().unwrap()).await.unwrap();
     let pairs = async || node.records_of("pairs").await;
-    eventually_async("all pairs are joined", Duration::from_secs(150), pairs, |it| *it >= COUNT as usize)
-        .await;
+    eventually_async("all pairs are joined", pairs, |it| *it >= COUNT as usize).await;
     streams.close().await.unwrap();
 }
 
@@ -288,7 +281,7 @@ async fn a_static_member_takes_its_own_place() {
     assert_eq!(group.members[0].group_instance_id.as_deref(), Some("here-1"));
 
     let (first, second) = (start(word_count()).await, start(word_count()).await);
-    let fenced = tokio::time::timeout(Duration::from_secs(45), first.wait()).await.unwrap().unwrap_err();
+    let fenced = tokio::time::timeout(testkit::timeout(), first.wait()).await.unwrap().unwrap_err();
     assert!(fenced.to_string().contains("group.instance.id"), "{fenced}");
     node.write("lines", lines(&["to be", "to"])).await;
     expect_counts(&node, "counts", &[("to", 2), ("be", 1)]).await;

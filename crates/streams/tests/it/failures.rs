@@ -132,7 +132,7 @@ async fn latest_skips_old_records_at_the_first_start_only_and_filters_keep_tombs
     };
     let app = options.clone().start(copy()).await.unwrap();
     let is_done = |state: &StreamsState| *state != StreamsState::Rebalancing;
-    eventually_async("the rebalance ends", Duration::from_secs(60), async || app.state(), is_done).await;
+    eventually_async("the rebalance ends", async || app.state(), is_done).await;
     app.close().await.unwrap();
     node.send([Record::new("in").key("k")].into_iter()).await;
     write(&node, 4..=4).await;

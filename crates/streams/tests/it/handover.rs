@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use streams::{EmitStrategy, Streams, StreamsBuilder, TimeWindows, Topology};
 
-use crate::cluster::{expect_counts, expect_counts_within};
+use crate::cluster::expect_counts;
 use crate::node::Node;
 
 /// The same as `testdata/Handover.java`.
@@ -66,8 +66,7 @@ async fn an_application_of_kafka_streams_goes_on_in_rust() {
     java.args(["java", program, &node.address()]).arg(java_state.path()).stdin(Stdio::piped());
     let mut java = java.spawn().unwrap();
     let words = [("to", 2), ("be", 2), ("or", 1), ("not", 1)];
-    // Allow time to compile the Java program.
-    expect_counts_within(Duration::from_secs(180), &node, "counts", &words).await;
+    expect_counts(&node, "counts", &words).await;
     expect_finals(&[("a", 0, 1), ("a", 10_000, 1), ("b", 10_000, 1)]).await;
     drop(java.stdin.take());
     java.wait().unwrap();

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use streams::{Materialized, StreamsState, TimeWindows};
 use testkit::eventually_async;
 
-use crate::app::{App, MINUTE, PATIENCE, at, text, topology, wait_for_state};
+use crate::app::{App, MINUTE, at, text, topology, wait_for_state};
 use crate::cluster::ask;
 use crate::local_state::counting;
 
@@ -50,8 +50,7 @@ async fn an_instance_without_an_address_makes_its_keys_unavailable() {
             tokio::task::block_in_place(|| stream.read_to_string(&mut response)).unwrap();
             response
         };
-        let response =
-            eventually_async("the rebalance ends", PATIENCE, get, |it| !it.contains("rebalance")).await;
+        let response = eventually_async("the rebalance ends", get, |it| !it.contains("rebalance")).await;
         assert!(
             response.starts_with("HTTP/1.1 503") && response.contains("has no application.server"),
             "{response}"

@@ -4,11 +4,12 @@
 //! `KILLS=20 BROKERS=3 cargo test -p streams kills` takes a few minutes; without it there are three, and one broker.
 
 use std::collections::BTreeMap;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use client::Consumer;
 use streams::{Streams, StreamsBuilder, Topology};
+use testkit::{Deadline, Process};
 
 use crate::node::Node;
 
@@ -54,7 +55,7 @@ fn instance() {
 }
 
 struct Instance {
-    child: Child,
+    process: Process,
     state: tempfile::TempDir,
     servers: String,
     guarantee: &'static str,
@@ -63,34 +64,23 @@ struct Instance {
 impl Instance {
     fn start(node: &Node, guarantee: &'static str) -> Self {
         let (state, servers) = (tempfile::tempdir().unwrap(), node.address());
-        Self { child: Self::run(&state, &servers, guarantee), state, servers, guarantee }
+        Self { process: Self::run(&state, &servers, guarantee), state, servers, guarantee }
     }
 
-    fn run(state: &tempfile::TempDir, servers: &str, guarantee: &str) -> Child {
+    fn run(state: &tempfile::TempDir, servers: &str, guarantee: &str) -> Process {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
             .args(["--exact", "kills::instance", "--ignored", "--nocapture"])
             .env(SERVERS, servers)
             .env(STATE, state.path())
             .env(GUARANTEE, guarantee);
-        command.stdout(Stdio::null()).spawn().unwrap()
+        Process::spawn(&mut command)
     }
 
     /// Sends SIGKILL and restarts with the same state directory.
     fn crash(&mut self) {
-        self.end();
-        self.child = Self::run(&self.state, &self.servers, self.guarantee);
-    }
-
-    fn end(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-impl Drop for Instance {
-    fn drop(&mut self) {
-        self.end();
+        self.process.kill();
+        self.process = Self::run(&self.state, &self.servers, self.guarantee);
     }
 }
 
@@ -151,13 +141,13 @@ async fn killed(guarantee: &'static str) -> Option<(BTreeMap<String, i64>, Resul
         counts: 0,
         last: BTreeMap::new(),
     };
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let deadline = Deadline::start();
     let is_short =
         |results: &Results, key: &String, count: &i64| results.counted.get(key).is_none_or(|got| got < count);
     while counts.iter().any(|(key, count)| is_short(&results, key, count)) || results.last != last {
         let short = || counts.iter().filter(|(key, count)| is_short(&results, key, count)).count();
         let old = || last.iter().filter(|(key, value)| results.last.get(*key) != Some(value)).count();
-        assert!(Instant::now() < deadline, "{} counts are short, {} values are old", short(), old());
+        assert!(!deadline.has_passed(), "{} counts are short, {} values are old", short(), old());
         results.read().await;
     }
     let all: i64 = counts.values().sum();

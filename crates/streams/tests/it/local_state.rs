@@ -211,9 +211,7 @@ async fn a_store_without_a_changelog_keeps_what_a_punctuation_wrote() {
         let streams = app.start(&[], &topology).await;
         let first =
             async || streams.key_value_store::<i64, i64>("s").unwrap().all().await.unwrap().into_iter().min();
-        first_marks.push(
-            testkit::eventually_async("it has run", crate::app::PATIENCE, first, Option::is_some).await,
-        );
+        first_marks.push(testkit::eventually_async("it has run", first, Option::is_some).await);
         streams.close().await.unwrap();
     }
     assert_eq!(first_marks[0], first_marks[1]);

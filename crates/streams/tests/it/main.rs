@@ -7,6 +7,7 @@ mod changed_topics;
 mod cluster;
 mod failures;
 mod foreign_keys;
+mod generated;
 mod handover;
 #[cfg(feature = "http")]
 mod http;

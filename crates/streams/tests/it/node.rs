@@ -1,28 +1,17 @@
-//! Ottla nodes for tests against a cluster: each its own process, its own ports, its own data.
+//! Topics and records on real nodes.
 
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use client::admin::NewTopic;
 use client::{Admin, AutoOffsetReset, ClientOptions, Consumer, IsolationLevel, Producer, Record};
-
-use testkit::{eventually, eventually_async, free_port};
+use testkit::{Cluster, eventually_async};
 
 /// A cluster; mostly one node.
 pub(crate) struct Node {
-    program: PathBuf,
-    /// Deleted when the cluster is dropped.
-    _data: tempfile::TempDir,
-    brokers: Vec<Broker>,
+    cluster: Cluster,
+    size: i32,
     /// How many were killed so far.
-    crashes: usize,
-}
-
-struct Broker {
-    port: u16,
-    file: PathBuf,
-    child: Child,
+    crashes: i32,
 }
 
 impl Node {
@@ -33,52 +22,21 @@ impl Node {
 
     /// Starts `count` nodes, each both broker and controller.
     pub(crate) fn cluster(count: usize) -> Option<Self> {
-        let program = testkit::ottla_binary()?;
-        let data = tempfile::tempdir().unwrap();
-        let ports: Vec<_> = (0..count).map(|_| (free_port(), free_port())).collect();
-        let voter = |(index, (_, port)): (usize, &(u16, u16))| format!("{}@127.0.0.1:{port}", index + 1);
-        let voters = ports.iter().enumerate().map(voter).collect::<Vec<_>>().join(",");
-        let factor = count.min(3);
-        let begun = ports.iter().enumerate().map(|(index, (port, controller))| {
-            let id = index + 1;
-            let text = format!(
-                "node.id={id}\nprocess.roles=broker,controller\n\
-                 listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
-                 controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\nlog.dirs={}\n\
-                 default.replication.factor={factor}\noffsets.topic.replication.factor={factor}\n\
-                 offsets.topic.num.partitions=3\ntransaction.state.log.replication.factor={factor}\n\
-                 transaction.state.log.min.isr={}\ntransaction.state.log.num.partitions=3\n\
-                 group.initial.rebalance.delay.ms=0\ngroup.min.session.timeout.ms=2000\nottla.http.address=127.0.0.1:0\n",
-                data.path().join(format!("data-{id}")).display(),
-                factor.div_ceil(2)
-            );
-            let file = data.path().join(format!("{id}.properties"));
-            std::fs::write(&file, text).unwrap();
-            // Multiple controllers must be formatted with the same cluster id.
-            let format = ["storage", "format", "--cluster-id", "b3R0bGEtc3RyZWFtcy0wMQ", "--config"];
-            let formatted = Command::new(&program).args(format).arg(&file).output().unwrap();
-            assert!(formatted.status.success(), "{}", String::from_utf8_lossy(&formatted.stderr));
-            Broker { port: *port, child: begin(&program, &file), file }
-        });
-        let brokers: Vec<_> = begun.collect();
-        brokers.iter().for_each(Broker::wait);
-        Some(Self { program, _data: data, brokers, crashes: 0 })
+        testkit::ottla_binary()?;
+        let size = count as i32;
+        Some(Self { cluster: Cluster::combined(size).started(), size, crashes: 0 })
     }
 
     pub(crate) fn address(&self) -> String {
-        let address = |broker: &Broker| format!("127.0.0.1:{}", broker.port);
-        self.brokers.iter().map(address).collect::<Vec<_>>().join(",")
+        self.cluster.servers().to_owned()
     }
 
     /// Sends SIGKILL to the next node in turn, and restarts it with the same data.
     pub(crate) fn crash(&mut self) {
-        let next = self.crashes % self.brokers.len();
+        let id = 1 + self.crashes % self.size;
         self.crashes += 1;
-        let broker = &mut self.brokers[next];
-        broker.child.kill().unwrap();
-        broker.child.wait().unwrap();
-        broker.child = begin(&self.program, &broker.file);
-        broker.wait();
+        self.cluster.kill(id);
+        self.cluster.start(&[id]);
     }
 
     pub(crate) async fn create(&self, topics: &[(&str, i32)]) {
@@ -132,7 +90,7 @@ impl Node {
             String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned()
         };
         let values = async || self.read(topic).await.into_iter().map(text).collect::<Vec<_>>();
-        eventually_async(&format!("{topic} has {last}"), Duration::from_secs(60), values, |values| {
+        eventually_async(&format!("{topic} has {last}"), values, |values| {
             values.iter().any(|value| value == last)
         })
         .await
@@ -151,27 +109,5 @@ impl Node {
         let partitions = consumer.partitions_of(topic).await.unwrap();
         consumer.assign(partitions).unwrap();
         consumer
-    }
-}
-
-fn begin(program: &Path, file: &Path) -> Child {
-    let log = std::fs::File::create(file.with_extension("log")).unwrap();
-    Command::new(program).arg("server").arg(file).stdout(Stdio::null()).stderr(log).spawn().unwrap()
-}
-
-impl Broker {
-    fn wait(&self) {
-        let address = std::net::SocketAddr::from(([127, 0, 0, 1], self.port));
-        let log = || std::fs::read_to_string(self.file.with_extension("log")).unwrap_or_default();
-        let connect =
-            || std::net::TcpStream::connect_timeout(&address, Duration::from_secs(1)).map_err(|_| log());
-        eventually("the node listens", Duration::from_secs(30), connect, Result::is_ok).unwrap();
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

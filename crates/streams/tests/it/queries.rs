@@ -3,7 +3,7 @@
 use streams::StreamsState;
 use testkit::eventually_async;
 
-use crate::app::{App, PATIENCE, at, wait_for_state};
+use crate::app::{App, at, wait_for_state};
 use crate::local_state::counting;
 
 const QUICK: (&str, &str) = ("heartbeat.interval.ms", "100");
@@ -24,7 +24,7 @@ async fn a_handle_moves_into_a_task_and_names_the_owner_of_a_key() {
     for (instance, store) in instances.iter().zip(stores.clone()) {
         let local =
             async || store.owners().map_or(0, |owners| owners.iter().filter(|owner| owner.is_local).count());
-        eventually_async("the partitions are shared", PATIENCE, local, |partitions| *partitions == 2).await;
+        eventually_async("the partitions are shared", local, |partitions| *partitions == 2).await;
         wait_for_state(instance, StreamsState::Running).await;
         let check = async move {
             for key in (0..20).map(|n| n.to_string()) {

@@ -11,7 +11,7 @@ use streams::{
 };
 use testkit::eventually_async;
 
-use crate::app::{App, MINUTE, PATIENCE, at, failure, text, topology, write_windows};
+use crate::app::{App, MINUTE, at, failure, text, topology, write_windows};
 
 const EXACTLY_ONCE: (&str, &str) = ("processing.guarantee", "exactly_once_v2");
 
@@ -165,7 +165,7 @@ async fn records_after_the_last_commit_find_their_windows_again() {
         app.send(ten_minutes().skip(committed)).await;
         let streams = app.start(&[("commit.interval.ms", "3600000")], &topology).await;
         let logged = async || app.node.records_of("app-n-changelog").await;
-        eventually_async("the changelog is written", PATIENCE, logged, |records| *records == 1000).await;
+        eventually_async("the changelog is written", logged, |records| *records == 1000).await;
         app.send([at(599, "in", 0, "crash")]).await;
         failure(&streams).await;
         crash.store(false, Ordering::Relaxed);

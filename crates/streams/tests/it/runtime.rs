@@ -96,6 +96,6 @@ async fn new_partitions_are_read_unless_state_depends_on_their_number() {
     assert_eq!(node.values_until("pong", "after").await, ["before", "after"]);
 
     admin.create_partitions("clicks", 2, &[]).await.unwrap();
-    let error = tokio::time::timeout(Duration::from_secs(60), streams.wait()).await.unwrap().unwrap_err();
+    let error = tokio::time::timeout(testkit::timeout(), streams.wait()).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("app-n-changelog"), "{error}");
 }

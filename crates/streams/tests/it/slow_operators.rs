@@ -8,7 +8,7 @@ use std::time::Duration;
 use streams::{PunctuationType, Streams, StreamsState, Topology};
 use testkit::eventually_async;
 
-use crate::app::{App, PATIENCE, Shape, at, failure, text, topology, wait_for_state, write_counts};
+use crate::app::{App, Shape, at, failure, text, topology, wait_for_state, write_counts};
 use crate::async_order::Clock;
 
 #[derive(Clone, Default)]
@@ -20,8 +20,7 @@ impl Calls {
     }
 
     async fn reach(&self, count: usize) {
-        eventually_async("records are processed", PATIENCE, async || self.count(), |calls| *calls >= count)
-            .await;
+        eventually_async("records are processed", async || self.count(), |calls| *calls >= count).await;
     }
 
     /// Counts by key after blocking for this many milliseconds a record.
@@ -60,13 +59,7 @@ async fn exactly_once_commits_steadily() {
         let calls = Calls::default();
         let streams =
             app.start(&[("processing.guarantee", "exactly_once_v2")], &calls.slow_count(100, before)).await;
-        eventually_async(
-            "offsets are committed",
-            PATIENCE,
-            async || app.lag(&["in"]).await,
-            |lag| *lag < 990,
-        )
-        .await;
+        eventually_async("offsets are committed", async || app.lag(&["in"]).await, |lag| *lag < 990).await;
         streams.close().await.unwrap();
         assert!(calls.count() < 200, "{} records before the first commits", calls.count());
         assert_eq!(app.values().await, vec!["1"; calls.count()]);
@@ -91,8 +84,7 @@ async fn scaling_out_counts_nothing_twice() {
         .unwrap();
     second.reach(1).await;
     one.close().await.unwrap();
-    eventually_async("all is counted", PATIENCE, async || app.counts().await.len(), |keys| *keys == 200)
-        .await;
+    eventually_async("all is counted", async || app.counts().await.len(), |keys| *keys == 200).await;
     other.close().await.unwrap();
     assert_eq!(app.values().await, vec!["1"; 200]);
     assert!(first.count() < 200, "the first instance handed over before the end of its backlog");
@@ -141,7 +133,7 @@ async fn a_call_that_never_returns_times_out_and_does_not_block_close() {
     });
     let streams: Streams = app.start(&[], &topology).await;
     calls.reach(1).await;
-    tokio::time::timeout(PATIENCE, streams.close()).await.unwrap().unwrap();
+    tokio::time::timeout(testkit::timeout(), streams.close()).await.unwrap().unwrap();
     assert_eq!(app.lag(&["in"]).await, 10);
     for setting in ["max.poll.interval.ms", "async.call.timeout.ms"] {
         let error = failure(&app.start(&[(setting, "1000")], &topology).await).await;

@@ -20,6 +20,7 @@ use protocol::messages::metadata_response::{
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest};
 use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
 use protocol::request::RequestHeader;
+use testkit::Random;
 use wire::batch::Batch;
 use wire::compress::Decompressors;
 use wire::reader::Reader;
@@ -53,7 +54,7 @@ pub(crate) struct Broker {
 }
 
 struct State {
-    random: u64,
+    random: Random,
     faults: Vec<Fault>,
     /// The faults for the next requests, used when there are no random faults.
     script: VecDeque<Option<Fault>>,
@@ -85,7 +86,7 @@ const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 impl Broker {
     pub(crate) async fn start(seed: u64, faults: &[Fault]) -> Self {
         let (port, state) = listen(|port| State {
-            random: seed,
+            random: Random::new(seed),
             faults: faults.to_vec(),
             script: VecDeque::new(),
             fault_count: 0,
@@ -176,9 +177,7 @@ impl State {
         if self.faults.is_empty() {
             return self.script.pop_front().flatten();
         }
-        self.random =
-            self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let draw = (self.random >> 33) as usize;
+        let draw = self.random.bits() as usize;
         let silent = self.faults.contains(&Fault::Silence);
         let fault = (silent || draw.is_multiple_of(5)).then(|| self.faults[draw / 5 % self.faults.len()]);
         self.fault_count += usize::from(fault.is_some());

@@ -38,6 +38,7 @@ use protocol::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use protocol::request::RequestHeader;
+use testkit::Random;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::piece::Piece;
@@ -90,7 +91,7 @@ pub(crate) struct Broker {
 
 struct State {
     port: u16,
-    random: u64,
+    random: Random,
     /// A fault is injected into one request in this many; 0 disables faults.
     faults_one_in: u64,
     epoch: i32,
@@ -119,7 +120,7 @@ impl Broker {
     pub(crate) async fn start(seed: u64, faults_one_in: u64) -> Self {
         let (port, state) = listen(|port| State {
             port,
-            random: seed,
+            random: Random::new(seed),
             faults_one_in,
             epoch: 0,
             members: BTreeMap::new(),
@@ -205,9 +206,7 @@ impl State {
     }
 
     fn fault(&mut self) -> Option<Fault> {
-        self.random =
-            self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let draw = self.random >> 33;
+        let draw = self.random.bits();
         let fails = self.faults_one_in > 0 && draw.is_multiple_of(self.faults_one_in);
         fails.then(|| FAULTS[(draw / self.faults_one_in) as usize % FAULTS.len()])
     }

@@ -1,7 +1,7 @@
 //! Consumer groups, with every group protocol that the cluster supports.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::ids::Offset;
 use client::{
@@ -9,9 +9,10 @@ use client::{
     TopicPartition,
 };
 use protocol::api::ApiKey;
+use testkit::Deadline;
 
 use super::{topic, unique};
-use crate::node::Cluster;
+use crate::shared::SharedCluster;
 
 /// Returns the group kinds that the cluster supports: each classic assignor, and `None` for the consumer
 /// protocol (KIP-848).
@@ -48,23 +49,24 @@ async fn read(consumer: &mut Consumer, seen: &mut BTreeSet<i32>) {
 
 #[tokio::test]
 async fn members_come_and_go_and_every_record_is_read_once() {
-    let cluster = Cluster::shared();
+    let cluster = SharedCluster::join();
     let servers = cluster.servers.as_str();
     for kind in kinds(servers).await {
         let (_, name) = topic(servers, "shared", 4).await;
         let group = unique("group");
-        let (mut seen, end) = (BTreeSet::new(), Instant::now() + Duration::from_secs(60));
+        let mut seen = BTreeSet::new();
+        let deadline = Deadline::start();
         let mut first = options(servers, &group, kind).build().await.unwrap();
         first.subscribe([name.as_str()]).unwrap();
         produce(servers, &name, 0..1000).await;
         while seen.len() < 1000 {
-            assert!(Instant::now() < end, "{kind:?}: only {} records arrived", seen.len());
+            assert!(!deadline.has_passed(), "{kind:?}: only {} records arrived", seen.len());
             read(&mut first, &mut seen).await;
         }
         let mut second = options(servers, &group, kind).build().await.unwrap();
         second.subscribe([name.as_str()]).unwrap();
         while (first.assignment().len(), second.assignment().len()) != (2, 2) {
-            assert!(Instant::now() < end, "{kind:?}: {:?}", (first.assignment(), second.assignment()));
+            assert!(!deadline.has_passed(), "{kind:?}: {:?}", (first.assignment(), second.assignment()));
             read(&mut first, &mut seen).await;
             read(&mut second, &mut seen).await;
         }
@@ -74,7 +76,7 @@ async fn members_come_and_go_and_every_record_is_read_once() {
         }
         first.close().await.unwrap();
         while seen.len() < 2000 {
-            assert!(Instant::now() < end, "{kind:?}: only {} records arrived", seen.len());
+            assert!(!deadline.has_passed(), "{kind:?}: only {} records arrived", seen.len());
             read(&mut second, &mut seen).await;
         }
         let partitions: Vec<_> = (0..4).map(|index| TopicPartition::new(name.as_str(), index)).collect();
@@ -87,7 +89,7 @@ async fn members_come_and_go_and_every_record_is_read_once() {
 
 #[tokio::test]
 async fn a_static_member_comes_back_to_its_partitions() {
-    let cluster = Cluster::shared();
+    let cluster = SharedCluster::join();
     let servers = cluster.servers.as_str();
     for kind in kinds(servers).await {
         let (_, name) = topic(servers, "static", 4).await;

@@ -5,13 +5,12 @@ pub use testkit::servers;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::eventually_async;
+use testkit::{Cluster, eventually_async};
 use tokio_postgres::{Client, NoTls};
 
 use super::owners::Owners;
 use super::published::published;
-use super::{PATIENCE, QUICK_HEARTBEATS, SHARED, Worker};
-use crate::node::{Node, free_port};
+use super::{QUICK_HEARTBEATS, SHARED, Worker};
 use servers::{PASSWORD, Server};
 
 /// Connects to PostgreSQL, with retries because the server may be restarting after a kill.
@@ -23,7 +22,7 @@ pub async fn open(port: u16, database: &str) -> Client {
         tokio::spawn(connection);
         Ok::<_, tokio_postgres::Error>(client)
     };
-    eventually_async("PostgreSQL accepts a connection", PATIENCE, connect, Result::is_ok).await.unwrap()
+    eventually_async("PostgreSQL accepts a connection", connect, Result::is_ok).await.unwrap()
 }
 
 pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
@@ -40,8 +39,7 @@ pub async fn rows(client: &Client, sql: &str) -> Vec<String> {
 /// Waits until the query returns the expected rows.
 pub async fn wait_for(client: &Client, sql: &str, expect: &[&str], worker: &Worker) {
     let observe = async || (rows(client, sql).await, worker.statuses());
-    eventually_async(&format!("{sql} returns {expect:?}"), PATIENCE, observe, |(rows, _)| rows == expect)
-        .await;
+    eventually_async(&format!("{sql} returns {expect:?}"), observe, |(rows, _)| rows == expect).await;
 }
 
 pub fn start() -> Option<Server> {
@@ -74,10 +72,10 @@ async fn each_change_of_a_database_arrives_in_another() {
         .await
         .unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
+    let node = Cluster::standalone(QUICK_HEARTBEATS).started();
     let offsets = folder.path().join("offsets").display().to_string();
     let more = [("offset.storage.file.filename", offsets.as_str())];
-    let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
+    let worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &more, &[]);
     let capture = published(4, capture_of(&server));
     let url = format!("jdbc:postgresql://127.0.0.1:{}/inventory", server.port);
     let login = json!({"connection.url": url, "connection.user": "tester", "connection.password": PASSWORD});
@@ -120,8 +118,8 @@ async fn both_sides_are_equal_whatever_is_killed() {
         shop.batch_execute(&sql).await.unwrap();
     }
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
-    let begin = || Worker::start(folder.path(), "connect-distributed", &node.address, SHARED, &[]);
+    let node = Cluster::standalone(&[]).started();
+    let begin = || Worker::start(folder.path(), "connect-distributed", node.servers(), SHARED, &[]);
     let mut workers: Vec<Worker> = (0..3).map(|_| begin()).collect();
     for table in 0..pairs {
         let url = |database: &str| format!("jdbc:postgresql://127.0.0.1:{}/{database}", server.port);

@@ -3,8 +3,9 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use testkit::{free_port, ottla_path};
+
 use super::QUICK_HEARTBEATS;
-use crate::node::free_port;
 
 const PAGE: &str = include_str!("../../../../../docs/connect.md");
 
@@ -43,7 +44,7 @@ fn the_configurations_of_the_connector_pages_are_valid() {
         let text = std::fs::read_to_string(page.unwrap().path()).unwrap();
         for block in text.split_once("```yaml").unwrap().1.split("```yaml") {
             std::fs::write(folder.path().join("c.yaml"), block.split_once("```").unwrap().0).unwrap();
-            let run = Command::new(env!("CARGO_BIN_EXE_ottla"))
+            let run = Command::new(ottla_path())
                 .args(["connect", "validate", "c.yaml"])
                 .current_dir(&folder)
                 .output()
@@ -55,8 +56,8 @@ fn the_configurations_of_the_connector_pages_are_valid() {
 
 #[test]
 fn the_examples_do_what_the_page_says() {
-    for tool in ["bash", "curl"] {
-        let Some(()) = crate::require_program(tool) else { return };
+    for tool in ["bash", "curl", "timeout"] {
+        let Some(()) = testkit::require_program(tool) else { return };
     }
     let folder = tempfile::tempdir().unwrap();
     let (kafka, controller, rest) = (free_port(), free_port(), free_port());
@@ -68,7 +69,7 @@ fn the_examples_do_what_the_page_says() {
          --override listeners=PLAINTEXT://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{controller} --override {quick} \
          --override ottla.http.address=127.0.0.1:0 --worker listeners=http://127.0.0.1:{rest} \"$@\";; esac\n\
          exec '{}' \"$@\"\n",
-        env!("CARGO_BIN_EXE_ottla")
+        ottla_path()
     );
     let bin = folder.path().join("bin");
     std::fs::create_dir(&bin).unwrap();
@@ -80,7 +81,7 @@ fn the_examples_do_what_the_page_says() {
         commands.replace(":8083", &format!(":{rest}"))
     );
     let run = Command::new("timeout")
-        .args(["90", "bash", "-c", &script])
+        .args([&testkit::timeout().as_secs().to_string(), "bash", "-c", &script])
         .current_dir(folder.path())
         .output()
         .unwrap();

@@ -4,12 +4,12 @@
 use client::admin::NewTopic;
 use client::{Admin, ClientOptions, Producer, Record};
 use serde_json::{Value, json};
+use testkit::Cluster;
 
 use super::databases::put;
 use super::lines::wait_for_lines;
 use super::{QUICK_HEARTBEATS, Worker};
 use crate::first_light::read_topic;
-use crate::node::{Node, free_port};
 
 async fn write(address: &str, values: &[&'static str]) {
     let producer = Producer::builder(address).build().await.unwrap();
@@ -22,15 +22,15 @@ async fn write(address: &str, values: &[&'static str]) {
 async fn a_bad_record_is_named_or_kept() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
-    write(&node.address, &["{\"a\":1}", "this is no JSON", "{\"a\":2}"]).await;
+    let node = Cluster::standalone(QUICK_HEARTBEATS).started();
+    write(node.servers(), &["{\"a\":1}", "this is no JSON", "{\"a\":2}"]).await;
     let offsets = path("offsets");
     let more = [
         ("offset.storage.file.filename", offsets.as_str()),
         ("value.converter.schemas.enable", "false"),
         ("key.converter.schemas.enable", "false"),
     ];
-    let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
+    let worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &more, &[]);
     let put = |name: &str, more: Value| {
         let mut config = json!({"connector.class": "FileStreamSink", "topics": "mixed", "file": path(name)});
         config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -55,7 +55,7 @@ async fn a_bad_record_is_named_or_kept() {
         }),
     );
     assert_eq!(wait_for_lines(&folder.path().join("lenient"), 2), ["{a=1}", "{a=2}"]);
-    assert_eq!(read_topic(&node.address, "dead", 1).await, ["this is no JSON"]);
+    assert_eq!(read_topic(node.servers(), "dead", 1).await, ["this is no JSON"]);
     // The other task has restarted meanwhile and fails at the same record: nothing is skipped silently.
     worker.ask_until("GET", "/connectors/strict/status", "", failed);
     let metrics = worker.ask("GET", "/metrics", "").1;
@@ -67,12 +67,12 @@ async fn a_bad_record_is_named_or_kept() {
 fn a_task_that_lacks_room_ends_alone_and_says_why() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+    let node = Cluster::standalone(&[]).started();
     let lines: String = (0..500).map(|number| format!("{number:0200}\n")).collect();
     std::fs::write(path("in"), lines).unwrap();
     let offsets = path("offsets");
     let more = [("offset.storage.file.filename", offsets.as_str()), ("consumer.max.poll.records", "10")];
-    let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
+    let worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &more, &[]);
     let check = |name: &str, config: Value, expect: &str| {
         put(&worker, name, &config);
         let status = format!("/connectors/{name}/status");
@@ -109,8 +109,8 @@ fn a_task_that_lacks_room_ends_alone_and_says_why() {
 #[tokio::test]
 async fn a_source_shows_that_its_topic_or_partition_is_missing() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), &["auto.create.topics.enable=false"]);
-    let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
+    let node = Cluster::standalone(&["auto.create.topics.enable=false"]).started();
+    let admin = Admin::connect(ClientOptions::new(node.servers())).await.unwrap();
     let create = async |name, partitions| {
         admin
             .create_topics(&[NewTopic::new(name).partitions(partitions)], false)
@@ -120,14 +120,14 @@ async fn a_source_shows_that_its_topic_or_partition_is_missing() {
             .unwrap()
     };
     create("wide", 2).await;
-    let producer = Producer::builder(&node.address).build().await.unwrap();
+    let producer = Producer::builder(node.servers()).build().await.unwrap();
     producer.send(Record::new("wide").partition(1).value("x")).await.unwrap().await.unwrap();
     let offsets = folder.path().join("offsets").display().to_string();
     let more = [("offset.storage.file.filename", offsets.as_str())];
-    let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
+    let worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &more, &[]);
     let config = json!({
         "connector.class": "MirrorSourceConnector", "source.cluster.alias": "a", "topics": "wide", "replication.factor": "-1",
-        "source.cluster.bootstrap.servers": node.address, "target.cluster.bootstrap.servers": node.address,
+        "source.cluster.bootstrap.servers": node.servers(), "target.cluster.bootstrap.servers": node.servers(),
         "transforms": "r", "transforms.r.type": "org.apache.kafka.connect.transforms.RegexRouter",
         "transforms.r.regex": ".+", "transforms.r.replacement": "narrow", "errors.tolerance": "all",
         "task.restart.delay.ms": "600000", "task.restart.delay.max.ms": "600000",

@@ -2,14 +2,13 @@
 //! topic once, despite kills.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{AutoOffsetReset, Consumer, IsolationLevel};
 use serde_json::json;
-use testkit::eventually;
+use testkit::{Cluster, Deadline, eventually};
 
-use super::{PATIENCE, SHARED, Worker};
-use crate::node::{Node, free_port};
+use super::{SHARED, Worker};
 
 const KILLS: usize = 4;
 const LINES: usize = 2000;
@@ -21,19 +20,18 @@ fn owner(workers: &[Worker]) -> usize {
         workers.iter().position(|worker| status["tasks"][0]["worker_id"] == worker.address)
     };
     let status = || workers[0].wait_for_tasks("in", 1);
-    position(&eventually("a live worker runs the task", PATIENCE, status, |it| position(it).is_some()))
-        .unwrap()
+    position(&eventually("a live worker runs the task", status, |it| position(it).is_some())).unwrap()
 }
 
 #[tokio::test]
 async fn each_line_arrives_once_whatever_is_killed() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), &["group.min.session.timeout.ms=3000"]);
+    let node = Cluster::standalone(&["group.min.session.timeout.ms=3000"]).started();
     let mut more = SHARED.to_vec();
     more.push(("exactly.once.source.support", "enabled"));
     // If a worker dies before the other has connected to it, only the session timeout detects the failure.
     more.extend([("session.timeout.ms", "3000"), ("heartbeat.interval.ms", "200")]);
-    let start = || Worker::start(folder.path(), "connect-distributed", &node.address, &more, &[]);
+    let start = || Worker::start(folder.path(), "connect-distributed", node.servers(), &more, &[]);
     let mut workers = vec![start(), start()];
     let path = folder.path().join("in.txt");
     let mut file = std::fs::File::create(&path).unwrap();
@@ -43,10 +41,10 @@ async fn each_line_arrives_once_whatever_is_killed() {
     });
     let put = |worker: &Worker| worker.ask("PUT", "/connectors/in/config", &config.to_string());
     let is_final = |(status, _): &(u16, String)| matches!(status, 200 | 201 | 400);
-    let (status, body) = eventually("the connector is created", PATIENCE, || put(&workers[0]), is_final);
+    let (status, body) = eventually("the connector is created", || put(&workers[0]), is_final);
     assert_ne!(status, 400, "{body}");
 
-    let mut consumer = Consumer::builder(&node.address)
+    let mut consumer = Consumer::builder(node.servers())
         .auto_offset_reset(AutoOffsetReset::Earliest)
         .isolation_level(IsolationLevel::ReadCommitted)
         .build()
@@ -65,10 +63,10 @@ async fn each_line_arrives_once_whatever_is_killed() {
             workers.push(start());
         }
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Deadline::start();
     while found.len() < LINES * (KILLS + 1) {
         let status = || workers[0].ask("GET", "/connectors/in/status", "").1;
-        assert!(Instant::now() < deadline, "{} lines: {}", found.len(), status());
+        assert!(!deadline.has_passed(), "{} lines: {}", found.len(), status());
         if !assigned {
             let partitions = consumer.partitions_of("lines").await.unwrap();
             consumer.assign(partitions).unwrap();
@@ -90,16 +88,16 @@ async fn each_line_arrives_once_whatever_is_killed() {
 #[test]
 fn a_source_that_writes_to_another_cluster_keeps_its_offsets() {
     let folder = tempfile::tempdir().unwrap();
-    let [home, other] =
-        ["home", "other"].map(|name| Node::start(&folder.path().join(name), free_port(), &[]));
+    let home = Cluster::standalone(&[]).started();
+    let other = Cluster::standalone(&[]).started();
     let more = [SHARED, &[("exactly.once.source.support", "enabled")]].concat();
-    let worker = Worker::start(folder.path(), "connect-distributed", &home.address, &more, &[]);
+    let worker = Worker::start(folder.path(), "connect-distributed", home.servers(), &more, &[]);
     let path = folder.path().join("in.txt");
     std::fs::write(&path, "one\n").unwrap();
     for (name, servers, support, page, expected) in [
-        ("a", &other.address, "requested", "offsets", r#""position":4"#),
-        ("b", &other.address, "required", "status", "cannot be met"),
-        ("c", &format!("{0},{0}", home.address), "required", "offsets", r#""position":4"#),
+        ("a", other.servers(), "requested", "offsets", r#""position":4"#),
+        ("b", other.servers(), "required", "status", "cannot be met"),
+        ("c", &format!("{0},{0}", home.servers()), "required", "offsets", r#""position":4"#),
     ] {
         let config = json!({
             "connector.class": "FileStreamSource", "file": path, "topic": "lines", "exactly.once.support": support,
@@ -107,6 +105,6 @@ fn a_source_that_writes_to_another_cluster_keeps_its_offsets() {
         });
         super::databases::put(&worker, name, &config);
         let read = || worker.ask("GET", &format!("/connectors/{name}/{page}"), "").1;
-        eventually(expected, PATIENCE, read, |body| body.contains(expected));
+        eventually(expected, read, |body| body.contains(expected));
     }
 }

@@ -1,19 +1,19 @@
 //! What a worker commits, skips and reports on its error paths.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::admin::NewTopic;
 use client::{Admin, AutoOffsetReset, ClientOptions, Consumer, IsolationLevel, Producer, Record};
 use serde_json::{Value, json};
+use testkit::{Cluster, Deadline};
 
 use super::databases::servers::{PASSWORD, Server};
 use super::databases::{self, capture_of, put, wait_for};
-use super::{PATIENCE, QUICK_HEARTBEATS, SHARED, Worker};
-use crate::node::{Node, free_port};
+use super::{QUICK_HEARTBEATS, SHARED, Worker};
 
 struct Setup {
     worker: Worker,
-    node: Node,
+    node: Cluster,
     sql: tokio_postgres::Client,
     postgres: Server,
     _folder: tempfile::TempDir,
@@ -27,9 +27,9 @@ fn merged(mut config: Value, more: &Value) -> Value {
 impl Setup {
     async fn start(settings: &[(&str, &str)], script: &str) -> Option<Self> {
         let (postgres, folder) = (databases::start()?, tempfile::tempdir().unwrap());
-        let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
+        let node = Cluster::standalone(QUICK_HEARTBEATS).started();
         let settings = [SHARED, &[("value.converter.schemas.enable", "false")], settings].concat();
-        let worker = Worker::start(folder.path(), "connect-distributed", &node.address, &settings, &[]);
+        let worker = Worker::start(folder.path(), "connect-distributed", node.servers(), &settings, &[]);
         let sql = databases::open(postgres.port, "postgres").await;
         sql.batch_execute(script).await.unwrap();
         Some(Self { worker, node, sql, postgres, _folder: folder })
@@ -48,16 +48,13 @@ impl Setup {
 
     /// Reads at least `count` committed values.
     async fn read(&self, topic: &str, count: usize) -> Vec<String> {
-        let options = Consumer::builder(&self.node.address).auto_offset_reset(AutoOffsetReset::Earliest);
+        let options = Consumer::builder(self.node.servers()).auto_offset_reset(AutoOffsetReset::Earliest);
         let mut consumer = options.isolation_level(IsolationLevel::ReadCommitted).build().await.unwrap();
         consumer.assign(consumer.partitions_of(topic).await.unwrap()).unwrap();
-        let (mut values, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+        let mut values = Vec::new();
+        let deadline = Deadline::start();
         while values.len() < count {
-            assert!(
-                Instant::now() < deadline,
-                "{}",
-                self.worker.ask("GET", "/connectors?expand=status", "").1
-            );
+            assert!(!deadline.has_passed(), "{}", self.worker.ask("GET", "/connectors?expand=status", "").1);
             let records = consumer.poll(Duration::from_millis(100)).await.unwrap();
             values.extend(
                 records
@@ -78,7 +75,7 @@ async fn retries_and_restarts_do_not_insert_again() {
             RETURN NEW; END $$;
         CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()";
     let Some(setup) = Setup::start(&[("offset.flush.interval.ms", "600000")], script).await else { return };
-    let producer = Producer::builder(&setup.node.address).build().await.unwrap();
+    let producer = Producer::builder(setup.node.servers()).build().await.unwrap();
     for id in 1..=7 {
         producer.send(Record::new("t").value(json!({ "id": id }).to_string())).await.unwrap();
     }
@@ -96,7 +93,7 @@ async fn dead_letters_identify_their_rows() {
     let script = "CREATE TABLE t (id serial, v text, a int[]);
         INSERT INTO t (v, a) VALUES (repeat('x', 1200000), NULL), (repeat('x', 5000), NULL), ('', '{{1},{2}}'), ('', NULL)";
     let Some(setup) = Setup::start(&[], script).await else { return };
-    let admin = Admin::connect(ClientOptions::new(&setup.node.address)).await.unwrap();
+    let admin = Admin::connect(ClientOptions::new(setup.node.servers())).await.unwrap();
     admin.create_topics(&[NewTopic::new("t").config("max.message.bytes", "2000")], false).await.unwrap();
     setup.jdbc("JdbcSource", &json!({
             "mode": "incrementing", "topic.prefix": "", "errors.tolerance": "all",
@@ -190,6 +187,7 @@ async fn validation_reports_unused_keys_and_hides_secrets() {
 
 #[tokio::test]
 async fn a_signal_in_a_topic_starts_one_snapshot() {
+    let Some(()) = testkit::require_program("mariadb") else { return };
     let script = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)";
     let Some(setup) = Setup::start(&[("offset.flush.interval.ms", "200")], script).await else { return };
     let Some(mariadb) = testkit::require(testkit::servers::start_mariadb()) else { return };
@@ -204,11 +202,11 @@ async fn a_signal_in_a_topic_starts_one_snapshot() {
         .args(["-e", &format!("CREATE DATABASE public; USE public; {script}")])
         .status();
     assert!(created.unwrap().success());
-    let producer = Producer::builder(&setup.node.address).build().await.unwrap();
+    let producer = Producer::builder(setup.node.servers()).build().await.unwrap();
     for (class, port) in [("Postgres", setup.postgres.port), ("MariaDb", mariadb.port)] {
         let config = json!({
             "connector.class": class, "database.port": port.to_string(), "topic.prefix": class, "snapshot.mode": "no_data",
-            "signal.enabled.channels": "kafka", "signal.kafka.bootstrap.servers": setup.node.address,
+            "signal.enabled.channels": "kafka", "signal.kafka.bootstrap.servers": setup.node.servers(),
         });
         put(&setup.worker, class, &setup.capture(&config));
         let signal = async |key: &'static str, id: i32| {
@@ -221,9 +219,7 @@ async fn a_signal_in_a_topic_starts_one_snapshot() {
         signal(class, 2).await;
         producer.flush().await;
         let offsets = || setup.worker.ask("GET", &format!("/connectors/{class}/offsets"), "").1;
-        testkit::eventually("the signal's offset is stored", PATIENCE, offsets, |it| {
-            it.contains(r#"{"0":2}"#)
-        });
+        testkit::eventually("the signal's offset is stored", offsets, |it| it.contains(r#"{"0":2}"#));
         assert_eq!(setup.worker.ask("POST", &format!("/connectors/{class}/tasks/0/restart"), "").0, 204);
         signal(class, 3).await;
         let rows = setup.read(&format!("{class}.public.t"), 2).await;

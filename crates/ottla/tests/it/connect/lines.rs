@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 
 use client::{Admin, ClientOptions, Producer, Record};
 use serde_json::json;
-use testkit::{eventually, eventually_async};
+use testkit::{Cluster, eventually, eventually_async};
 
 use super::databases::put;
-use super::{PATIENCE, QUICK_HEARTBEATS, SHARED, Worker};
-use crate::node::{Node, free_port};
+use super::{QUICK_HEARTBEATS, SHARED, Worker};
 
 pub fn wait_for_lines(file: &Path, count: usize) -> Vec<String> {
     let mut lines = Vec::new();
@@ -18,7 +17,7 @@ pub fn wait_for_lines(file: &Path, count: usize) -> Vec<String> {
         lines = std::fs::read_to_string(file).unwrap_or_default().lines().map(str::to_owned).collect();
         lines.iter().collect::<BTreeSet<&String>>().len()
     };
-    eventually(&format!("the file has {count} distinct lines"), PATIENCE, count_distinct, |it| *it >= count);
+    eventually(&format!("the file has {count} distinct lines"), count_distinct, |it| *it >= count);
     lines
 }
 
@@ -28,7 +27,7 @@ fn a_worker_that_stands_alone_goes_on_where_it_was() {
     let path = |name: &str| folder.path().join(name).display().to_string();
     // A restarted sink must not wait for the session of its previous process to expire.
     let long = ["group.consumer.session.timeout.ms=600000", "group.consumer.max.session.timeout.ms=600000"];
-    let node = Node::start(&folder.path().join("data"), free_port(), &[&long, QUICK_HEARTBEATS].concat());
+    let node = Cluster::standalone(&[&long, QUICK_HEARTBEATS].concat()).started();
     std::fs::write(path("in.txt"), "one\ntwo\n").unwrap();
     // Each supported config format: the REST API's JSON, properties and YAML.
     std::fs::write(
@@ -52,7 +51,7 @@ fn a_worker_that_stands_alone_goes_on_where_it_was() {
     let files = [path("source.json"), path("sink.properties"), path("copy.yaml")];
     let files: Vec<&str> = files.iter().map(String::as_str).collect();
 
-    let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &files);
+    let worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &more, &files);
     assert_eq!(wait_for_lines(&folder.path().join("out.txt"), 2), ["one", "two"]);
     assert_eq!(wait_for_lines(&folder.path().join("copy.txt"), 2), ["Struct{line=one}", "Struct{line=two}"]);
     worker.ask_until("GET", "/connectors/in/offsets", "", |body| body.contains("\"position\":8"));
@@ -61,19 +60,19 @@ fn a_worker_that_stands_alone_goes_on_where_it_was() {
     worker.kill();
 
     std::fs::write(path("in.txt"), "one\ntwo\nthree\n").unwrap();
-    let _worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &files);
+    let _worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &more, &files);
     assert_eq!(wait_for_lines(&folder.path().join("out.txt"), 3), ["one", "two", "three"]);
 }
 
 #[tokio::test]
 async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
-    let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
+    let node = Cluster::standalone(QUICK_HEARTBEATS).started();
+    let admin = Admin::connect(ClientOptions::new(node.servers())).await.unwrap();
     // These settings must apply only to the worker: a consumer with `group.protocol=consumer` would reject
     // them.
     let more = [SHARED, &[("session.timeout.ms", "20000"), ("heartbeat.interval.ms", "200")]].concat();
-    let worker = Worker::start(folder.path(), "connect-distributed", &node.address, &more, &[]);
+    let worker = Worker::start(folder.path(), "connect-distributed", node.servers(), &more, &[]);
     let sinks = [("classic", "heartbeat.interval.ms", "50"), ("consumer", "group.protocol", "consumer")];
     for (name, key, value) in sinks {
         let config = json!({
@@ -84,13 +83,13 @@ async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
         let group = format!("connect-{name}");
         let describe =
             async || admin.describe_consumer_groups(&[&group]).await.remove(group.as_str()).unwrap();
-        eventually_async("the sink joins its group", PATIENCE, describe, |described| {
+        eventually_async("the sink joins its group", describe, |described| {
             described.as_ref().is_ok_and(|group| !group.members.is_empty())
         })
         .await
         .unwrap();
     }
-    let producer = Producer::builder(&node.address).build().await.unwrap();
+    let producer = Producer::builder(node.servers()).build().await.unwrap();
     producer.send(Record::new("late").value("one")).await.unwrap().await.unwrap();
     for (name, ..) in sinks {
         assert_eq!(wait_for_lines(&folder.path().join(name), 1), ["one"]);
@@ -101,8 +100,8 @@ async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
 fn no_task_is_without_an_owner_for_long() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
-    let start = || Worker::start(folder.path(), "connect-distributed", &node.address, SHARED, &[]);
+    let node = Cluster::standalone(&[]).started();
+    let start = || Worker::start(folder.path(), "connect-distributed", node.servers(), SHARED, &[]);
     let mut workers: Vec<Worker> = (0..3).map(|_| start()).collect();
     for number in 0..6 {
         let file = path(&format!("in-{number}.txt"));
@@ -112,9 +111,7 @@ fn no_task_is_without_an_owner_for_long() {
         // Any worker accepts the request and forwards it to the leader.
         let asked = &workers[number % 3];
         let create = || asked.ask("PUT", &format!("/connectors/c{number}/config"), &config.to_string());
-        eventually(&format!("connector c{number} is created"), PATIENCE, create, |(status, _)| {
-            *status == 201
-        });
+        eventually(&format!("connector c{number} is created"), create, |(status, _)| *status == 201);
     }
     for round in 0..3 {
         for number in 0..6 {

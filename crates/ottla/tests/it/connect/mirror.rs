@@ -8,25 +8,24 @@ use client::{
     Admin, AutoOffsetReset, ClientOptions, Consumer, OffsetAndMetadata, Producer, Record, TopicPartition,
 };
 use serde_json::json;
-use testkit::eventually_async;
+use testkit::{Cluster, Deadline, eventually_async, ottla_path};
 
-use super::{PATIENCE, Worker};
+use super::Worker;
 use crate::first_light::read_topic;
-use crate::node::{Node, free_port};
 
 #[tokio::test]
 async fn topics_and_groups_go_on_in_another_cluster() {
     let folder = tempfile::tempdir().unwrap();
-    let there = Node::start(&folder.path().join("a"), free_port(), &[]);
-    let here = Node::start(&folder.path().join("b"), free_port(), &[]);
-    let admin = Admin::connect(ClientOptions::new(&there.address)).await.unwrap();
+    let there = Cluster::standalone(&[]).started();
+    let here = Cluster::standalone(&[]).started();
+    let admin = Admin::connect(ClientOptions::new(there.servers())).await.unwrap();
     let topic = NewTopic::new("orders").partitions(3).config("retention.ms", "123456789");
     admin.create_topics(&[topic], false).await.unwrap().remove(0).unwrap();
-    let producer = Producer::builder(&there.address).build().await.unwrap();
+    let producer = Producer::builder(there.servers()).build().await.unwrap();
     for number in 0..30 {
         // The first unconsumed record of partition 0 is aborted, and has a later timestamp than all others.
         if number == 12 {
-            let mut aborter = Producer::builder(&there.address).transactional("aborter").await.unwrap();
+            let mut aborter = Producer::builder(there.servers()).transactional("aborter").await.unwrap();
             let mut transaction = aborter.begin().await.unwrap();
             transaction
                 .send(Record::new("orders").partition(0).value("x").timestamp(9000))
@@ -45,7 +44,7 @@ async fn topics_and_groups_go_on_in_another_cluster() {
     // A group has read four records of the first partition.
     let partition = TopicPartition::new("orders", 0);
     let reader =
-        Consumer::builder(&there.address).group_id("billing").auto_commit(false).build().await.unwrap();
+        Consumer::builder(there.servers()).group_id("billing").auto_commit(false).build().await.unwrap();
     reader.commit_offsets(HashMap::from([(partition, OffsetAndMetadata::new(4.into()))])).await.unwrap();
 
     // On partition 1, the group is already further ahead in the target cluster.
@@ -60,22 +59,22 @@ async fn topics_and_groups_go_on_in_another_cluster() {
         ("key.converter", bytes),
         ("value.converter", bytes),
     ];
-    let worker = Worker::start(folder.path(), "connect-standalone", &here.address, &more, &[]);
+    let worker = Worker::start(folder.path(), "connect-standalone", here.servers(), &more, &[]);
     let config = |class: &str| {
         json!({
             "connector.class": format!("org.apache.kafka.connect.mirror.{class}"), "tasks.max": "2",
             "source.cluster.alias": "a", "target.cluster.alias": "b", "topics": "orders", "replication.factor": "-1",
             "refresh.topics.interval.seconds": "-1", "source.consumer.isolation.level": "read_committed",
-            "source.cluster.bootstrap.servers": there.address, "target.cluster.bootstrap.servers": here.address,
+            "source.cluster.bootstrap.servers": there.servers(), "target.cluster.bootstrap.servers": here.servers(),
             "sync.group.offsets.enabled": "true", "sync.group.offsets.interval.seconds": "1"
         })
     };
     for class in ["MirrorSourceConnector", "MirrorCheckpointConnector"] {
         if class == "MirrorCheckpointConnector" {
-            read_topic(&here.address, "a.orders", 30).await;
+            read_topic(here.servers(), "a.orders", 30).await;
             // Until the offsets are mapped, checkpoints name the start of the copy.
-            read_topic(&here.address, "mm2-offset-syncs.a.internal", 3).await;
-            let local = Consumer::builder(&here.address)
+            read_topic(here.servers(), "mm2-offset-syncs.a.internal", 3).await;
+            let local = Consumer::builder(here.servers())
                 .group_id("billing")
                 .auto_commit(false)
                 .build()
@@ -93,11 +92,10 @@ async fn topics_and_groups_go_on_in_another_cluster() {
             worker.ask("PUT", &format!("/connectors/{class}/config"), &config(class).to_string());
         assert_eq!(status, 201, "{body}");
     }
-    let admin = Admin::connect(ClientOptions::new(&here.address)).await.unwrap();
+    let admin = Admin::connect(ClientOptions::new(here.servers())).await.unwrap();
     let observe = async || (admin.list_topics(false).await.unwrap(), worker.statuses());
-    eventually_async("a.orders exists", PATIENCE, observe, |(topics, _)| topics.contains(&"a.orders".into()))
-        .await;
-    let mut copied = read_topic(&here.address, "a.orders", 30).await;
+    eventually_async("a.orders exists", observe, |(topics, _)| topics.contains(&"a.orders".into())).await;
+    let mut copied = read_topic(here.servers(), "a.orders", 30).await;
     copied.sort();
     let mut expect: Vec<_> = (0..30).map(|number| format!("order {number}")).collect();
     expect.sort();
@@ -109,7 +107,7 @@ async fn topics_and_groups_go_on_in_another_cluster() {
     assert_eq!(retention.value.as_deref(), Some("123456789"));
 
     let copy = TopicPartition::new("a.orders", 0);
-    let reader = Consumer::builder(&here.address)
+    let reader = Consumer::builder(here.servers())
         .group_id("billing")
         .auto_commit(false)
         .auto_offset_reset(AutoOffsetReset::Earliest)
@@ -117,7 +115,7 @@ async fn topics_and_groups_go_on_in_another_cluster() {
         .await
         .unwrap();
     let committed = async || reader.committed(std::slice::from_ref(&copy)).await.unwrap();
-    eventually_async("the group's offset is translated", PATIENCE, committed, |committed| {
+    eventually_async("the group's offset is translated", committed, |committed| {
         committed[&copy].as_ref().is_some_and(|committed| committed.offset.0 == 4)
     })
     .await;
@@ -125,7 +123,7 @@ async fn topics_and_groups_go_on_in_another_cluster() {
     assert_eq!(ahead.into_values().flatten().next().unwrap().offset.0, 9);
     // A checkpoint value: the version, the upstream and downstream offsets, and empty metadata.
     let checkpoint = |offset: u8| [&[0; 9][..], &[offset], &[0; 7], &[offset], &[0; 2]].concat();
-    let mut checkpoints = read_topic(&here.address, "a.checkpoints.internal", 2).await;
+    let mut checkpoints = read_topic(here.servers(), "a.checkpoints.internal", 2).await;
     checkpoints.sort();
     assert_eq!(
         checkpoints.into_iter().map(String::into_bytes).collect::<Vec<_>>(),
@@ -136,12 +134,12 @@ async fn topics_and_groups_go_on_in_another_cluster() {
 #[tokio::test]
 async fn disabled_mirror_connectors_have_no_tasks() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
-    let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
+    let node = Cluster::standalone(&[]).started();
+    let admin = Admin::connect(ClientOptions::new(node.servers())).await.unwrap();
     admin.create_topics(&[NewTopic::new("orders")], false).await.unwrap().remove(0).unwrap();
     let offsets = folder.path().join("offsets").display().to_string();
     let more = [("offset.storage.file.filename", offsets.as_str())];
-    let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
+    let worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &more, &[]);
     for (class, name, on, off) in [
         ("Source", "enabled", "true", "false"),
         ("Heartbeat", "enabled", "true", "false"),
@@ -151,7 +149,7 @@ async fn disabled_mirror_connectors_have_no_tasks() {
         for (value, tasks) in [(on, 1), (off, 0)] {
             let config = json!({
                 "connector.class": format!("Mirror{class}Connector"), "source.cluster.alias": "a", "topics": "orders",
-                "source.cluster.bootstrap.servers": node.address, "target.cluster.bootstrap.servers": node.address,
+                "source.cluster.bootstrap.servers": node.servers(), "target.cluster.bootstrap.servers": node.servers(),
                 "sync.group.offsets.enabled": "true", "emit.checkpoints.enabled": "false", name: value
             });
             let (status, body) =
@@ -166,26 +164,27 @@ async fn disabled_mirror_connectors_have_no_tasks() {
 #[tokio::test]
 async fn a_mirror_can_start_at_the_end() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
-    let producer = Producer::builder(&node.address).build().await.unwrap();
+    let node = Cluster::standalone(&[]).started();
+    let producer = Producer::builder(node.servers()).build().await.unwrap();
     producer.send(Record::new("orders").value("old")).await.unwrap().await.unwrap();
     let offsets = folder.path().join("offsets").display().to_string();
     let more = [("offset.storage.file.filename", offsets.as_str())];
-    let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
+    let worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &more, &[]);
     let config = json!({
         "connector.class": "MirrorSourceConnector", "source.cluster.alias": "a", "topics": "orders", "value.converter": "ByteArrayConverter",
-        "source.cluster.bootstrap.servers": node.address, "target.cluster.bootstrap.servers": node.address,
+        "source.cluster.bootstrap.servers": node.servers(), "target.cluster.bootstrap.servers": node.servers(),
         "source.consumer.auto.offset.reset": "latest"
     });
     assert_eq!(worker.ask("PUT", "/connectors/copy/config", &config.to_string()).0, 201);
-    let admin = Admin::connect(ClientOptions::new(&node.address)).await.unwrap();
+    let admin = Admin::connect(ClientOptions::new(node.servers())).await.unwrap();
     let copies = async {
         let topics = async || admin.list_topics(false).await.unwrap();
-        eventually_async("a.orders exists", PATIENCE, topics, |it| it.contains(&"a.orders".into())).await;
-        read_topic(&node.address, "a.orders", 1).await
+        eventually_async("a.orders exists", topics, |it| it.contains(&"a.orders".into())).await;
+        read_topic(node.servers(), "a.orders", 1).await
     };
     let write = async {
-        for _ in 0..PATIENCE.as_millis() / 50 {
+        let deadline = Deadline::start();
+        while !deadline.has_passed() {
             producer.send(Record::new("orders").value("new")).await.unwrap().await.unwrap();
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -204,7 +203,7 @@ fn an_unknown_replication_policy_is_rejected() {
         "source.cluster.alias": "a", "source.cluster.bootstrap.servers": "127.0.0.1:1", "target.cluster.bootstrap.servers": "127.0.0.1:2"
     });
     std::fs::write(&file, config.to_string()).unwrap();
-    let mut validate = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut validate = std::process::Command::new(ottla_path());
     let output = validate.args(["connect", "validate"]).arg(file.path()).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(!output.status.success() && printed.contains("com.example.KeepNames"), "{printed}");

@@ -3,23 +3,22 @@
 use client::admin::{NewTopic, TopicName};
 use client::{Admin, ClientOptions, Producer, Record, TopicPartition};
 use serde_json::{Value, json};
-use testkit::eventually_async;
+use testkit::{Cluster, eventually_async};
 
-use super::{PATIENCE, Worker};
+use super::Worker;
 use crate::first_light::read_topic;
-use crate::node::{Node, free_port};
 
 struct Rig {
     worker: Worker,
     admin: Admin,
-    node: Node,
+    node: Cluster,
     folder: tempfile::TempDir,
 }
 
 impl Rig {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let node = Node::start(&folder.path().join("data"), free_port(), &[]);
+        let node = Cluster::standalone(&[]).started();
         let offsets = folder.path().join("offsets").display().to_string();
         let settings = [
             ("offset.storage.file.filename", &*offsets),
@@ -27,13 +26,18 @@ impl Rig {
             ("value.converter", "ByteArrayConverter"),
             ("offset.flush.interval.ms", "100"),
         ];
-        let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &settings, &[]);
-        Self { worker, admin: Admin::connect(ClientOptions::new(&node.address)).await.unwrap(), node, folder }
+        let worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &settings, &[]);
+        Self {
+            worker,
+            admin: Admin::connect(ClientOptions::new(node.servers())).await.unwrap(),
+            node,
+            folder,
+        }
     }
 
     /// The fourth record is stamped half an hour ahead.
     async fn produce(&self, count: i64) {
-        let producer = Producer::builder(&self.node.address).build().await.unwrap();
+        let producer = Producer::builder(self.node.servers()).build().await.unwrap();
         let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
         for number in 0..count {
             let record = Record::new("t")
@@ -58,7 +62,7 @@ impl Rig {
     fn mirror(&self, kind: &str, alias: &str) {
         let config = json!({
             "connector.class": format!("Mirror{kind}Connector"), "source.cluster.alias": alias, "topics": "t|private",
-            "source.cluster.bootstrap.servers": self.node.address, "target.cluster.bootstrap.servers": self.node.address,
+            "source.cluster.bootstrap.servers": self.node.servers(), "target.cluster.bootstrap.servers": self.node.servers(),
             "sync.group.offsets.enabled": "true", "sync.group.offsets.interval.seconds": "1", "topics.blacklist": "priv.*",
         });
         self.put(&format!("{kind}-{alias}"), config);
@@ -99,7 +103,7 @@ async fn group_offsets_are_translated_whatever_the_timestamps() {
     }
     let committed =
         async || rig.admin.list_consumer_group_offsets(&["g"]).await.remove("g").unwrap().unwrap();
-    eventually_async("both copies are at 8", PATIENCE, committed, |all| {
+    eventually_async("both copies are at 8", committed, |all| {
         all.iter().filter(|(_, one)| one.offset.0 == 8).count() == 2
     })
     .await;
@@ -115,7 +119,7 @@ async fn a_mirror_stops_at_a_recreated_topic_and_at_deleted_records() {
     rig.recreate(10).await;
     rig.await_text("Source-a", "status", "the id of the source topic t has changed");
     rig.reset("Source-a");
-    assert_eq!(read_topic(&rig.node.address, "a.t", 15).await.concat(), "012340123456789");
+    assert_eq!(read_topic(rig.node.servers(), "a.t", 15).await.concat(), "012340123456789");
     rig.stop("Source-a");
     rig.produce(5).await;
     rig.admin.delete_records(&[(TopicPartition::new("t", 0), 11.into())].into()).await.unwrap();
@@ -138,7 +142,7 @@ async fn a_recreated_topic_overwrites_no_object_until_the_offsets_are_reset() {
 #[tokio::test]
 async fn a_sink_stops_at_deleted_records_but_not_at_a_deleted_marker() {
     let (rig, partition) = (Rig::start().await, TopicPartition::new("t", 0));
-    let mut producer = Producer::builder(&rig.node.address).transactional("p").await.unwrap();
+    let mut producer = Producer::builder(rig.node.servers()).transactional("p").await.unwrap();
     let mut transaction = producer.begin().await.unwrap();
     transaction.send(Record::new("t").value("x")).await.unwrap().await.unwrap();
     transaction.commit().await.unwrap();
@@ -169,13 +173,13 @@ async fn a_mirror_stops_when_its_copy_is_deleted() {
     rig.worker.ask("PUT", "/connectors/Source-a/resume", "");
     rig.await_text("Source-a", "status", "the copy a.t was recreated");
     rig.reset("Source-a");
-    assert_eq!(read_topic(&rig.node.address, "a.t", 5).await.concat(), "01234");
+    assert_eq!(read_topic(rig.node.servers(), "a.t", 5).await.concat(), "01234");
 }
 
 #[tokio::test]
 async fn a_sink_offset_of_an_earlier_release_passes_an_expired_marker() {
     let (rig, partition) = (Rig::start().await, TopicPartition::new("t", 0));
-    let mut producer = Producer::builder(&rig.node.address).transactional("p").await.unwrap();
+    let mut producer = Producer::builder(rig.node.servers()).transactional("p").await.unwrap();
     let mut transaction = producer.begin().await.unwrap();
     transaction.send(Record::new("t").value("x")).await.unwrap().await.unwrap();
     transaction.commit().await.unwrap();
@@ -205,7 +209,7 @@ async fn a_mirror_stays_stopped_at_a_truncated_copy() {
     let runs = json!([id("t").await, id("a.t").await, [[0, 2, 5]]]).to_string();
     let mut sync = Record::new("mm2-offset-syncs.a.internal").key("\0\u{1}t\0\0\0\0").value(vec![0_u8; 16]);
     sync.headers.push(client::RecordHeader { key: "ottla.runs".into(), value: Some(runs.into()) });
-    let producer = Producer::builder(&rig.node.address).build().await.unwrap();
+    let producer = Producer::builder(rig.node.servers()).build().await.unwrap();
     producer.send(sync).await.unwrap().await.unwrap();
     rig.produce(5).await;
     for _ in 0..2 {
@@ -214,13 +218,13 @@ async fn a_mirror_stays_stopped_at_a_truncated_copy() {
         rig.stop("Source-a");
     }
     rig.reset("Source-a");
-    assert_eq!(read_topic(&rig.node.address, "a.t", 20).await.concat(), "01234".repeat(4));
+    assert_eq!(read_topic(rig.node.servers(), "a.t", 20).await.concat(), "01234".repeat(4));
 }
 
 #[tokio::test]
 async fn a_sink_stops_at_a_log_that_was_truncated_and_has_grown_again() {
     let mut rig = Rig::start().await;
-    let data = rig.folder.path().join("data");
+    let data = rig.node.dir(1);
     let log = data.join("t-0/00000000000000000000.log");
     rig.produce(2).await;
     let kept = std::fs::read(&log).unwrap();
@@ -231,10 +235,9 @@ async fn a_sink_stops_at_a_log_that_was_truncated_and_has_grown_again() {
     );
     rig.await_text("out", "offsets", r#""kafka_offset":4"#);
     rig.stop("out");
-    let port = rig.node.address.rsplit(':').next().unwrap().parse().unwrap();
-    drop(rig.node);
+    rig.node.kill(1);
     std::fs::write(&log, kept).unwrap();
-    rig.node = Node::start(&data, port, &[]);
+    rig.node.start(&[1]);
     rig.produce(3).await;
     rig.worker.ask("PUT", "/connectors/out/resume", "");
     rig.await_text("out", "status", "Truncated partition t-0");

@@ -10,13 +10,12 @@ use axum::body::Bytes;
 use axum::http::{HeaderMap, Method, Uri};
 use client::{Producer, Record};
 use serde_json::{Value, json};
-use testkit::{eventually, eventually_async};
+use testkit::{Cluster, eventually, eventually_async, ottla_path};
 
 use super::databases::servers::{self, PASSWORD};
 use super::databases::{capture_of, open, put, start};
-use super::{PATIENCE, QUICK_HEARTBEATS, Worker};
+use super::{QUICK_HEARTBEATS, Worker};
 use crate::first_light::read_topic;
-use crate::node::{Node, free_port};
 
 /// Returns the configuration files, ordered by number.
 fn files() -> Vec<PathBuf> {
@@ -41,11 +40,7 @@ pub fn published(number: usize, servers: Value) -> Value {
 fn published_configurations_are_valid_as_they_are() {
     let files = files();
     assert!(files.len() >= 10);
-    let ran = Command::new(env!("CARGO_BIN_EXE_ottla"))
-        .args(["connect", "validate"])
-        .args(&files)
-        .output()
-        .unwrap();
+    let ran = Command::new(ottla_path()).args(["connect", "validate"]).args(&files).output().unwrap();
     let said = String::from_utf8_lossy(&ran.stdout);
     // Settings that only other implementations use are not errors.
     let wrong: Vec<_> = said
@@ -57,7 +52,7 @@ fn published_configurations_are_valid_as_they_are() {
 
 /// A node and a worker.
 struct Place {
-    node: Node,
+    node: Cluster,
     worker: Worker,
     folder: tempfile::TempDir,
 }
@@ -65,10 +60,10 @@ struct Place {
 impl Place {
     fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let node = Node::start(&folder.path().join("data"), free_port(), QUICK_HEARTBEATS);
+        let node = Cluster::standalone(QUICK_HEARTBEATS).started();
         let offsets = folder.path().join("offsets").display().to_string();
         let more = [("offset.storage.file.filename", offsets.as_str())];
-        let worker = Worker::start(folder.path(), "connect-standalone", &node.address, &more, &[]);
+        let worker = Worker::start(folder.path(), "connect-standalone", node.servers(), &more, &[]);
         Self { node, worker, folder }
     }
 
@@ -77,14 +72,14 @@ impl Place {
         put(&self.worker, connector, config);
         let path = format!("/connectors/{connector}/topics");
         let observe = || (self.worker.ask("GET", &path, "").1, self.worker.statuses());
-        eventually(&format!("{connector} writes to {topic}"), PATIENCE, observe, |(topics, _)| {
+        eventually(&format!("{connector} writes to {topic}"), observe, |(topics, _)| {
             topics.contains(&format!("\"{topic}\""))
         });
-        serde_json::from_str(&read_topic(&self.node.address, topic, 1).await[0]).unwrap()
+        serde_json::from_str(&read_topic(self.node.servers(), topic, 1).await[0]).unwrap()
     }
 
     async fn write(&self, topic: &str, values: impl Iterator<Item = String>) {
-        let producer = Producer::builder(&self.node.address).build().await.unwrap();
+        let producer = Producer::builder(self.node.servers()).build().await.unwrap();
         for value in values {
             drop(producer.send(Record::new(topic).value(value)).await.unwrap());
         }
@@ -192,7 +187,7 @@ async fn sinks_and_samples() {
         let paths = ["PUT ", "POST "].map(|method| request(method).map(|(what, ..)| what));
         (paths, std::fs::read_to_string(&file).unwrap_or_default(), place.worker.statuses())
     };
-    eventually_async("all three sinks have written", PATIENCE, observe, |(paths, text, _)| {
+    eventually_async("all three sinks have written", observe, |(paths, text, _)| {
         paths.iter().all(Option::is_some) && text == "one\ntwo\n"
     })
     .await;
@@ -208,11 +203,11 @@ async fn sinks_and_samples() {
 #[tokio::test]
 async fn topics_of_another_cluster() {
     let place = Place::start();
-    let there = Node::start(&place.folder.path().join("there"), free_port(), &[]);
-    let producer = Producer::builder(&there.address).build().await.unwrap();
+    let there = Cluster::standalone(&[]).started();
+    let producer = Producer::builder(there.servers()).build().await.unwrap();
     producer.send(Record::new("orders").value("{\"id\": 1}")).await.unwrap().await.unwrap();
     let clusters = json!({
-        "source.cluster.bootstrap.servers": there.address, "target.cluster.bootstrap.servers": place.node.address
+        "source.cluster.bootstrap.servers": there.servers(), "target.cluster.bootstrap.servers": place.node.servers()
     });
     // The worker's default converter applies, and it writes the mirrored bytes as Base64.
     let copied = place.first("mm2-a-to-b-source", &published(9, clusters), "A.orders").await;

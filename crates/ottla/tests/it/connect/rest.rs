@@ -1,12 +1,12 @@
 //! Compares the REST API with the responses that an Apache Kafka worker gave to the same requests
 //! (`connect/testdata/record-rest.py`).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Map, Value, json};
+use testkit::{Cluster, Deadline};
 
 use super::{SHARED, Worker};
-use crate::node::{Node, free_port};
 
 const RECORDED: &str = include_str!("../../../../connect/testdata/rest.out");
 
@@ -84,8 +84,8 @@ fn requests_get_the_answers_of_apache_kafka() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().display().to_string();
     std::fs::write(folder.path().join("in.txt"), "one\ntwo\n").unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
-    let worker = Worker::start(folder.path(), "connect-distributed", &node.address, SHARED, &[]);
+    let node = Cluster::standalone(&[]).started();
+    let worker = Worker::start(folder.path(), "connect-distributed", node.servers(), SHARED, &[]);
     worker.ask_until("GET", "/health", "", |body| body.contains("healthy"));
     let lines: Vec<&str> = RECORDED.lines().filter(|line| !line.starts_with('#')).collect();
     let (mut asked, mut wrong) = (0, Vec::new());
@@ -108,9 +108,9 @@ fn requests_get_the_answers_of_apache_kafka() {
         // The recording shows the settled state, so retry read-only requests. A restart with
         // `onlyFailed=true` is read-only too, because nothing has failed.
         let asks = method == "GET" || path.contains("onlyFailed=true");
-        let deadline = Instant::now() + Duration::from_secs(if asks && !differs { 20 } else { 0 });
+        let deadline = Deadline::start();
         let mut found = answer(worker.ask(method, path, body));
-        while found != expect && Instant::now() < deadline {
+        while found != expect && asks && !differs && !deadline.has_passed() {
             std::thread::sleep(Duration::from_millis(20));
             found = answer(worker.ask(method, path, body));
         }
@@ -126,8 +126,8 @@ fn requests_get_the_answers_of_apache_kafka() {
 #[test]
 fn what_follows_a_change_at_once_finds_it_done() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::start(&folder.path().join("data"), free_port(), &[]);
-    let worker = Worker::start(folder.path(), "connect-distributed", &node.address, SHARED, &[]);
+    let node = Cluster::standalone(&[]).started();
+    let worker = Worker::start(folder.path(), "connect-distributed", node.servers(), SHARED, &[]);
     let config =
         json!({"connector.class": "FileStreamSource", "topic": "t", "file": folder.path().join("in")});
     super::databases::put(&worker, "c", &config);

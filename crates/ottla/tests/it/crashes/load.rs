@@ -271,7 +271,7 @@ async fn read(address: &str, topic: &str) -> Vec<ConsumerRecord> {
     let end = consumer.end_offsets(std::slice::from_ref(&partition)).await.unwrap()[&partition];
     let mut found: Vec<ConsumerRecord> = Vec::new();
     while consumer.position(&partition).await.unwrap() < end {
-        let records = consumer.poll(Duration::from_secs(30)).await.unwrap();
+        let records = consumer.poll(testkit::timeout()).await.unwrap();
         assert!(!records.is_empty(), "{topic}: no end after {} records", found.len());
         found.extend(records);
     }

@@ -6,10 +6,9 @@ use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::ApiVersionsResponse;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::metadata_response::MetadataResponse;
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually, free_port, ottla};
 
-use super::rig::{CONTROLLER, Rig, TIMEOUT};
-use crate::node::free_port;
+use crate::rig::Rig;
 use crate::wire::Connection;
 
 const LONG_SESSIONS: &str = "broker.session.timeout.ms=600000";
@@ -40,10 +39,10 @@ fn a_controller_failover_moves_no_leader_behind_an_unreachable_first_listener() 
     let heartbeats =
         || (CONTROLLER..CONTROLLER + 3).filter(|id| *id != active).map(|id| rig.heartbeats(id)).sum::<u64>();
     let before = heartbeats();
-    eventually("the new controller gets heartbeats", TIMEOUT, heartbeats, |count| *count >= before + 20);
+    eventually("the new controller gets heartbeats", heartbeats, |count| *count >= before + 20);
     assert_eq!(rig.partitions("t")[0].leader_epoch, 0);
     rig.end(1, "-KILL");
-    eventually("a real exit is still detected", TIMEOUT, || rig.leader(), |leader| *leader == 2);
+    eventually("a real exit is still detected", || rig.leader(), |leader| *leader == 2);
 }
 
 #[test]
@@ -77,16 +76,16 @@ fn a_dead_brokers_leaderships_spread_over_all_others() {
     rig.tool("kafka-topics --create --topic t --partitions 60 --replication-factor 3");
     rig.end(6, "-KILL");
     let led = |id: i32| rig.partitions("t").iter().filter(|partition| partition.leader_id == id).count();
-    eventually("broker 6 is replaced", TIMEOUT, || (led(6), led(1)), |&(old, new)| old == 0 && new > 0);
+    eventually("broker 6 is replaced", || (led(6), led(1)), |&(old, new)| old == 0 && new > 0);
     assert_eq!([1, 2, 3, 4, 5].map(led), [12; 5]);
 }
 
 #[test]
 fn a_broker_without_a_quorum_is_not_ready() {
     let mut rig = Rig::new(1, 1, "broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=300").started();
-    eventually("the node is ready", TIMEOUT, || rig.readyz(1), |it| it.starts_with("HTTP/1.1 200"));
+    eventually("the node is ready", || rig.readyz(1), |it| it.starts_with("HTTP/1.1 200"));
     rig.end(CONTROLLER, "-KILL");
-    eventually("the node is not ready", TIMEOUT, || rig.readyz(1), |it| it.starts_with("HTTP/1.1 503"));
+    eventually("the node is not ready", || rig.readyz(1), |it| it.starts_with("HTTP/1.1 503"));
 }
 
 #[test]
@@ -96,7 +95,7 @@ fn tools_skip_a_bootstrap_server_that_does_not_respond() {
     let config = rig.dir(1).with_extension("client");
     std::fs::write(&config, "default.api.timeout.ms=8000").unwrap();
     let servers = format!("{},{}", silent.local_addr().unwrap(), rig.address(1));
-    let (is_ok, output) = super::rig::ottla(&format!(
+    let (is_ok, output) = ottla(&format!(
         "kafka-topics --list --bootstrap-server {servers} --command-config {}",
         config.display()
     ));
@@ -123,7 +122,7 @@ fn a_crashed_broker_stays_listed_for_transactional_librdkafka_producers() {
         let response: MetadataResponse = connection.ask(ApiKey::METADATA, 9, &request).unwrap();
         (response.brokers.len(), response.topics[0].partitions[0].leader_id)
     };
-    eventually("other clients drop it", TIMEOUT, || listed("apache-kafka-java"), |found| *found == (1, 1));
+    eventually("other clients drop it", || listed("apache-kafka-java"), |found| *found == (1, 1));
     assert_eq!([listed("librdkafka"), listed("confluent-kafka-python")], [(2, 1); 2]);
 }
 

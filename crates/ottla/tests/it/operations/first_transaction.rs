@@ -9,7 +9,7 @@ use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
 use testkit::eventually;
 
-use super::rig::{Rig, TIMEOUT};
+use crate::rig::Rig;
 
 #[test]
 fn the_groups_partition_is_added_before_the_offsets_topic_exists() {
@@ -27,7 +27,7 @@ fn the_groups_partition_is_added_before_the_offsets_topic_exists() {
         let _: FindCoordinatorResponse = rig.ask(1, ApiKey::FIND_COORDINATOR, 4, &find);
         rig.ask::<InitProducerIdResponse>(1, ApiKey::INIT_PRODUCER_ID, 4, &request)
     };
-    let producer = eventually("the producer has an id", TIMEOUT, init, |it| it.error_code.is_none());
+    let producer = eventually("the producer has an id", init, |it| it.error_code.is_none());
     let request = AddOffsetsToTxnRequest {
         transactional_id: "x".to_owned(),
         producer_id: producer.producer_id,

@@ -4,11 +4,11 @@ use std::fs;
 
 use testkit::eventually;
 
-use super::rig::{Rig, TIMEOUT};
+use crate::rig::Rig;
 
 #[track_caller]
 fn await_ready(rig: &Rig, id: i32) {
-    eventually(&format!("node {id} is ready"), TIMEOUT, || rig.readyz(id), |it| it.contains("200 OK"));
+    eventually(&format!("node {id} is ready"), || rig.readyz(id), |it| it.contains("200 OK"));
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn a_restarted_broker_is_ready_once_it_is_back_in_its_isrs() {
     rig.start(&[3]);
     await_ready(&rig, 3);
     rig.start(&[1, 2]);
-    eventually("broker 3 waits again", TIMEOUT, || rig.readyz(3), |it| it.contains("has not rejoined"));
+    eventually("broker 3 waits again", || rig.readyz(3), |it| it.contains("has not rejoined"));
     rig.tool(&format!("{THROTTLE} --delete-config follower.replication.throttled.rate"));
     rig.end(3, "-KILL");
     rig.start(&[3]);
@@ -57,7 +57,7 @@ fn a_backup_that_no_broker_attempts_becomes_stale() {
         let mut clusters = fs::read_dir(&folder).into_iter().flatten().flatten();
         clusters.any(|cluster| cluster.path().join("cluster.json").exists())
     };
-    eventually("a backup is stored", TIMEOUT, is_saved, |it| *it);
+    eventually("a backup is stored", is_saved, |it| *it);
     rig.await_status(true, "healthy");
 
     // The broker with the lowest id writes the backup.
@@ -103,7 +103,7 @@ fn waiting_and_lost_dead_letters_name_their_group() {
     rig.await_status(false, waiting);
 
     reject(&rig);
-    let offsets = rig.home.path().join("offsets.json");
+    let offsets = rig.path("offsets.json");
     fs::write(&offsets, r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":2}]}"#).unwrap();
     rig.tool(&format!("kafka-delete-records --offset-json-file {}", offsets.display()));
     let lost =

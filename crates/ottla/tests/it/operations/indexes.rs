@@ -5,7 +5,7 @@ use std::fs;
 use client::{Producer, Record};
 use testkit::eventually;
 
-use super::rig::{Rig, TIMEOUT};
+use crate::rig::Rig;
 
 const ONE_REPLICA: &str = "transaction.state.log.num.partitions=1 transaction.state.log.replication.factor=1 \
     transaction.state.log.min.isr=1 offsets.topic.replication.factor=1";
@@ -75,7 +75,7 @@ fn a_segment_is_not_uploaded_without_its_transaction_index() {
     ));
     rig.tool("kafka-configs --alter --topic t --add-config remote.storage.enable=true,local.retention.bytes=1,remote.copy.lag.ms=0");
     let has_first = || rig.dir(1).join("t-0/00000000000000000000.log").exists();
-    eventually("the first segment is only in the store", TIMEOUT, has_first, |is_local| !is_local);
+    eventually("the first segment is only in the store", has_first, |is_local| !is_local);
     assert_reads_committed(&rig);
 }
 
@@ -86,7 +86,7 @@ fn deleted_records_stay_deleted_after_a_kill() {
         Rig::new(1, 1, &format!("{TIERS} rsm.config.storage.root={}", store.path().display())).started();
     rig.create("t", "1");
     rig.write(10, 10);
-    let plan = rig.home.path().join("delete.json");
+    let plan = rig.path("delete.json");
     for (offset, is_tiered) in [(4, false), (6, true)] {
         rig.tool(&format!("kafka-configs --alter --topic t --add-config remote.storage.enable={is_tiered}"));
         fs::write(

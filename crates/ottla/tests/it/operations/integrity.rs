@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually, ottla};
 
-use super::rig::{CONTROLLER, Rig, TIMEOUT, ottla};
+use crate::rig::Rig;
 
 const ALL: [i32; 3] = [1, 2, 3];
 
@@ -102,7 +102,7 @@ fn records_lost_to_an_unclean_election_can_be_recovered_from_quarantine() {
     rig.write(3, 5);
     rig.end(1, "-KILL");
     rig.start(&[2]);
-    eventually("the partition is offline", TIMEOUT, || rig.leader(), |leader| *leader == -1);
+    eventually("the partition is offline", || rig.leader(), |leader| *leader == -1);
     rig.tool("kafka-leader-election --election-type unclean --topic t --partition 0");
     rig.start(&[1]);
     rig.await_log(1, "ERROR truncated below the high watermark");
@@ -175,14 +175,14 @@ fn corruption_without_an_intact_copy_is_reported_and_writes_go_on() {
 fn replicas_deleted_or_moved_during_downtime_are_removed_and_unknown_ones_stay() {
     let mut rig = Rig::replicated("log.segment.delete.delay.ms=0");
     ["deleted", "kept"].into_iter().for_each(|topic| rig.create(topic, "3"));
-    eventually("the logs exist", TIMEOUT, || rig.dir(3).join("kept-0"), |path| path.exists());
+    eventually("the logs exist", || rig.dir(3).join("kept-0"), |path| path.exists());
     rig.end(3, "-TERM");
     rig.tool("kafka-topics --delete --topic deleted");
     rig.tool(&format!("{} --execute", rig.reassignment(r#""replicas":[1,2]"#)));
     rig.start(&[3]);
     assert_eq!(rig.files(3, "", "-stray").len(), 0);
     let folders = || (rig.files(3, "", "-delete"), rig.files(3, "", "-0"));
-    eventually("both are removed", TIMEOUT, folders, |(deleted, live)| deleted.is_empty() && live.len() == 2);
+    eventually("both are removed", folders, |(deleted, live)| deleted.is_empty() && live.len() == 2);
 
     [1, 2, 3, CONTROLLER].into_iter().for_each(|id| rig.end(id, "-TERM"));
     fs::remove_dir_all(rig.dir(CONTROLLER)).unwrap();
@@ -257,7 +257,7 @@ fn segments_copied_into_a_younger_topic_are_consumed_once() {
     }
     rig.create("recovered", "1");
     let folder = rig.dir(1).join("recovered-0");
-    eventually("the log exists", TIMEOUT, || &folder, |path| path.exists());
+    eventually("the log exists", || &folder, |path| path.exists());
     rig.end(1, "-TERM");
     fs::remove_dir_all(&folder).unwrap();
     fs::create_dir(&folder).unwrap();
@@ -271,7 +271,7 @@ fn segments_copied_into_a_younger_topic_are_consumed_once() {
 #[test]
 fn the_mount_point_of_a_missing_disk_is_not_formatted() {
     let rig = Rig::new(1, 1, "");
-    let [disk, away, added] = ["disk", "away", "added"].map(|name| rig.home.path().join(name));
+    let [disk, away, added] = ["disk", "away", "added"].map(|name| rig.path(name));
     let dirs = format!("log.dirs={},{}", disk.display(), rig.dir(1).display());
     rig.set(1, &format!("{dirs} metadata.log.dir={}", rig.dir(1).display()));
     let mut rig = rig.started();
@@ -337,7 +337,7 @@ fn an_absent_replica_still_gets_tombstones() {
         for _ in 0..3 {
             produce(rig, "--key filler x");
             produce(rig, "--key filler x");
-            eventually("the log is compacted", TIMEOUT, || keys(rig), |it| it.matches("filler").count() <= 2);
+            eventually("the log is compacted", || keys(rig), |it| it.matches("filler").count() <= 2);
         }
     };
     fn keys(rig: &Rig) -> String {
@@ -355,5 +355,5 @@ fn an_absent_replica_still_gets_tombstones() {
         clean_twice(&rig);
         keys(&rig)
     };
-    eventually("the tombstone expires", TIMEOUT, clean, |it| !it.contains("deleted"));
+    eventually("the tombstone expires", clean, |it| !it.contains("deleted"));
 }

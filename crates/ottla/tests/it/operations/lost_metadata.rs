@@ -4,10 +4,9 @@ use std::fs;
 use std::process::Command;
 
 use client::{Producer, Record};
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually, free_port, ottla};
 
-use super::rig::{CONTROLLER, Rig, TIMEOUT, ottla};
-use crate::node::free_port;
+use crate::rig::Rig;
 
 const RUNBOOK: &str = include_str!("../../../../../docs/runbooks-quorum.md");
 const HALTED: &str = "the metadata quorum has lost committed records";
@@ -25,7 +24,7 @@ fn documented(rig: &Rig, id: i32, end: &str) -> String {
         .replace("CLUSTER_ID", "b3R0bGEtb3JhY2xlLTAwMQ");
     // A voter change is refused until the previous one is committed, and the new voter has caught up.
     let run = || ottla(&line["ottla ".len()..]);
-    eventually(&line, TIMEOUT, run, |(is_ok, said)| *is_ok || said.contains("already part of")).1
+    eventually(&line, run, |(is_ok, said)| *is_ok || said.contains("already part of")).1
 }
 
 fn assert_stays_halted(rig: &mut Rig, id: i32) {
@@ -71,7 +70,7 @@ fn check_wiped_majority(is_static: bool) {
     rig.spawn(1);
     // If the survivor wins an election, it is the others that have committed what the leader lacks.
     let halted = || ALL.into_iter().find(|id| rig.log(*id).contains(HALTED));
-    let halted = eventually("a node halts", TIMEOUT, halted, Option::is_some).unwrap();
+    let halted = eventually("a node halts", halted, Option::is_some).unwrap();
     assert_stays_halted(&mut rig, halted);
     ALL.into_iter().filter(|id| *id != halted).for_each(|id| rig.end(id, "-KILL"));
 
@@ -136,7 +135,7 @@ fn every_in_sync_replica_on_another_voter_stays_eligible() {
     let mut rig = combined(false);
     rig.create("u", "2:3");
     let isr = || rig.tool("kafka-topics --describe --topic u");
-    eventually("broker 1 knows the topic", TIMEOUT, isr, |it| it.contains("Isr: 2,3"));
+    eventually("broker 1 knows the topic", isr, |it| it.contains("Isr: 2,3"));
     ALL.into_iter().for_each(|id| rig.signal(id, "-STOP"));
     ALL.into_iter().for_each(|id| rig.end(id, "-KILL"));
     documented(&rig, 1, "recover-quorum --config server.properties --execute");
@@ -148,7 +147,7 @@ fn every_in_sync_replica_on_another_voter_stays_eligible() {
 #[test]
 fn a_controller_restored_from_an_old_copy_is_rebuilt_from_a_broker() {
     let mut rig = Rig::new(1, 1, "").started();
-    let (own, copy) = (rig.dir(CONTROLLER), rig.home.path().join("copy"));
+    let (own, copy) = (rig.dir(CONTROLLER), rig.path("copy"));
     assert!(Command::new("cp").arg("-a").args([&own, &copy]).status().unwrap().success());
     rig.create("t", "1");
     rig.write(5, 10);
@@ -185,7 +184,7 @@ fn accepting_an_old_copy_keeps_the_replicas_that_it_does_not_know() {
     let mut rig = Rig::new(1, 2, "").started();
     rig.create("t", "1");
     rig.write(5, 10);
-    let (own, copy) = (rig.dir(CONTROLLER), rig.home.path().join("copy"));
+    let (own, copy) = (rig.dir(CONTROLLER), rig.path("copy"));
     assert!(Command::new("cp").arg("-a").args([&own, &copy]).status().unwrap().success());
     rig.tool(&format!("{} --execute", rig.reassignment(r#""replicas":[2]"#)));
     rig.await_isr(&[2]);
@@ -210,7 +209,7 @@ fn an_old_copy_does_not_issue_a_producer_id_again() {
     };
     let mut rig = Rig::new(1, 1, "").started();
     rig.create("t", "1");
-    let (own, copy) = (rig.dir(CONTROLLER), rig.home.path().join("copy"));
+    let (own, copy) = (rig.dir(CONTROLLER), rig.path("copy"));
     assert!(Command::new("cp").arg("-a").args([&own, &copy]).status().unwrap().success());
     write_as_new_producer(&rig);
     [1, CONTROLLER].into_iter().for_each(|id| rig.end(id, "-TERM"));
@@ -227,7 +226,7 @@ fn an_old_copy_does_not_issue_a_producer_id_again() {
 fn status_names_a_partition_that_is_ahead_of_an_old_copy() {
     let mut rig = Rig::new(1, 1, "").started();
     rig.create("t", "1");
-    let (own, copy) = (rig.dir(CONTROLLER), rig.home.path().join("copy"));
+    let (own, copy) = (rig.dir(CONTROLLER), rig.path("copy"));
     assert!(Command::new("cp").arg("-a").args([&own, &copy]).status().unwrap().success());
     for _ in 0..3 {
         rig.end(1, "-TERM");

@@ -1,9 +1,9 @@
 //! What logs, tools and health checks report.
 
 use base::error_code::ErrorCode;
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually, ottla};
 
-use super::rig::{CONTROLLER, Rig, TIMEOUT, batch, ottla};
+use crate::rig::{Rig, batch};
 
 const CONSUME: &str = "kafka-console-consumer --topic t --group g --timeout-ms 2000";
 
@@ -57,7 +57,6 @@ fn a_stalled_high_watermark_is_reported() {
     assert_eq!(rig.produce_to(1, &[0], &batch(10, None), 5_500), ErrorCode::REQUEST_TIMED_OUT);
     eventually(
         "/readyz reports the stall",
-        TIMEOUT,
         || rig.readyz(1),
         |response| response.contains("t-0: the high watermark is stalled"),
     );

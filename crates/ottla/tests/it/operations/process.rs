@@ -1,9 +1,8 @@
 //! What a node's process shows to the machine around it: its log, its metrics port and systemd's socket.
 
-use testkit::free_port;
+use testkit::Cluster;
 
 use crate::manual::run_isolated;
-use crate::node::Node;
 
 #[test]
 fn a_counter_is_described_by_the_name_that_its_format_expects() {
@@ -58,19 +57,17 @@ fn idle_connections_to_the_metrics_port_leave_descriptors_for_kafka_clients() {
 
 #[test]
 fn systemd_is_told_when_the_node_serves_and_when_it_stops() {
-    let directory = tempfile::tempdir().unwrap();
-    let (path, port) = (directory.path().join("notify"), free_port());
+    let mut node = Cluster::standalone(&[]);
+    let path = node.path("notify");
     let socket = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+    socket.set_read_timeout(Some(testkit::timeout())).unwrap();
     let next = || {
         let mut buffer = [0; 64];
         let length = socket.recv(&mut buffer).unwrap();
         String::from_utf8_lossy(&buffer[..length]).into_owned()
     };
-    let mut command = crate::node::command(&directory.path().join("data"), port, &[]);
-    command.env("NOTIFY_SOCKET", &path);
-    let node = Node::run(command, port);
+    node.spawn_with(1, node.server_command(1).env("NOTIFY_SOCKET", &path));
     assert_eq!(next(), "READY=1");
-    assert!(node.stop());
+    assert!(node.stop(1));
     assert_eq!(next(), "STOPPING=1");
 }

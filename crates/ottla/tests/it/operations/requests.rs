@@ -14,9 +14,9 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually};
 
-use super::rig::{CONTROLLER, Rig, TIMEOUT, batch};
+use crate::rig::{Rig, batch};
 
 /// Sets a config of broker 1 through node `at`.
 fn set(rig: &Rig, at: i32, name: &str, value: &str) -> ErrorCode {
@@ -77,14 +77,14 @@ fn directories_are_not_cordoned_below_the_metadata_version_for_it() {
     };
     assert_eq!((set(&rig, 1, "cordoned.log.dirs", ""), is_cordoned()), (ErrorCode::INVALID_CONFIG, false));
     rig.tool("kafka-features upgrade --metadata 4.3");
-    eventually("the directory is cordoned", TIMEOUT, is_cordoned, |is_cordoned| *is_cordoned);
+    eventually("the directory is cordoned", is_cordoned, |is_cordoned| *is_cordoned);
     assert!(rig.try_tool("kafka-topics --create --topic t").1.contains("cordoned"));
 }
 
 #[test]
 fn a_follower_describes_its_producers() {
     let rig = Rig::replicated("");
-    eventually("a write succeeds", TIMEOUT, || rig.produce(1, &batch(10, Some(0))), |code| code.is_none());
+    eventually("a write succeeds", || rig.produce(1, &batch(10, Some(0))), |code| code.is_none());
     let request = DescribeProducersRequest {
         topics: vec![TopicRequest { name: "t".into(), partition_indexes: vec![0] }],
     };

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use base::error_code::ErrorCode;
 use testkit::eventually;
 
-use super::rig::{Rig, TIMEOUT, batch};
+use crate::rig::{Rig, batch};
 
 const FILL: &str = "kafka-configs --alter --entity-type brokers --entity-name 1 --add-config ottla.disk.reserve.bytes=1000000000000000000";
 const FREE: &str =
@@ -19,13 +19,13 @@ fn a_replica_in_a_failed_directory_stays_out_of_the_isr() {
         3,
         "min.insync.replicas=2 log.initial.task.delay.ms=0 log.flush.offset.checkpoint.interval.ms=200",
     );
-    let second = rig.home.path().join("second");
+    let second = rig.path("second");
     rig.set(2, &format!("log.dirs={},{1} metadata.log.dir={1}", second.display(), rig.dir(2).display()));
     let rig = rig.started();
     rig.create("t", "1:2:3");
     rig.write(3, 10);
     assert!(second.join("t-0").exists() && rig.readyz(2).contains("200 OK"));
-    fs::rename(&second, rig.home.path().join("away")).unwrap();
+    fs::rename(&second, rig.path("away")).unwrap();
     rig.await_status(false, &format!("broker 2: log directory {} has failed", second.display()));
     rig.write(20, 10);
     assert_eq!(rig.partitions("t")[0].isr_nodes, [1, 3]);
@@ -34,8 +34,9 @@ fn a_replica_in_a_failed_directory_stays_out_of_the_isr() {
 
 #[test]
 fn a_full_disk_refuses_writes_and_goes_on_reading_and_deleting() {
-    let rig =
-        Rig::new(1, 1, "offsets.topic.replication.factor=1 group.initial.rebalance.delay.ms=0").started();
+    let settings = "offsets.topic.replication.factor=1 group.initial.rebalance.delay.ms=0 \
+                    log.segment.delete.delay.ms=3600000 log.retention.check.interval.ms=3600000";
+    let rig = Rig::new(1, 1, settings).started();
     ["t", "old"].into_iter().for_each(|topic| rig.create(topic, "1"));
     rig.write(3, 2);
     rig.tool(FILL);
@@ -52,7 +53,7 @@ fn a_full_disk_refuses_writes_and_goes_on_reading_and_deleting() {
     rig.tool("kafka-configs --alter --topic t --add-config retention.bytes=0");
     let remaining =
         || (rig.files(1, "", "-delete").len(), rig.records_of(1, 0), rig.files(1, "t-0", ".deleted").len());
-    eventually("no deleted partition, record or segment remains", TIMEOUT, remaining, |it| *it == (0, 0, 0));
+    eventually("no deleted partition, record or segment remains", remaining, |it| *it == (0, 0, 0));
     rig.tool(FREE);
     rig.write(1, 10);
     rig.await_status(true, "healthy");
@@ -77,7 +78,7 @@ fn more_partitions_than_descriptors_survive_a_kill() {
     let mut rig = rig.started();
     rig.create("t", &["1:2"; 300].join(","));
     let all: Vec<i32> = (0..300).collect();
-    eventually("the partitions exist", TIMEOUT, || rig.partitions("t").len(), |count| *count == all.len());
+    eventually("the partitions exist", || rig.partitions("t").len(), |count| *count == all.len());
     assert_eq!(rig.produce_to(1, &all, &batch(20_000, None), 50_000), ErrorCode::NONE);
     rig.end(1, "-KILL");
     rig.await_isr(&[2]);
@@ -85,7 +86,7 @@ fn more_partitions_than_descriptors_survive_a_kill() {
     rig.start(&[1]);
     rig.await_isr(&[1, 2]);
     let incomplete = || all.iter().find(|partition| rig.records_of(1, **partition) != 2);
-    eventually("no partition lacks a record", TIMEOUT, incomplete, Option::is_none);
+    eventually("no partition lacks a record", incomplete, Option::is_none);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Dynamic configs and features that change while work is in progress.
 
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually, ottla};
 
-use super::rig::{CONTROLLER, Rig, TIMEOUT, ottla};
+use crate::rig::Rig;
 
 const ALTER_BROKER: &str = "kafka-configs --alter --entity-type brokers --entity-name";
 
@@ -12,7 +12,7 @@ fn check_throttle_is_lifted(lift: fn(&Rig, &str)) {
     rig.write(10, 500_000);
     let reassign = rig.reassignment(r#""replicas":[2]"#);
     rig.tool(&format!("{reassign} --execute --throttle 1000"));
-    eventually("the first fetch completes", TIMEOUT, || rig.records_of(2, 0), |count| *count > 0);
+    eventually("the first fetch completes", || rig.records_of(2, 0), |count| *count > 0);
     assert!(rig.tool("kafka-reassign-partitions --list").contains("t-0"));
     lift(&rig, &reassign);
     rig.await_isr(&[2]);
@@ -46,7 +46,7 @@ fn an_in_sync_follower_is_not_throttled() {
 #[test]
 fn a_removed_throttle_releases_a_move_between_directories() {
     let rig = Rig::new(1, 1, "");
-    let second = rig.home.path().join("second");
+    let second = rig.path("second");
     rig.set(1, &format!("log.dirs={},{}", rig.dir(1).display(), second.display()));
     let rig = rig.started();
     rig.create("t", "1");
@@ -55,7 +55,7 @@ fn a_removed_throttle_releases_a_move_between_directories() {
     rig.tool(&format!("{reassign} --execute --replica-alter-log-dirs-throttle 1"));
     assert!(rig.tool(&format!("{reassign} --verify")).contains("still in progress"));
     rig.tool(&format!("{ALTER_BROKER} 1 --delete-config replica.alter.log.dirs.io.max.bytes.per.second"));
-    eventually("the replica has moved", TIMEOUT, || second.join("t-0"), |path| path.exists());
+    eventually("the replica has moved", || second.join("t-0"), |path| path.exists());
 }
 
 #[test]
@@ -65,17 +65,12 @@ fn allowing_unclean_elections_revives_a_leaderless_partition() {
     [2, 1].into_iter().for_each(|id| rig.end(id, "-TERM"));
     rig.start(&[2]);
     rig.tool("kafka-configs --alter --topic t --add-config unclean.leader.election.enable=TRUE");
-    eventually("broker 2 leads", TIMEOUT, || rig.leader(), |leader| *leader == 2);
+    eventually("broker 2 leads", || rig.leader(), |leader| *leader == 2);
     assert_eq!(rig.partitions("u")[0].leader_id, -1);
     rig.end(CONTROLLER, "-TERM");
     rig.set(CONTROLLER, "unclean.leader.election.enable=true unclean.leader.election.interval.ms=10");
     rig.start(&[CONTROLLER]);
-    eventually(
-        "the periodic check elects broker 2",
-        TIMEOUT,
-        || rig.partitions("u")[0].leader_id,
-        |id| *id == 2,
-    );
+    eventually("the periodic check elects broker 2", || rig.partitions("u")[0].leader_id, |id| *id == 2);
 }
 
 #[test]
@@ -95,7 +90,7 @@ fn a_release_upgrade_raises_all_features_or_none() {
     assert!(has_level("kraft.version", "0"));
     rig.tool("kafka-features upgrade --release-version 3.9-IV0");
     let raised = || [has_level("kraft.version", "1"), has_level("metadata.version", "3.9-IV0")];
-    eventually("both features are upgraded", TIMEOUT, raised, |raised| *raised == [true; 2]);
+    eventually("both features are upgraded", raised, |raised| *raised == [true; 2]);
 }
 
 #[test]

@@ -5,8 +5,9 @@ use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
 use protocol::messages::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse;
+use testkit::{CONTROLLER, ottla};
 
-use super::rig::{CONTROLLER, Rig, ottla};
+use crate::rig::Rig;
 
 #[test]
 fn tools_accept_what_apache_kafkas_accept() {

@@ -5,18 +5,18 @@ use std::process::{Command, Stdio};
 
 use base::error_code::ErrorCode;
 use serde_json::Value;
-use testkit::eventually;
+use testkit::{CONTROLLER, eventually, ottla_path};
 
 use super::{assert_unthrottled, assignments, await_moves, cluster, spawn};
-use crate::operations::rig::{CONTROLLER, Rig, TIMEOUT, batch, program};
+use crate::rig::{Rig, batch};
 
 const BALANCER: &str = "ottla.balancer.interval.ms=300 ottla.balancer.lost.broker.timeout.ms=500";
 const ALL_BROKERS: &str = "kafka-configs --alter --entity-type brokers --entity-default --add-config";
 
 /// Puts the folders in `NODE.properties.disks` on volumes of 16 MiB, in a mount namespace of the node's own.
-const SMALL_DISKS: &str = r#"[ ! -d "$1.disks" ] || exec unshare --map-root-user --mount sh -ec '
+const SMALL_DISKS: &str = r#"[ ! -d "$2.disks" ] || exec unshare --map-root-user --mount sh -ec '
     for disk in "$1".disks/*; do cd "$disk"; mount -t tmpfs -o size=16m tmpfs "$disk"; cp -R ./. "$disk"; done
-    cd /; exec "$0" server "$1"' "$0" "$1""#;
+    cd /; exec "$0" server "$1"' "$0" "$2""#;
 
 fn write(rig: &Rig, topic: &str, records: u32) {
     rig.tool(&format!(
@@ -29,7 +29,6 @@ fn await_in_sync(rig: &Rig, topic: &str, factor: usize, without: i32) {
     let what = format!("{topic} has {factor} replicas in sync, none on broker {without}");
     eventually(
         &what,
-        TIMEOUT,
         || rig.partitions(topic),
         |all| {
             !all.is_empty()
@@ -56,10 +55,10 @@ fn partitions_that_cannot_be_repaired_hold_up_no_others() {
 
     rig.tool(&format!("{ALL_BROKERS} ottla.balancer.enable=false"));
     let status = || rig.try_tool("status").1;
-    eventually("the balancer has stopped", TIMEOUT, status, |it| !it.contains("balancer:"));
+    eventually("the balancer has stopped", status, |it| !it.contains("balancer:"));
     rig.create("late", "1:4");
     let plan = || cluster(&rig, "decommission 4 --sample 0 --dry-run").1;
-    eventually("the plan has the new topic", TIMEOUT, plan, |it| it.contains("late"));
+    eventually("the plan has the new topic", plan, |it| it.contains("late"));
     let (is_ok, said) = cluster(&rig, "decommission 4 --sample 0");
     assert!(!is_ok && said.contains("Left out: scratch-3 has no leader"), "{said}");
     await_in_sync(&rig, "late", 2, 4);
@@ -70,7 +69,7 @@ fn partitions_that_cannot_be_repaired_hold_up_no_others() {
 fn the_replicas_of_a_failed_directory_are_recreated() {
     let checkpoints = "log.initial.task.delay.ms=0 log.flush.offset.checkpoint.interval.ms=200";
     let rig = Rig::new(1, 3, &format!("{BALANCER} {checkpoints} min.insync.replicas=2"));
-    let (disk, away) = (rig.home.path().join("disk"), rig.home.path().join("away"));
+    let (disk, away) = (rig.path("disk"), rig.path("away"));
     rig.set(2, &format!("log.dirs={},{1} metadata.log.dir={1}", disk.display(), rig.dir(2).display()));
     let mut rig = rig.started();
     for (topic, assignment, dir) in
@@ -78,20 +77,20 @@ fn the_replicas_of_a_failed_directory_are_recreated() {
     {
         rig.create(topic, assignment);
         let folder = dir.join(format!("{topic}-0"));
-        eventually("the replica is in the expected directory", TIMEOUT, || folder.exists(), |it| *it);
+        eventually("the replica is in the expected directory", || folder.exists(), |it| *it);
     }
     rig.write(3, 10);
     fs::rename(&disk, &away).unwrap();
     rig.await_status(false, "t-0: 1 leads, 2 has it in a failed log directory");
     rig.tool(&format!("{ALL_BROKERS} ottla.balancer.enable=true"));
     let is_recreated = || rig.dir(2).join("t-0").exists();
-    eventually("broker 2 has the replica on its other disk", TIMEOUT, is_recreated, |it| *it);
+    eventually("broker 2 has the replica on its other disk", is_recreated, |it| *it);
     await_in_sync(&rig, "t", 3, -1);
     await_in_sync(&rig, "pair", 2, -1);
     rig.write(2, 10);
     rig.await_records(&[2], 5);
     let defaults = || rig.tool("kafka-configs --describe --entity-type brokers");
-    eventually("the balancer has deleted its records", TIMEOUT, defaults, |it| {
+    eventually("the balancer has deleted its records", defaults, |it| {
         !it.contains("factor") && !it.contains("throttled") && !it.contains("barrier")
     });
 
@@ -133,7 +132,7 @@ fn moves_fit_their_directory_and_leave_space_for_live_traffic() {
     let (is_ok, said) = cluster(&rig, "replicate 2 medium --sample 0");
     assert!(is_ok, "{said}");
 
-    let plan = rig.home.path().join("plan.json");
+    let plan = rig.path("plan.json");
     fs::write(&plan, r#"{"version":1,"partitions":[{"topic":"large","partition":0,"replicas":[1,2]}]}"#)
         .unwrap();
     rig.tool(&format!("kafka-reassign-partitions --execute --reassignment-json-file {}", plan.display()));
@@ -163,11 +162,11 @@ fn the_traffic_of_a_tiered_partition_is_measured_on_its_local_log() {
     rig.tool("kafka-producer-perf-test --topic t --num-records 100000 --record-size 10 --throughput -1");
     write(&rig, "t", 150);
     let local_start = || rig.tool("kafka-get-offsets --topic t --time -4");
-    eventually("the history is only remote", TIMEOUT, local_start, |it| {
+    eventually("the history is only remote", local_start, |it| {
         it.trim().rsplit(':').next().unwrap().parse::<u32>().is_ok_and(|offset| offset >= 100_000)
     });
     let load = "kafka-producer-perf-test --topic t --num-records 3000 --record-size 10000 --throughput 50";
-    let mut producer = Command::new(program())
+    let mut producer = Command::new(ottla_path())
         .args(load.split(' '))
         .args(["--bootstrap-server", &rig.address(2)])
         .stdout(Stdio::null())
@@ -178,7 +177,7 @@ fn the_traffic_of_a_tiered_partition_is_measured_on_its_local_log() {
         let plan: Value = serde_json::from_str(&said).unwrap_or_default();
         plan["brokers"][1]["before"]["bytes_per_second"].as_u64()
     };
-    let measure = || eventually("the plan has the traffic", TIMEOUT, traffic, |it| *it > Some(100_000));
+    let measure = || eventually("the plan has the traffic", traffic, |it| *it > Some(100_000));
     let measured = std::panic::catch_unwind(std::panic::AssertUnwindSafe(measure));
     producer.kill().and_then(|()| producer.wait()).unwrap();
     measured.unwrap();
@@ -204,7 +203,7 @@ fn the_balancer_obeys_its_dynamic_configs_and_keeps_the_throttles_of_others() {
                 text.iter().flat_map(|text| text.lines()).filter_map(|line| line.split_whitespace().next());
             settings.filter(|setting| setting.contains("throttled")).map(str::to_owned).collect::<Vec<_>>()
         };
-        eventually("only the operator's throttles are left", TIMEOUT, throttles, |all| {
+        eventually("only the operator's throttles are left", throttles, |all| {
             *all == ["leader.replication.throttled.replicas=0:1", "leader.replication.throttled.rate=777777"]
         });
     };
@@ -222,7 +221,7 @@ fn the_balancer_obeys_its_dynamic_configs_and_keeps_the_throttles_of_others() {
 
     rig.tool(&format!("{ALL_BROKERS} ottla.balancer.enable=true,ottla.balancer.throttle=100MB"));
     rig.await_log(1, "the cluster is balanced");
-    eventually("broker 3 has replicas", TIMEOUT, || assignments(&rig, "t"), |all| all.concat().contains(&3));
+    eventually("broker 3 has replicas", || assignments(&rig, "t"), |all| all.concat().contains(&3));
     await_own_throttles(&rig);
 }
 
@@ -250,12 +249,7 @@ fn a_round_is_reverted_after_a_restart_of_its_broker() {
     let rig = restarted_during_a_round();
     rig.tool(&format!("{ALL_BROKERS} ottla.balancer.enable=false"));
     assert_unthrottled(&rig);
-    eventually(
-        "the moves are reverted",
-        TIMEOUT,
-        || assignments(&rig, "t"),
-        |all| !all.concat().contains(&3),
-    );
+    eventually("the moves are reverted", || assignments(&rig, "t"), |all| !all.concat().contains(&3));
 }
 
 #[test]
@@ -265,23 +259,23 @@ fn a_round_is_finished_after_a_restart_of_its_broker() {
     rig.await_log(1, "the cluster is balanced");
     assert_unthrottled(&rig);
     let records = || rig.tool("kafka-configs --describe --entity-type brokers --entity-default");
-    eventually("the round's record is deleted", TIMEOUT, records, |it| !it.contains("round"));
+    eventually("the round's record is deleted", records, |it| !it.contains("round"));
 }
 
 #[test]
 fn a_cancelled_repair_fails_the_status_until_it_is_finished() {
     let checkpoints = "log.initial.task.delay.ms=0 log.flush.offset.checkpoint.interval.ms=200";
     let rig = Rig::new(1, 2, &format!("{checkpoints} replica.fetch.max.bytes=100000"));
-    let disk = rig.home.path().join("disk");
+    let disk = rig.path("disk");
     rig.set(2, &format!("log.dirs={},{1} metadata.log.dir={1}", disk.display(), rig.dir(2).display()));
     let rig = rig.started();
     rig.create("t", "1:2");
     write(&rig, "t", 240);
-    fs::rename(&disk, rig.home.path().join("away")).unwrap();
+    fs::rename(&disk, rig.path("away")).unwrap();
     rig.await_status(false, "t-0: 1 leads, 2 has it in a failed log directory");
     let mut repair = spawn(&rig, "balance --execute --sample 0 --throttle 1000");
     let list = || rig.tool("kafka-reassign-partitions --list");
-    eventually("the replica is added again", TIMEOUT, list, |it| it.contains("adding: 2"));
+    eventually("the replica is added again", list, |it| it.contains("adding: 2"));
     repair.kill().and_then(|()| repair.wait()).unwrap();
     assert!(cluster(&rig, "balance --cancel").0);
     rig.await_status(false, "t-0: a repair removed a replica");
@@ -290,8 +284,8 @@ fn a_cancelled_repair_fails_the_status_until_it_is_finished() {
     rig.tool(&format!("{ALL_BROKERS} ottla.balancer.factor.2.0.b3R0bGEtb3JhY2xlLTAwMQ.again=true"));
     let (is_ok, said) = cluster(&rig, "balance --execute --sample 0");
     assert!(is_ok, "{said}");
-    eventually("the repair is finished", TIMEOUT, || rig.try_tool("status").1, |it| !it.contains("a repair"));
+    eventually("the repair is finished", || rig.try_tool("status").1, |it| !it.contains("a repair"));
     assert_eq!(assignments(&rig, "again")[0].len(), 1);
     let records = || rig.tool("kafka-configs --describe --entity-type brokers --entity-default");
-    eventually("both records are deleted", TIMEOUT, records, |it| !it.contains("factor"));
+    eventually("both records are deleted", records, |it| !it.contains("factor"));
 }

@@ -263,7 +263,7 @@ fn a_replica_id_and_a_transactional_batch_need_their_own_permissions() {
 /// CVE-2026-83525.
 #[test]
 fn malformed_requests_of_a_peer_do_not_stop_the_controller() {
-    let mut site = Site::start("");
+    let site = Site::start("");
     let (mut requests, mut random) = (Requests::new(&site), testkit::Random::seeded());
     (requests.values["topicName"], requests.values["timeoutMs"], requests.values["clusterId"]) = (
         json!("__cluster_metadata"),
@@ -280,5 +280,5 @@ fn malformed_requests_of_a_peer_do_not_stop_the_controller() {
         )
         .unwrap();
     }
-    assert!(log_in(&site.controller, "admin").is_served() && site.processes[0].try_wait().unwrap().is_none());
+    assert!(log_in(&site.controller, "admin").is_served() && site.process(1).status().is_none());
 }

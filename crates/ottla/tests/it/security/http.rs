@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::eventually;
 
-use super::{PASSWORD, Site, TIMEOUT, address};
+use super::{PASSWORD, Site, address};
 
 /// Returns the status and the body. `user` is empty, a name, or `name:password`.
 fn call(site: &Site, user: &str, method: &str, url: &str, body: &str) -> (u16, String) {
@@ -46,14 +46,14 @@ fn platform_with(more: &str) -> (Site, [String; 3]) {
           'value.converter'='io.confluent.connect.avro.AvroConverter');");
     assert_eq!(created.0, 200, "{}", created.1);
     let output = || site.read("classified");
-    eventually("a record passes all services", TIMEOUT, output, |text| text.contains("classified"));
+    eventually("a record passes all services", output, |text| text.contains("classified"));
     (site, urls)
 }
 
 /// CVE-2026-115644.
 #[test]
 fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let (site, [registry, connect, sql]) = platform();
     let state = || {
         let pages = [
@@ -157,7 +157,7 @@ fn console_call(site: &Site, console: &str, user: &str, operation: &str, params:
 
 #[test]
 fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_rights() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let [console, proxy] = [(); 2].map(|()| format!("https://{}", address()));
     let (site, [registry, connect, sql]) =
         platform_with(&format!("ottla.console.listeners={console}\nottla.proxy.listeners={proxy}"));
@@ -279,22 +279,22 @@ fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_righ
 
 #[test]
 fn a_console_login_ends_with_its_password() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let console = format!("http://{}", address());
     let site = Site::start(&format!("ottla.services=console\nottla.console.listeners={console}"));
     site.sh("echo password | ottla user set bob @admin; ottla acl create bob read --topic t @admin; ottla topic create t @admin");
     let params = json!({"user": "bob", "password": "password", "topic": "t", "from": "oldest"});
     let bob = |operation| console_call(&site, &console, "bob", operation, &params);
-    eventually("bob logs in", TIMEOUT, || bob("login"), |(status, _)| *status == 200);
+    eventually("bob logs in", || bob("login"), |(status, _)| *status == 200);
     assert_eq!(bob("records.scan").0, 200);
     site.sh("ottla user delete bob --yes @admin");
-    eventually("a new connection is refused", TIMEOUT, || bob("records.scan"), |(status, _)| *status == 401);
+    eventually("a new connection is refused", || bob("records.scan"), |(status, _)| *status == 401);
     assert_eq!([bob("topics.list").0, bob("login").0], [401, 401]);
 }
 
 #[test]
 fn the_console_applies_logins_and_acls_in_a_browser() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let console = format!("http://{}", address());
     let (site, _) = platform_with(&format!(
         "ottla.console.listeners={console}\nottla.console.login.token.header=X-Token\n\
@@ -311,7 +311,7 @@ fn a_secured_node_without_sasl_runs_all_services_but_the_console_and_the_proxy()
             "ottla.services=all\nlistener.security.protocol.map=CLIENT:{protocol},INTERNAL:SSL,RAW:SSL,CONTROLLER:SASL_PLAINTEXT"
         ));
         for text in ["Console is not started", "REST proxy is not started", "SQL   "] {
-            site.wait_for_log(text);
+            site.await_log(1, text);
         }
         assert!(!site.read("log").contains("Console   "));
     }
@@ -319,7 +319,7 @@ fn a_secured_node_without_sasl_runs_all_services_but_the_console_and_the_proxy()
 
 #[test]
 fn topic_acls_decide_about_statements_and_subjects() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let (site, [registry, _, sql]) = platform();
     site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --topic own --resource-pattern-type prefixed");
     let alice = |statement| ksql(&site, "alice", &sql, statement);
@@ -375,7 +375,7 @@ fn topic_acls_decide_about_statements_and_subjects() {
 
 #[test]
 fn postgresql_clients_need_tls_a_login_and_rights() {
-    let Some(()) = crate::require_program("psql") else { return };
+    let Some(()) = testkit::require_program("psql") else { return };
     let postgres = address();
     let (site, _) = platform_with(&format!("ottla.sql.ksql.postgres.listener={postgres}"));
     let psql = |login: &str, mode: &str, sql: &str| {
@@ -399,12 +399,12 @@ fn postgresql_clients_need_tls_a_login_and_rights() {
         assert!(output.contains(expected) && !output.contains("classified"), "{login} {sql}: {output}");
     }
     site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --topic target");
-    eventually("alice reads", TIMEOUT, || psql(&alice, "verify-ca", select), |it| it.trim() == "classified");
+    eventually("alice reads", || psql(&alice, "verify-ca", select), |it| it.trim() == "classified");
 }
 
 #[test]
 fn a_separate_registry_takes_password_files_tokens_or_kafka_users() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let mut site = Site::start("");
     site.write(
         "jaas",
@@ -428,7 +428,7 @@ fn a_separate_registry_takes_password_files_tokens_or_kafka_users() {
                 client.concat()
             ),
         );
-        site.spawn(&format!(
+        site.run_beside(&format!(
             "SCHEMA_REGISTRY_OPTS=-Djava.security.auth.login.config=jaas ottla registry {name}"
         ));
         url
@@ -455,7 +455,7 @@ fn a_separate_registry_takes_password_files_tokens_or_kafka_users() {
 
 #[test]
 fn connect_workers_forward_over_https_with_the_users_login() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let mut site = Site::start("");
     site.write("jaas", "KafkaConnect { org.apache.kafka.connect.rest.basic.auth.extension.PropertyFileLoginModule required file=\"users\"; };");
     site.write("users", "operator=a,b\n");
@@ -472,21 +472,21 @@ fn connect_workers_forward_over_https_with_the_users_login() {
         site.write(name, &format!("{}{}group.id=g\nkey.converter=StringConverter\nvalue.converter=StringConverter\nlisteners={url}\n\
              listeners.https.ssl.keystore.location=keys/node-1.pem\nlisteners.https.ssl.truststore.location=keys/ca.pem\n\
              rest.extension.classes=org.apache.kafka.connect.rest.basic.auth.extension.BasicAuthSecurityRestExtension", client.concat(), storage.concat()));
-        site.spawn(&format!("KAFKA_OPTS=-Djava.security.auth.login.config=jaas ottla connect-distributed {name}"));
+        site.run_beside(&format!("KAFKA_OPTS=-Djava.security.auth.login.config=jaas ottla connect-distributed {name}"));
         assert_eq!(call(&site, "", "GET", &url, "").0, 401);
         (name, url)
     });
     let config = json!({"connector.class": "FileStreamSource", "file": "users", "topic": "t"}).to_string();
     for (name, url) in workers {
         let put = || call(&site, "operator:a,b", "PUT", &format!("{url}/connectors/{name}/config"), &config);
-        eventually(&format!("connector {name} is created"), TIMEOUT, put, |response| response.0 < 300);
+        eventually(&format!("connector {name} is created"), put, |response| response.0 < 300);
     }
     assert_eq!(site.sh("ottla kafka-console-consumer @admin --topic t --from-beginning --max-messages 2 --timeout-ms 60000"), "operator=a,b\n".repeat(2));
 }
 
 #[test]
 fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let (mut site, [_, _, sql]) = platform();
     site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --topic target
         ottla kafka-acls @admin --add --allow-principal User:alice --topic own
@@ -498,18 +498,18 @@ fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
         assert!(printed.contains("rowtime") && printed.contains("classified") == is_decoded, "{printed}");
     }
     site.write("query", &json!({"sql": "SELECT * FROM target EMIT CHANGES;"}).to_string());
-    site.spawn(&format!(
+    site.run_beside(&format!(
         "curl -sSN --cacert keys/ca.pem -u alice:{PASSWORD} -o rows {sql}/query-stream --data-binary @query"
     ));
-    eventually("a row arrives", TIMEOUT, || site.read("rows"), |rows| rows.contains("[\"classified\"]\n"));
+    eventually("a row arrives", || site.read("rows"), |rows| rows.contains("[\"classified\"]\n"));
     site.sh("ottla kafka-acls @admin --remove --force --topic target");
-    let status = || site.processes[1].try_wait().unwrap();
-    eventually("the query is aborted", TIMEOUT, status, |status| status.is_some_and(|it| !it.success()));
+    let status = || site.processes[0].status();
+    eventually("the query is aborted", status, |status| status.is_some_and(|it| !it.success()));
 }
 
 #[test]
 fn a_query_runs_as_its_owner_and_its_statement_is_audited() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let (site, [_, connect, sql]) = platform();
     let owner = call(&site, "admin", "GET", &format!("{connect}/connectors/target/owner"), "").1;
     assert!(owner.contains("User:admin"), "CREATE CONNECTOR has an owner too: {owner}");
@@ -520,7 +520,7 @@ fn a_query_runs_as_its_owner_and_its_statement_is_audited() {
     ));
     let create =
         || ksql(&site, "alice", &sql, "CREATE STREAM own WITH (kafka_topic='own') AS SELECT * FROM target;");
-    eventually("alice creates a query", TIMEOUT, create, |(status, _)| *status == 200);
+    eventually("alice creates a query", create, |(status, _)| *status == 200);
     let expect = |state: &str, reason: Value| {
         let describe = || {
             let response: Value =
@@ -528,7 +528,7 @@ fn a_query_runs_as_its_owner_and_its_statement_is_audited() {
             ["state", "owner", "pauseReason"].map(|field| response[0]["queryDescription"][field].clone())
         };
         let expected = [json!(state), json!("User:alice"), reason];
-        eventually("the query has its status", TIMEOUT, describe, |found| *found == expected);
+        eventually("the query has its status", describe, |found| *found == expected);
     };
     expect("RUNNING", Value::Null);
     site.sh(&format!("ottla kafka-acls @admin --remove --force {read}"));
@@ -539,12 +539,12 @@ fn a_query_runs_as_its_owner_and_its_statement_is_audited() {
             && event["api"] == r#"CREATE STREAM "OWN"; topics "own", "target"; queries "CSAS_OWN_2""#
     };
     let audit = || site.read("ottla-audit-1.jsonl");
-    eventually("the statement is audited", TIMEOUT, audit, |log| log.lines().any(is_statement));
+    eventually("the statement is audited", audit, |log| log.lines().any(is_statement));
 }
 
 #[test]
 fn a_registry_names_the_acl_that_it_lacks_and_needs_no_create() {
-    let Some(()) = crate::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
     let mut site = Site::start("");
     site.sh("ottla kafka-topics @admin --create --topic _schemas --config cleanup.policy=compact
         ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --operation Write --operation DescribeConfigs --topic _schemas");
@@ -555,6 +555,6 @@ fn a_registry_names_the_acl_that_it_lacks_and_needs_no_create() {
     );
     site.fails("timeout 60 ottla registry registry", "transactional id ottla-journal-_schemas");
     site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Write --transactional-id ottla-journal-_schemas");
-    site.spawn("ottla registry registry");
+    site.run_beside("ottla registry registry");
     assert_eq!(call(&site, "", "GET", &format!("{url}/subjects"), ""), (200, "[]".to_owned()));
 }

@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use protocol::api::ApiKey;
@@ -11,7 +10,7 @@ use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use serde_json::Value;
 use testkit::eventually;
 
-use super::{PASSWORD, PLAIN, Site, TIMEOUT, authenticate, log_in};
+use super::{PASSWORD, PLAIN, Site, authenticate, log_in};
 use crate::wire::Connection;
 
 /// CVE-2019-12399, CVE-2026-116593, CVE-2026-33558.
@@ -20,8 +19,9 @@ fn failures_are_logged_with_their_fix_and_no_log_or_response_has_a_secret() {
     let mut site = Site::prepare(
         "config.providers=env\ndelegation.token.secret.key=${env:WORD}\nlog.dirs=${env:DATA}\nssl.key.password=\"${env:WORD}\"",
     );
-    site.spawn(&format!("OTTLA_LOG=trace DATA=resolved WORD={PASSWORD} ottla server server.properties"));
-    site.wait_for_log("serving");
+    let mut server = site.server_command(1);
+    site.spawn_with(1, server.envs([("OTTLA_LOG", "trace"), ("DATA", "resolved"), ("WORD", PASSWORD)]));
+    site.await_log(1, "serving");
     assert!(site.path("resolved/meta.properties").exists());
     site.sh("ottla security init --dir other");
     for (change, for_client, for_server) in [
@@ -48,7 +48,7 @@ fn failures_are_logged_with_their_fix_and_no_log_or_response_has_a_secret() {
             ),
         );
         site.fails("OTTLA_LOG=trace ottla kafka-topics @wrong --list", for_client);
-        site.wait_for_log(for_server);
+        site.await_log(1, for_server);
     }
     site.sh(&format!("ottla kafka-configs @admin --alter --broker 1 --add-config listener.name.client.ssl.key.password={PASSWORD}"));
     site.fails("ottla kafka-topics @guest --create --topic t", "Authorization failed");
@@ -123,15 +123,15 @@ fn an_old_client_logs_in_without_kafka_headers() {
 fn users_acls_and_tokens_survive_a_crash_and_can_be_revoked() {
     let mut site = Site::prepare("");
     site.sh("ottla storage format -t $(cat keys/cluster.id) -c server.properties -S 'SCRAM-SHA-512=[name=bob,password=\"b=b\"]'");
-    site.spawn("ottla server server.properties");
+    site.cluster.start(&[1]);
     site.add_client("bob", "SCRAM-SHA-512", "username=bob password='b=b'");
     site.sh("ottla kafka-acls @admin --add --allow-principal User:bob --producer --topic b --resource-pattern-type prefixed");
     let created =
         site.sh("ottla kafka-delegation-tokens @bob --create --renewer-principal User:alice | tail -1");
     let [id, hmac, ..] = created.split_whitespace().collect::<Vec<_>>()[..] else { panic!("{created}") };
     site.add_client("token", "SCRAM-SHA-256", &format!("username='{id}' password='{hmac}' tokenauth=true"));
-    site.processes[0].kill().and_then(|()| site.processes[0].wait()).unwrap();
-    site.spawn("ottla server server.properties");
+    site.kill(1);
+    site.cluster.start(&[1]);
     site.sh("ottla kafka-topics @token --create --topic b1");
     site.fails("ottla kafka-topics @token --create --topic c", "Authorization failed");
     site.fails("ottla kafka-delegation-tokens @token --create", "not allowed");
@@ -147,21 +147,22 @@ fn users_acls_and_tokens_survive_a_crash_and_can_be_revoked() {
 
 #[test]
 fn a_replaced_certificate_is_used_unless_it_is_broken() {
-    let Some(()) = crate::require_program("openssl") else { return };
+    let Some(()) = testkit::require_program("curl") else { return };
+    let Some(()) = testkit::require_program("openssl") else { return };
     let site = Site::start("");
     let served = || {
         site.sh(&format!("(openssl s_client -connect {} || true) | openssl x509 -noout -serial", site.client))
     };
     let first = served();
     site.sh("echo broken >keys/node-1.pem");
-    site.wait_for_log("not JKS, PKCS12 or PEM");
+    site.await_log(1, "not JKS, PKCS12 or PEM");
     site.sh("rm keys/node-1.pem; ottla security init --dir keys --node elsewhere");
-    site.wait_for_log("lacks the name localhost");
+    site.await_log(1, "lacks the name localhost");
     site.sh("ottla security init --dir other; cp other/node-1.pem keys");
-    site.wait_for_log("other nodes would reject");
+    site.await_log(1, "other nodes would reject");
     assert_eq!(served(), first);
     site.sh("rm keys/node-1.pem; ottla security init --dir keys");
-    eventually("the new certificate is served", TIMEOUT, served, |certificate| *certificate != first);
+    eventually("the new certificate is served", served, |certificate| *certificate != first);
     let expiry = site.sh("date +%s -d \"$(openssl x509 -in keys/node-1.pem -noout -enddate | cut -d= -f2)\"");
     let metrics = site.sh(&format!("curl -sf -u admin:{PASSWORD} {}/metrics", site.metrics));
     assert!(
@@ -190,7 +191,7 @@ fn a_request_cannot_name_arbitrary_files_urls_or_providers() {
         site.fails(&alter("guest", config), "Cluster authorization failed");
     }
     site.sh(&alter("admin", "ssl.keystore.location=keys/inside.pem"));
-    site.wait_for_log("reloaded the TLS and SASL settings");
+    site.await_log(1, "reloaded the TLS and SASL settings");
 }
 
 /// CVE-2022-34917, CVE-2026-111108, CVE-2026-111115.
@@ -218,7 +219,7 @@ fn ten_thousand_stalled_logins_cost_little_and_time_out() {
     assert!(admin.is_served());
     site.sh("ottla kafka-topics @admin --create --topic t");
     for stream in &mut stalled {
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        stream.set_read_timeout(Some(testkit::timeout())).unwrap();
         assert!(
             !stream
                 .read_to_end(&mut Vec::new())
@@ -226,14 +227,14 @@ fn ten_thousand_stalled_logins_cost_little_and_time_out() {
         );
     }
     let peak: u32 = site
-        .sh(&format!("awk '/VmHWM/ {{ print $2 }}' /proc/{}/status", site.processes[0].id()))
+        .sh(&format!("awk '/VmHWM/ {{ print $2 }}' /proc/{}/status", site.process(1).id()))
         .trim()
         .parse()
         .unwrap();
     println!("peak memory: {peak} KiB");
     assert!(peak < 256 * 1024 && admin.is_served(), "{peak} KiB");
     assert_eq!(Connection::dial(&site.raw).exchange(&vec![0; 512 * 1024 + 1]), None);
-    site.wait_for_log("exceeds sasl.server.max.receive.size");
+    site.await_log(1, "exceeds sasl.server.max.receive.size");
 }
 
 #[test]

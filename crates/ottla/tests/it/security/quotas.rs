@@ -10,7 +10,7 @@ use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
 use testkit::eventually;
 
-use super::{Site, TIMEOUT, log_in};
+use super::{Site, log_in};
 use crate::wire::Connection;
 
 #[test]
@@ -41,7 +41,7 @@ fn request_time_is_reported_and_enforced_for_one_user() {
             .throttle_time_ms
     };
     let (mut alice, mut guest) = (log_in(&site.raw, "alice"), log_in(&site.raw, "guest"));
-    eventually("the throttle time reaches its maximum", TIMEOUT, || throttle(&mut alice), |ms| *ms == 1000);
+    eventually("the throttle time reaches its maximum", || throttle(&mut alice), |ms| *ms == 1000);
     let start = Instant::now();
     assert_eq!(
         [throttle(&mut alice), throttle(&mut alice), throttle(&mut guest), throttle(&mut guest)],

@@ -31,8 +31,7 @@ fn prepare(responses: Vec<String>) -> (Site, JoinHandle<Vec<String>>) {
 fn an_unavailable_provider_is_retried_and_its_redirect_is_followed() {
     let (mut site, provider) =
         prepare(["503 Busy", "302 Found\r\nLocation: /moved", "200 OK"].map(str::to_owned).into());
-    site.spawn("ottla server server.properties");
-    site.wait_for_log("serving");
+    site.cluster.start(&[1]);
     assert_eq!(provider.join().unwrap(), ["/keys", "/keys", "/moved"]);
 }
 

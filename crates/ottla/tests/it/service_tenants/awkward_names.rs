@@ -1,7 +1,7 @@
 //! Awkward text in the names, ids and settings of one object changes no other object, and no file outside its directory.
 
 use service::http::encode_segment;
-use testkit::Random;
+use testkit::{Random, eventually_async};
 
 use super::*;
 
@@ -62,13 +62,8 @@ async fn populated() -> Node {
     );
     let sink = json!({"connector.class": "FileStreamSink", "topics": OTHER, "file": "files/1/2/3/4/orders"});
     assert_eq!(node.connect("PUT /connectors/orders/config", sink).await.0, 201);
-    eventually_async(
-        "the sink writes",
-        TIMEOUT,
-        async || node.read("files/1/2/3/4/orders"),
-        |text| text == "1\n",
-    )
-    .await;
+    eventually_async("the sink writes", async || node.read("files/1/2/3/4/orders"), |text| text == "1\n")
+        .await;
     node
 }
 
@@ -153,7 +148,7 @@ async fn awkward_names_change_no_other_object() {
 async fn awkward_settings_and_records_change_no_other_file() {
     let node = populated().await;
     let (texts, mut random) = (texts(), Random::seeded());
-    let directory = node.directory.path().join("files/1/2/3/4/own").display().to_string();
+    let directory = node.path("files/1/2/3/4/own").display().to_string();
     let records = texts
         .iter()
         .chain([&"last".to_owned()])
@@ -196,8 +191,7 @@ async fn awkward_settings_and_records_change_no_other_file() {
             let status = node.connect(&format!("GET /connectors/s{index}/status"), Value::Null).await.1;
             (node.try_sh(&format!("grep -rq last files/1/2/3/4/own/{index}")).is_ok(), status)
         };
-        eventually_async("the last record is written", TIMEOUT, progress, |(is_written, _)| *is_written)
-            .await;
+        eventually_async("the last record is written", progress, |(is_written, _)| *is_written).await;
     }
     assert_eq!(others(&node).await, before);
 }

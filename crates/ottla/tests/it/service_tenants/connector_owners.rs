@@ -1,5 +1,7 @@
 //! A connector runs with the ACLs and quotas of its owner.
 
+use testkit::eventually_async;
+
 use super::*;
 
 impl Node {
@@ -8,7 +10,7 @@ impl Node {
         self.add_alice();
         self.acl("--add --operation Alter --cluster");
         let list = async || self.connect_as("alice", "GET /connectors", Value::Null).await.0;
-        eventually_async("alice can log in", TIMEOUT, list, |status| *status == 200).await;
+        eventually_async("alice can log in", list, |status| *status == 200).await;
     }
 
     fn acl(&self, arguments: &str) {
@@ -26,17 +28,12 @@ impl Node {
             let task = &status["tasks"][0];
             task["state"] == state && task["trace"].as_str().unwrap_or_default().contains(trace)
         };
-        eventually_async(&format!("{connector} is {state} {trace}"), TIMEOUT, status, is_reached).await;
+        eventually_async(&format!("{connector} is {state} {trace}"), status, is_reached).await;
     }
 
     async fn until_file(&self, name: &str, expected: &str) {
-        eventually_async(
-            &format!("{name} is written"),
-            TIMEOUT,
-            async || self.read(name),
-            |text| text == expected,
-        )
-        .await;
+        eventually_async(&format!("{name} is written"), async || self.read(name), |text| text == expected)
+            .await;
     }
 
     async fn write_record(&self, topic: &str, value: Value) {
@@ -166,22 +163,19 @@ async fn connectors_stay_within_the_quotas_of_their_owner() {
     let lines = async |name: &str| node.read(name).lines().count();
     eventually_async(
         "the first batch arrives",
-        TIMEOUT,
         async || lines("slow").await.min(lines("fast").await),
         |count| *count > 0,
     )
     .await;
     // A record that is written later passes the source's lines.
     node.write_record("t", json!("later")).await;
-    eventually_async("it arrives", TIMEOUT, async || node.read("fast"), |text| text.contains("later")).await;
+    eventually_async("it arrives", async || node.read("fast"), |text| text.contains("later")).await;
     assert!(lines("fast").await < LINES / 2);
     quota("--delete-config producer_byte_rate");
-    eventually_async("the source finishes", TIMEOUT, async || lines("fast").await, |count| *count > LINES)
-        .await;
+    eventually_async("the source finishes", async || lines("fast").await, |count| *count > LINES).await;
     assert!(lines("slow").await < LINES / 2);
     quota("--delete-config consumer_byte_rate");
-    eventually_async("the sink finishes", TIMEOUT, async || lines("slow").await, |count| *count > LINES)
-        .await;
+    eventually_async("the sink finishes", async || lines("slow").await, |count| *count > LINES).await;
 }
 
 #[tokio::test]
@@ -208,5 +202,5 @@ async fn only_a_reader_of_the_input_sees_its_values_in_a_status() {
     node.acl("--add --operation Read --topic hr");
     let status =
         async || node.connect_as("alice", "GET /connectors/c/status", Value::Null).await.1.to_string();
-    eventually_async("a reader sees the value", TIMEOUT, status, |status| status.contains("salary")).await;
+    eventually_async("a reader sees the value", status, |status| status.contains("salary")).await;
 }

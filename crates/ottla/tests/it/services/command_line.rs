@@ -6,12 +6,9 @@ use std::process::{Command, Stdio};
 use client::{Producer, Record};
 use operations::time::now_ms;
 use serde_json::{Value, json};
+use testkit::ottla_path;
 
 use super::{Platform, request, until};
-
-fn program() -> String {
-    std::env::var("OTTLA").unwrap_or(super::OTTLA.into())
-}
 
 /// Runs shell lines against a node. It collects the failed checks, so that one run shows all of them.
 struct Shell {
@@ -36,7 +33,7 @@ impl Shell {
         command
             .current_dir(folder)
             .env("XDG_CONFIG_HOME", folder)
-            .env("OTTLA", program())
+            .env("OTTLA", ottla_path())
             .env("BROKER", &self.platform.kafka);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         writeln!(
@@ -101,7 +98,7 @@ const SHIPMENTS: &str =
 #[tokio::test]
 async fn every_encoding_survives_consume_and_produce_and_an_export() {
     let [a, b] = [Platform::start(&[]).await, Platform::start(&[]).await];
-    let arguments = [&*program(), &a.kafka, &a.registry, &b.kafka, &b.registry];
+    let arguments = [ottla_path(), &a.kafka, &a.registry, &b.kafka, &b.registry];
     let Some(output) = testkit::compat("clients/schemas/round-trip", &arguments) else { return };
     assert!(output.contains("46 topics"), "{output}");
 }

@@ -4,6 +4,7 @@ use connect::data::Decimal;
 use connect::{Schema, SchemaAndValue, SchemaRef, Struct, Value};
 use formats::{RegistryClient, SchemaChoice, SchemaSerde};
 use serde_json::json;
+use testkit::{Process, ottla_path};
 
 use super::{Platform, request, until};
 
@@ -131,16 +132,17 @@ async fn no_record_is_skipped_while_an_external_registry_is_down() {
     let external = format!("127.0.0.1:{}", testkit::free_port());
     let platform = Platform::start(&[&format!("ottla.sql.ksql.schema.registry.url=http://{external}")]).await;
     let start_registry = || {
-        tokio::process::Command::new(super::OTTLA)
-            .args(["registry", &platform.kafka, "--listen", &external])
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap()
+        Process::spawn(std::process::Command::new(ottla_path()).args([
+            "registry",
+            &platform.kafka,
+            "--listen",
+            &external,
+        ]))
     };
-    let mut registry = start_registry();
+    let registry = start_registry();
     until(200, async || request("GET", &format!("http://{external}"), &[], json!(null)).await.0).await;
     platform.execute("CREATE STREAM s (v INT) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='AVRO', WRAP_SINGLE_VALUE=false, PARTITIONS=1); CREATE STREAM t WITH (VALUE_FORMAT='JSON') AS SELECT * FROM s;").await;
-    registry.kill().await.unwrap();
+    registry.kill();
     platform.tool(&format!("kafka-avro-console-producer --topic s --property value.schema=\"long\" --property schema.registry.url={}", platform.registry), "7").unwrap();
     platform.connector("out", json!({
                 "connector.class": "FileStreamSink", "file": "out", "topics": "s", "errors.tolerance": "all",

@@ -11,11 +11,12 @@ use protocol::api::ApiKey;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
 use serde_json::{Value, json};
+use testkit::ottla_path;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::piece::Piece;
 
-use super::{OTTLA, Platform, request, until};
+use super::{Platform, request, until};
 use crate::wire::Connection;
 
 /// It builds a string of 2.5 GB.
@@ -24,7 +25,7 @@ const EXPANDING: &str = "SELECT LEN(REPLACE(LPAD('x',50000,'x'),'x',LPAD('y',500
 /// Sends bytes, and waits until the server responds or closes the connection.
 fn send(address: &str, parts: &[&[u8]]) {
     let mut stream = TcpStream::connect(address.trim_start_matches("http://")).unwrap();
-    let patience = Some(Duration::from_secs(120));
+    let patience = Some(testkit::timeout());
     stream.set_write_timeout(patience).and(stream.set_read_timeout(patience)).unwrap();
     let _closed = parts.iter().try_for_each(|part| stream.write_all(part));
     let _closed = stream.read(&mut [0]);
@@ -78,7 +79,7 @@ fn overload_postgres(address: &str) {
     let message = |body: &[u8]| [&(body.len() as u32 + 4).to_be_bytes(), body].concat();
     let query = message(format!("{EXPANDING}\0").as_bytes());
     let all = [&message(b"\0\x03\0\0user\0a\0\0")[..], b"Q", &query, b"X", &message(b"")].concat();
-    stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
+    stream.set_read_timeout(Some(testkit::timeout())).unwrap();
     let _closed = stream.write_all(&all).and_then(|()| stream.read_to_end(&mut Vec::new()));
 }
 
@@ -99,12 +100,11 @@ async fn the_broker_keeps_to_its_memory_and_a_producer_loses_nothing() {
         "log.cleaner.backoff.ms=200",
     ]);
     std::fs::write(platform.path("meminfo"), "MemTotal: 1048576 kB\n").unwrap();
-    let (log, mut command) = (std::fs::File::create(platform.path("log")).unwrap(), Command::new("unshare"));
+    let mut command = Command::new("unshare");
     command.args(namespaces).args(["sh", "-c", r#"mount --bind meminfo /proc/meminfo && exec "$0" "$@""#]);
-    command.arg(std::env::var("OTTLA").unwrap_or(OTTLA.into())).args(&platform.arguments);
-    command.current_dir(&platform.folder).stdout(log.try_clone().unwrap()).stderr(log);
-    platform.child = Some(command.spawn().unwrap());
-    until(true, async || platform.read("log").contains("SQL   ")).await;
+    command.arg(ottla_path()).args(&platform.arguments);
+    command.current_dir(&platform.folder);
+    platform.restart_with(&mut command).await;
     let pages = [
         format!("{}/info", platform.sql),
         format!("{}/subjects", platform.registry),
@@ -168,7 +168,7 @@ async fn the_broker_keeps_to_its_memory_and_a_producer_loses_nothing() {
     until(true, async || request("GET", &pages[5], &[], Value::Null).await.1.lines().any(is_uncleanable))
         .await;
 
-    let status = std::fs::read_to_string(format!("/proc/{}/status", platform.child.as_ref().unwrap().id()));
+    let status = std::fs::read_to_string(format!("/proc/{}/status", platform.process(1).id()));
     let peak = status
         .unwrap()
         .lines()
@@ -198,6 +198,6 @@ async fn an_unfinished_request_does_not_keep_the_memory_of_others() {
     };
     assert_eq!(produce(500_000), "t:0:1\n");
     assert_eq!(produce(5_000_000), "t:0:2\n");
-    stalled.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    stalled.set_read_timeout(Some(testkit::timeout())).unwrap();
     assert_eq!(stalled.read(&mut [0]).unwrap(), 0);
 }

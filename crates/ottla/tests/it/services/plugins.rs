@@ -10,7 +10,7 @@ use super::{Platform, request, until};
 /// Returns a platform with the generated `LinesSink`, the connectors of `plugins/connector.py`, and a plugin
 /// that fails to start.
 async fn with_python() -> Option<Platform> {
-    crate::require_program("python3")?;
+    testkit::require_program("python3")?;
     let mut platform = Platform::new(&[
         "ottla.connect.plugin.path=plugins",
         "num.partitions=3",

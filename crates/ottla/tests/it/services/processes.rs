@@ -1,16 +1,16 @@
 //! Services run in child processes, which may fail while the broker goes on.
 
 use std::io::Write;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use client::{Producer, Record};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use testkit::Cluster;
 
 use super::overload::produce_zeros;
-use super::{OTTLA, Platform, request, until};
+use super::{Platform, request, until};
 
 const MEMORY: &str = "ottla.services.memory.bytes=134217728";
 /// With this, SQL's own budget does not stop a row before the limit of its process does.
@@ -18,9 +18,9 @@ const ROW_MEMORY: &str = "ottla.sql.ksql.query.row.memory.bytes=4000000000";
 
 /// A node, and the URL of its metrics port.
 async fn start(settings: &[&str]) -> (Platform, String) {
-    let address = format!("127.0.0.1:{}", testkit::free_port());
-    let setting = format!("ottla.http.address={address}");
-    (Platform::start(&[&[setting.as_str()], settings].concat()).await, format!("http://{address}"))
+    let platform = Platform::start(settings).await;
+    let url = format!("http://{}", platform.http_address(1));
+    (platform, url)
 }
 
 async fn get(url: String) -> String {
@@ -38,7 +38,7 @@ fn read_proc(pid: u32, file: &str) -> String {
 }
 
 fn own_pid(platform: &Platform) -> u32 {
-    platform.child.as_ref().unwrap().id()
+    platform.process(1).id()
 }
 
 fn children(platform: &Platform) -> Vec<u32> {
@@ -203,9 +203,9 @@ async fn the_kernel_confines_plugins_to_the_allowed_paths() {
         mv files/next files/codes"#;
     std::fs::write(platform.path("plugin/probe.sh"), script).unwrap();
     std::fs::write(platform.path("plugin/ottla-plugin.properties"), "command=sh probe.sh").unwrap();
-    let (log, mut command) = (std::fs::File::create(platform.path("log")).unwrap(), Command::new(OTTLA));
-    command.args(&platform.arguments).current_dir(&platform.folder).env("TMPDIR", platform.path("tmp"));
-    platform.child = Some(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+    let mut command = platform.command(&[]);
+    command.env("TMPDIR", platform.path("tmp"));
+    platform.restart_with(&mut command).await;
     until("[]", async || get(format!("{}/connectors", platform.connect)).await).await;
     until(false, async || platform.read("files/codes").is_empty()).await;
     let is_unavailable = platform.read("log").contains("Landlock is unavailable");
@@ -215,13 +215,8 @@ async fn the_kernel_confines_plugins_to_the_allowed_paths() {
 #[tokio::test]
 async fn a_service_has_the_standard_streams_of_its_node_and_stops_with_it() {
     let mut platform = Platform::new(&[]);
-    let log = std::fs::File::create(platform.path("log")).unwrap();
-    let mut command = Command::new(OTTLA);
-    command.arg("connect").args(&platform.arguments).current_dir(&platform.folder).stdin(Stdio::piped());
-    let mut process = command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
-    let mut input = process.stdin.take().unwrap();
-    platform.child = Some(process);
-    until(true, async || platform.read("log").contains("SQL   ")).await;
+    let (stdin, mut input) = std::io::pipe().unwrap();
+    platform.restart_with(platform.command(&["connect"]).stdin(stdin)).await;
     platform.connector("in", json!({"connector.class": "FileStreamSource", "topic": "lines"})).await;
     platform.connector("out", json!({"connector.class": "FileStreamSink", "topics": "lines"})).await;
 
@@ -232,8 +227,7 @@ async fn a_service_has_the_standard_streams_of_its_node_and_stops_with_it() {
     until(true, async || platform.read("log").contains("typed by hand")).await;
     assert_eq!(child(&platform, "connect"), connect);
 
-    signal(own_pid(&platform), Signal::TERM);
-    assert!(platform.child.take().unwrap().wait().unwrap().success());
+    assert!(platform.stop(1));
     let log = platform.read("log");
     assert!(!is_running(connect) && !log.contains("the service"), "{log}");
 }
@@ -241,9 +235,7 @@ async fn a_service_has_the_standard_streams_of_its_node_and_stops_with_it() {
 #[test]
 fn an_invalid_limit_stops_the_start() {
     for (setting, expected) in [("memory.bytes=1G", "must be a number"), ("memory=1", "is not a setting")] {
-        let (directory, setting) = (tempfile::tempdir().unwrap(), format!("ottla.services.{setting}"));
-        let error =
-            crate::node::refusal(crate::node::command(directory.path(), testkit::free_port(), &[&setting]));
+        let error = Cluster::standalone(&[&format!("ottla.services.{setting}")]).refusal(1);
         assert!(error.contains(expected), "{error}");
     }
 }

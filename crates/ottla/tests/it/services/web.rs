@@ -164,7 +164,7 @@ async fn a_scan_reports_what_it_cannot_read_and_follows_new_partitions() {
             scan.next().await.unwrap();
         }
     };
-    tokio::time::timeout(std::time::Duration::from_secs(60), both).await.unwrap();
+    tokio::time::timeout(testkit::timeout(), both).await.unwrap();
 }
 
 #[tokio::test]
@@ -249,7 +249,7 @@ async fn a_proxy_consumer_loses_no_record_when_the_process_is_killed() {
             break records.iter().map(|record| record["value"].as_u64().unwrap()).collect::<Vec<_>>();
         }
     };
-    let bounded = async || tokio::time::timeout(std::time::Duration::from_secs(90), poll()).await.unwrap();
+    let bounded = async || tokio::time::timeout(testkit::timeout(), poll()).await.unwrap();
     join().await;
     let mut received = BTreeSet::from_iter([bounded().await, bounded().await].concat());
     // This response never reaches the application.

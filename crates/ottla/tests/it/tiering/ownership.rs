@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use testkit::{CONTROLLER, eventually};
+
 use super::restore::{all, await_backup, put, restore};
 use super::restore_safety::{fill, pairs, start};
 use super::*;
@@ -71,7 +73,7 @@ fn a_restore_leaves_the_topics_under_an_overlapping_prefix_alone() {
         let has_topic = |file: &PathBuf| {
             fs::read_to_string(file).is_ok_and(|text| text.contains(&format!("\"{topic}\"")))
         };
-        eventually("the topic is in a backup", TIMEOUT, backups, |files| files.iter().any(has_topic));
+        eventually("the topic is in a backup", backups, |files| files.iter().any(has_topic));
     };
     let (old, mut neighbor) = (start("prod", 100), start("prod2", 0));
     fill(&old, "t", 50);
@@ -96,7 +98,7 @@ fn a_restore_leaves_the_topics_under_an_overlapping_prefix_alone() {
     let id = folders.find_map(|name| Some(name.to_str()?.strip_prefix("prod2theirs-")?.to_owned())).unwrap();
     copy(&store.path().join(format!("prod2theirs-{id}")), &store.path().join(format!("prodstray-{id}")));
     let is_reviewed = |status: &String| status.contains("segments of topic stray");
-    let status = eventually("the store is reviewed", TIMEOUT, || new.try_tool("status").1, is_reviewed);
+    let status = eventually("the store is reviewed", || new.try_tool("status").1, is_reviewed);
     assert!(!status.contains("2theirs"), "{status}");
 }
 
@@ -107,7 +109,7 @@ fn a_broker_that_starts_without_the_share_uploads_nothing() {
     let (mut rig, mut written) = (single(&store, ""), BTreeMap::new());
     write(&rig.address(1), 1, 1, &mut written);
     let records = || rig.tool("kafka-get-offsets --topic __remote_log_metadata");
-    eventually("the claim is recorded", TIMEOUT, records, |offsets| offsets.contains(":1\n"));
+    eventually("the claim is recorded", records, |offsets| offsets.contains(":1\n"));
     rig.end(1, "-TERM");
     fs::rename(&store, &away).unwrap();
     rig.start(&[1]);
@@ -147,12 +149,7 @@ fn a_store_that_lost_objects_gets_them_again_from_the_local_log() {
     let (mut rig, mut written) = (single(store.path(), "ottla.scrub.bytes.per.second=0"), BTreeMap::new());
     assert!(configure(&rig, "local.retention.bytes=9000000").0);
     write(&rig.address(1), 1, 15, &mut written);
-    eventually(
-        "segments are uploaded",
-        TIMEOUT,
-        || files(store.path(), ".rsm-manifest").len(),
-        |count| *count > 4,
-    );
+    eventually("segments are uploaded", || files(store.path(), ".rsm-manifest").len(), |count| *count > 4);
     rig.end(1, "-TERM");
     fs::remove_dir_all(store.path()).unwrap();
     rig.start(&[1]);
@@ -176,7 +173,7 @@ fn the_objects_of_an_unknown_topic_are_kept_and_reported() {
     let mut rig = single(store.path(), "rsm.config.orphan.grace.ms=500");
     fill(&rig, "deleted", 60);
     let folders = [CONTROLLER, 1]
-        .map(|id| (rig.dir(id).join("__cluster_metadata-0"), rig.home.path().join(format!("saved-{id}"))));
+        .map(|id| (rig.dir(id).join("__cluster_metadata-0"), rig.path(&format!("saved-{id}"))));
     let restart_with = |rig: &mut Rig, change: &dyn Fn(&Path, &Path)| {
         [1, CONTROLLER].into_iter().for_each(|id| rig.end(id, "-TERM"));
         folders.iter().for_each(|(folder, saved)| change(folder, saved));
@@ -188,12 +185,7 @@ fn the_objects_of_an_unknown_topic_are_kept_and_reported() {
     restart_with(&mut rig, &|folder, saved| copy(saved, folder));
     let objects = files(store.path(), "/later-");
     rig.tool("kafka-topics --delete --topic deleted");
-    eventually(
-        "the deleted topic's objects are gone",
-        TIMEOUT,
-        || files(store.path(), "deleted"),
-        Vec::is_empty,
-    );
+    eventually("the deleted topic's objects are gone", || files(store.path(), "deleted"), Vec::is_empty);
     rig.await_status(false, "segments of topic later, which this cluster neither has nor has deleted");
     assert_eq!(files(store.path(), "/later-"), objects);
 

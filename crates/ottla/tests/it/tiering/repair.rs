@@ -1,5 +1,7 @@
 //! The scrub finds damage in either tier without a consumer, and repairs it from the other.
 
+use testkit::eventually;
+
 use super::restore::restore;
 use super::*;
 
@@ -26,12 +28,7 @@ fn indexes_are_rebuilt_and_a_lost_segment_is_reported_and_can_be_skipped() {
     let removed = [&manifests[0], &indexes[1], &manifests[2], &indexes[2]];
     removed.iter().for_each(|path| fs::remove_file(path).unwrap());
     flip(&indexes[3]);
-    eventually(
-        "the objects are back",
-        TIMEOUT,
-        || removed.map(|path| path.exists()),
-        |exist| *exist == [true; 4],
-    );
+    eventually("the objects are back", || removed.map(|path| path.exists()), |exist| *exist == [true; 4]);
     assert_same(&read(&rig.address(1), 0), &written[&0]);
 
     let logs = files(store.path(), ".log");
@@ -54,12 +51,7 @@ fn each_tier_is_repaired_from_the_other() {
     let (rig, mut written) = (single(store.path(), SCRUB), BTreeMap::new());
     assert!(configure(&rig, "local.retention.bytes=9000000").0);
     write(&rig.address(1), 1, 15, &mut written);
-    eventually(
-        "segments are uploaded",
-        TIMEOUT,
-        || files(store.path(), ".rsm-manifest").len(),
-        |count| *count > 4,
-    );
+    eventually("segments are uploaded", || files(store.path(), ".rsm-manifest").len(), |count| *count > 4);
     let (local, stored) = (rig.files(1, "t-0", ".log").remove(1), files(store.path(), ".log").remove(3));
     let (intact_local, intact_stored) = (fs::read(&local).unwrap(), fs::read(&stored).unwrap());
     let file = fs::File::options().write(true).open(&local).unwrap();
@@ -72,7 +64,7 @@ fn each_tier_is_repaired_from_the_other() {
             .iter()
             .any(|path| fs::read(path).is_ok_and(|bytes| bytes == intact_stored))
     };
-    eventually("the segment is uploaded again", TIMEOUT, is_stored, |is_stored| *is_stored);
+    eventually("the segment is uploaded again", is_stored, |is_stored| *is_stored);
     assert!(configure(&rig, "local.retention.bytes=20000").0);
     await_offloaded(&rig);
     assert_same(&read(&rig.address(1), 0), &written[&0]);
@@ -85,7 +77,7 @@ fn local_retention_keeps_a_segment_whose_copy_is_corrupt() {
     assert!(configure(&rig, "local.retention.bytes=9000000").0);
     write(&rig.address(1), 1, 12, &mut written);
     let manifests = || files(store.path(), ".rsm-manifest").len();
-    eventually("segments are uploaded", TIMEOUT, manifests, |count| *count > 3);
+    eventually("segments are uploaded", manifests, |count| *count > 3);
     flip(&files(store.path(), ".log")[0]);
     assert!(configure(&rig, "local.retention.bytes=20000").0);
     await_offloaded(&rig);
@@ -113,7 +105,7 @@ fn the_largest_timestamp_is_that_of_a_retained_record() {
     });
     await_offloaded(&rig);
     for (start, expected) in [(0, 2), (3, 4), (5, 7), (8, 8)] {
-        let plan = rig.home.path().join("delete.json");
+        let plan = rig.path("delete.json");
         fs::write(
             &plan,
             format!(r#"{{"version":1,"partitions":[{{"topic":"t","partition":0,"offset":{start}}}]}}"#),

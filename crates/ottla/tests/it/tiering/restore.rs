@@ -1,9 +1,8 @@
 //! `ottla restore` after all disks are lost.
 
-use testkit::eventually;
+use testkit::{eventually, ottla_path};
 
 use super::*;
-use crate::operations::rig::program;
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:ANONYMOUS";
 
@@ -14,7 +13,7 @@ fn cluster(store: &Path) -> Rig {
 /// Returns the exit code and the output.
 pub(super) fn restore_code(rig: &Rig, flags: &str) -> (i32, String) {
     let line = format!("restore {} {flags} -b {}", rig.file(1), rig.address(1));
-    let output = std::process::Command::new(program()).args(line.split_whitespace()).output().unwrap();
+    let output = std::process::Command::new(ottla_path()).args(line.split_whitespace()).output().unwrap();
     (
         output.status.code().unwrap(),
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
@@ -42,7 +41,7 @@ pub(super) fn put(address: &str, topic: &str, records: impl IntoIterator<Item = 
 }
 
 pub(super) fn all(address: &str, topic: &str, partition: i32) -> Records {
-    read_for(address, topic, (partition, None), IsolationLevel::ReadUncommitted, Duration::from_secs(90))
+    read_for(address, topic, (partition, None), IsolationLevel::ReadUncommitted, testkit::timeout())
 }
 
 /// Waits for a backup that began after now.
@@ -54,7 +53,7 @@ pub(super) fn await_backup(store: &Path) {
     // The store writes `cluster.json#1` first, and then renames it.
     let is_stored = |path: &PathBuf| path.ends_with("cluster.json");
     let newest = || files(store, "cluster.json").into_iter().filter(is_stored).filter_map(time).max();
-    eventually("the cluster is backed up", TIMEOUT, newest, |time| *time > Some(now));
+    eventually("the cluster is backed up", newest, |time| *time > Some(now));
 }
 
 #[test]
@@ -97,7 +96,7 @@ fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
         }
         transaction.abort().await.unwrap();
     });
-    let plan = old.home.path().join("delete.json");
+    let plan = old.path("delete.json");
     fs::write(&plan, r#"{"version":1,"partitions":[{"topic":"t","partition":1,"offset":3}]}"#).unwrap();
     old.tool(&format!("kafka-delete-records --offset-json-file {}", plan.display()));
     for (group, topic, target) in [
@@ -171,12 +170,7 @@ fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
         ("acl list alice", "billing"),
         ("kafka-configs --describe --entity-type users", "producer_byte_rate=12345"),
     ] {
-        eventually(
-            &format!("{line} says {expected}"),
-            TIMEOUT,
-            || new.tool(line),
-            |it| it.contains(expected),
-        );
+        eventually(&format!("{line} says {expected}"), || new.tool(line), |it| it.contains(expected));
     }
     let offsets = |group: &str| {
         let rows = new.tool(&format!("kafka-consumer-groups --describe --group {group}"));
@@ -232,7 +226,7 @@ fn gaps_timestamps_and_expired_records_survive_a_restore() {
     old.tool("kafka-topics --create --topic t --config cleanup.policy=compact --config internal.segment.bytes=20000 --config min.cleanable.dirty.ratio=0.01");
     let key = |index: usize| if index % 100 < 19 { format!("k{index}") } else { "k".to_owned() };
     put(&address, "t", (0..300).map(|index| (key(index), "v".repeat(1000))));
-    eventually("the topic is compacted", TIMEOUT, || all(&address, "t", 0).len(), |count| *count < 80);
+    eventually("the topic is compacted", || all(&address, "t", 0).len(), |count| *count < 80);
     assert!(
         configure(
             &old,
@@ -244,7 +238,7 @@ fn gaps_timestamps_and_expired_records_survive_a_restore() {
     put(&address, "state", [("k".to_owned(), "v".to_owned())]);
     old.tool("kafka-topics --create --topic _schemas --config cleanup.policy=compact");
     put(&address, "_schemas", [("k".to_owned(), "a schema".to_owned())]);
-    eventually("all segments are uploaded", TIMEOUT, || tiers(&old), |rows| rows[0]["local_start"] == 300);
+    eventually("all segments are uploaded", || tiers(&old), |rows| rows[0]["local_start"] == 300);
     let (records, state) = (all(&address, "t", 0), all(&address, "state", 0));
     assert!(records.len() >= 58 && records.last().unwrap().0 == 299);
     await_backup(store.path());
@@ -253,7 +247,7 @@ fn gaps_timestamps_and_expired_records_survive_a_restore() {
     let new = start();
     new.tool("kafka-configs --alter --entity-type brokers --entity-default --add-config log.retention.ms=1");
     let configs = || new.tool("kafka-configs --describe --all --broker 1");
-    eventually("the default applies", TIMEOUT, configs, |configs| configs.contains("log.retention.ms=1 "));
+    eventually("the default applies", configs, |configs| configs.contains("log.retention.ms=1 "));
     new.tool("kafka-topics --create --topic _schemas --config cleanup.policy=compact");
     put(&new.address(1), "_schemas", [(r#"{"keytype":"NOOP","magic":0}"#.to_owned(), "{}".to_owned())]);
     let (is_done, output) = restore(&new, "--yes");
@@ -265,7 +259,7 @@ fn gaps_timestamps_and_expired_records_survive_a_restore() {
     assert_same(&all(&new.address(1), "t", 0), &records);
     assert_same(&all(&new.address(1), "state", 0), &state);
     let configs = || new.tool("kafka-configs --describe --topic state");
-    eventually("the saved timestamp configs are back", TIMEOUT, configs, |configs| {
+    eventually("the saved timestamp configs are back", configs, |configs| {
         configs.contains("type=LogAppendTime")
             && configs.contains("before.max.ms=1 ")
             && !configs.contains("after.max.ms")

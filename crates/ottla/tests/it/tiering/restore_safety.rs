@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt;
 use client::admin::acl::{Acl, Operation, PatternType, PermissionType, ResourceType};
 use client::share::{AcknowledgeType, AcknowledgementMode};
 use client::{Admin, ClientOptions};
+use testkit::{CONTROLLER, Deadline, eventually, ottla};
 
 use super::restore::{all, await_backup, put, restore, restore_code};
 use super::*;
-use crate::operations::rig::ottla;
 
 pub(super) fn start(store: &Path) -> Rig {
     let quick = "ottla.backup.interval.ms=100 log.cleaner.backoff.ms=100 log.initial.task.delay.ms=100";
@@ -23,7 +23,7 @@ pub(super) fn fill(rig: &Rig, topic: &str, records: usize) {
     let earliest = || rig.tool(&format!("kafka-get-offsets --topic {topic} --time earliest-local"));
     let is_offloaded =
         |text: &String| text.trim().rsplit(':').next().unwrap().parse::<usize>().unwrap() + 40 > records;
-    eventually("the segments are uploaded", TIMEOUT, earliest, is_offloaded);
+    eventually("the segments are uploaded", earliest, is_offloaded);
 }
 
 pub(super) fn pairs<const N: usize>(pairs: [(&str, &str); N]) -> [(String, String); N] {
@@ -33,7 +33,7 @@ pub(super) fn pairs<const N: usize>(pairs: [(&str, &str); N]) -> [(String, Strin
 /// Waits until no closed segment is left to upload.
 fn await_offloaded_topic(rig: &Rig, topic: &str) {
     let state = || rig.tool(&format!("cluster tiers {topic}"));
-    eventually("the closed segments are uploaded", TIMEOUT, state, |state| state.contains("active segment"));
+    eventually("the closed segments are uploaded", state, |state| state.contains("active segment"));
 }
 
 pub(super) fn verify(store: &Path) -> (bool, String) {
@@ -45,7 +45,7 @@ fn a_second_run_undoes_nothing_and_no_offset_is_used_twice() {
     let store = tempfile::tempdir().unwrap();
     let old = start(store.path());
     fill(&old, "t", 50);
-    let plan = old.home.path().join("delete.json");
+    let plan = old.path("delete.json");
     fs::write(&plan, r#"{"version":1,"partitions":[{"topic":"t","partition":0,"offset":50}]}"#).unwrap();
     old.tool(&format!("kafka-delete-records --offset-json-file {}", plan.display()));
     old.tool("kafka-topics --create --topic orders");
@@ -111,7 +111,7 @@ fn a_running_cluster_is_refused_and_unrelated_backups_need_a_choice() {
     assert!(restore(&scratch, "--claim --yes").0);
     let is_stored = |path: &PathBuf| path.ends_with("cluster.json");
     let backups = || files(store.path(), "cluster.json").into_iter().filter(is_stored).count();
-    eventually("both have a backup", TIMEOUT, backups, |count| *count == 2);
+    eventually("both have a backup", backups, |count| *count == 2);
     drop(scratch);
     let (is_done, output) = restore(&start(store.path()), "--yes");
     assert!(
@@ -160,7 +160,7 @@ fn deleted_keys_stay_deleted_large_records_return_and_secrets_are_protected() {
         update();
         all(&address, "merged", 0)[0].0
     };
-    eventually("the tombstone is compacted away", TIMEOUT, first_offset, |offset| *offset > 2);
+    eventually("the tombstone is compacted away", first_offset, |offset| *offset > 2);
     (0..18).for_each(|_| update());
     drop(old);
     assert!(files(store.path(), "cluster-").len() <= 6);
@@ -187,9 +187,7 @@ fn deleted_keys_stay_deleted_large_records_return_and_secrets_are_protected() {
         [3_000_000]
     );
     let configs = || new.tool("kafka-configs --describe --topic large");
-    eventually("the size limit is the saved one", TIMEOUT, configs, |configs| {
-        !configs.contains("max.message.bytes")
-    });
+    eventually("the size limit is the saved one", configs, |configs| !configs.contains("max.message.bytes"));
 }
 
 #[test]
@@ -256,7 +254,7 @@ fn a_rolled_back_store_is_reported_and_a_topic_deleted_after_the_backup_returns(
     fill(&old, "t", 100);
     old.tool("kafka-configs --alter --topic t --add-config segment.ms=100");
     let state = || old.tool("cluster tiers t");
-    eventually("every record is uploaded", TIMEOUT, state, |state| state.contains("everything is uploaded"));
+    eventually("every record is uploaded", state, |state| state.contains("everything is uploaded"));
     let records = all(&old.address(1), "t", 0);
     await_backup(store.path());
     old.end(1, "-TERM");
@@ -265,7 +263,6 @@ fn a_rolled_back_store_is_reported_and_a_topic_deleted_after_the_backup_returns(
     old.tool("kafka-topics --delete --topic t");
     eventually(
         "the deletion is recorded",
-        TIMEOUT,
         || files(store.path(), "ottla-deleted/t-").len(),
         |count| *count == 1,
     );
@@ -306,8 +303,9 @@ fn excluded_records_are_not_stored_and_repeated_jobs_are_counted() {
             .await
             .unwrap();
         worker.subscribe(["t"]).unwrap();
-        let (mut jobs, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
-        while jobs.is_empty() && Instant::now() < deadline {
+        let mut jobs = Vec::new();
+        let deadline = Deadline::start();
+        while jobs.is_empty() && !deadline.has_passed() {
             jobs = worker.poll(Duration::from_millis(200)).await.unwrap();
         }
         assert!(jobs.len() > 1 && jobs[0].offset == Offset(0));
@@ -319,7 +317,6 @@ fn excluded_records_are_not_stored_and_repeated_jobs_are_counted() {
     let repeats = &format!("Share group workers: up to {accepted} completed records are delivered again");
     eventually(
         "a rehearsal counts the repeats",
-        TIMEOUT,
         || verify(store.path()).1,
         |report| report.contains(repeats),
     );
@@ -357,8 +354,7 @@ fn rules_are_restored_exactly_or_reported() {
         let admin = Admin::connect(ClientOptions::new(&old.address(1))).await.unwrap();
         admin.create_acls(&[Acl::new(resource, entry)]).await.unwrap();
     });
-    let acls =
-        eventually("the ACL", TIMEOUT, || old.tool("kafka-acls --list"), |acls| acls.contains("name=team ,"));
+    let acls = eventually("the ACL", || old.tool("kafka-acls --list"), |acls| acls.contains("name=team ,"));
     await_backup(store.path());
     drop(old);
 
@@ -375,7 +371,7 @@ fn rules_are_restored_exactly_or_reported() {
     ] {
         assert!(output.contains(difference), "{difference}: {output}");
     }
-    eventually("the same ACL", TIMEOUT, || new.tool("kafka-acls --list"), |restored| *restored == acls);
+    eventually("the same ACL", || new.tool("kafka-acls --list"), |restored| *restored == acls);
     let quotas = new.tool("kafka-configs --describe --entity-type users");
     assert!(quotas.contains("11111") && !quotas.contains("22222"), "{quotas}");
     let configs = new.tool("kafka-configs --describe --entity-type brokers --entity-default");

@@ -1,12 +1,13 @@
 //! A whole cluster is put back from copies of its disks, and the store has what happened since.
 
 use base::error_code::ErrorCode;
+use testkit::{CONTROLLER, eventually};
 
 use super::ownership::copy;
 use super::restore::{all, await_backup, put, restore};
 use super::restore_safety::{fill, pairs, start};
 use super::*;
-use crate::operations::rig::batch;
+use crate::rig::batch;
 
 fn large(count: usize, letter: &str) -> impl Iterator<Item = (String, String)> {
     let value = letter.repeat(1000);
@@ -17,7 +18,7 @@ fn large(count: usize, letter: &str) -> impl Iterator<Item = (String, String)> {
 fn stop_and(rig: &mut Rig, change: impl Fn(&Path, &Path)) {
     for id in [1, CONTROLLER] {
         rig.end(id, "-TERM");
-        change(&rig.dir(id), &rig.home.path().join(format!("saved-{id}")));
+        change(&rig.dir(id), &rig.path(&format!("saved-{id}")));
     }
 }
 
@@ -37,7 +38,7 @@ fn a_cluster_that_is_put_back_continues_after_the_store() {
         put(&rig.address(1), topic, pairs([("key", topic)]));
     }
     let is_uploaded = |rows: &Vec<Value>| rows.first().is_some_and(|row| number(row, "uploaded_end") > 90);
-    let uploaded = number(&eventually("the upload", TIMEOUT, || tiers(&rig), is_uploaded)[0], "uploaded_end");
+    let uploaded = number(&eventually("the upload", || tiers(&rig), is_uploaded)[0], "uploaded_end");
     let records = all(&rig.address(1), "t", 0);
     await_backup(store.path());
     // The backup does not see this deletion, but the store has its record.
@@ -45,7 +46,7 @@ fn a_cluster_that_is_put_back_continues_after_the_store() {
     rig.set(1, "ottla.backup.interval.ms=0");
     rig.start(&[1]);
     rig.tool("kafka-topics --delete --topic deleted");
-    eventually("the record", TIMEOUT, || files(store.path(), "ottla-deleted/"), |found| !found.is_empty());
+    eventually("the record", || files(store.path(), "ottla-deleted/"), |found| !found.is_empty());
     stop_and(&mut rig, |dir, saved| copy(saved, dir));
     rig.set(1, "ottla.backup.interval.ms=100");
     rig.start(&[CONTROLLER, 1]);
@@ -80,7 +81,7 @@ fn a_log_that_reused_offsets_during_an_outage_is_closed_and_not_uploaded() {
     rig.start(&[CONTROLLER, 1]);
     put(&rig.address(1), "t", large(60, "w"));
     let is_uploaded = |rows: &Vec<Value>| rows.first().is_some_and(|row| number(row, "uploaded_end") > 90);
-    eventually("the upload", TIMEOUT, || tiers(&rig), is_uploaded);
+    eventually("the upload", || tiers(&rig), is_uploaded);
     stop_and(&mut rig, |dir, saved| copy(saved, dir));
     let (objects, hidden) = (files(store.path(), "/t-"), tempfile::tempdir().unwrap());
     let mut names: Vec<_> =
@@ -114,7 +115,7 @@ fn a_topic_that_is_tiered_again_after_a_rollback_uploads_no_second_history() {
     rig.start(&[CONTROLLER, 1]);
     rig.tool(enable);
     put(&rig.address(1), "t", large(60, "w"));
-    eventually("the upload", TIMEOUT, || files(store.path(), "/t-"), |found| found.len() > 6);
+    eventually("the upload", || files(store.path(), "/t-"), |found| found.len() > 6);
     stop_and(&mut rig, |dir, saved| copy(saved, dir));
     let objects = files(store.path(), "/t-");
     rig.start(&[CONTROLLER, 1]);

@@ -1,5 +1,7 @@
 //! The backup and the restore of compacted topics, when logs, objects or topics are not as they were left.
 
+use testkit::eventually;
+
 use super::restore::{all, await_backup, put, restore, restore_code};
 use super::restore_safety::{fill, pairs, start, verify};
 use super::*;
@@ -41,9 +43,7 @@ fn topics_that_clients_have_created_are_configured_or_refused() {
         "kafka-configs --alter --entity-type brokers --entity-default --add-config log.retention.bytes=1",
     );
     let defaults = || new.tool("kafka-configs --describe --all --broker 1");
-    eventually("the default applies", TIMEOUT, defaults, |configs| {
-        configs.contains("log.retention.bytes=1 ")
-    });
+    eventually("the default applies", defaults, |configs| configs.contains("log.retention.bytes=1 "));
     ["auto", "wide"].into_iter().for_each(|topic| create(&new, topic, ""));
     create(&new, "same", "--config cleanup.policy=compact");
     put(&new.address(1), "same", pairs([("a", "other")]));
@@ -97,9 +97,9 @@ fn the_backup_follows_a_log_that_was_cut_and_repairs_its_objects() {
             .into_iter()
             .find(|file| has_new(file) && file.to_string_lossy().ends_with(".jsonl"))
     };
-    let piece = eventually("the new records are saved", TIMEOUT, with_new, Option::is_some).unwrap();
+    let piece = eventually("the new records are saved", with_new, Option::is_some).unwrap();
     fs::write(&piece, fs::read_to_string(&piece).unwrap().replace("new", "bad")).unwrap();
-    eventually("the piece is written again", TIMEOUT, with_new, Option::is_some);
+    eventually("the piece is written again", with_new, Option::is_some);
     await_backup(store.path());
     drop(old);
 
@@ -109,7 +109,7 @@ fn the_backup_follows_a_log_that_was_cut_and_repairs_its_objects() {
     // Earlier releases restored without a journal.
     for topic in ["table", "__ottla_restore"] {
         new.tool(&format!("kafka-topics --delete --topic {topic}"));
-        eventually("the topic is deleted", TIMEOUT, || new.partitions(topic), Vec::is_empty);
+        eventually("the topic is deleted", || new.partitions(topic), Vec::is_empty);
     }
     let (is_done, output) = restore(&new, "--yes");
     assert!(is_done && output.contains("restored before"), "{output}");

@@ -1,9 +1,9 @@
 //! Generates the input of a case: about ten minutes of event time, with out-of-order and late records.
 
-use crate::functions::{KEYS, key};
-use crate::model;
-use crate::plan::{End, Plan};
-use crate::random::Random;
+use super::functions::{KEYS, key};
+use super::model;
+use super::plan::{End, Plan};
+use super::random::Random;
 
 pub(crate) const PARTITIONS: usize = 4;
 

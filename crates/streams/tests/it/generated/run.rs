@@ -2,20 +2,20 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-use crate::cluster::{Cluster, Offsets};
-use crate::compare::compare;
-use crate::input::{self, Input};
-use crate::instance::{Instance, LOG, Launch, PROGRESS, state_directory};
-use crate::model;
+use testkit::Deadline;
+
+use super::cluster::{Cluster, Offsets};
+use super::compare::compare;
+use super::input::{self, Input};
+use super::instance::{Instance, LOG, Launch, PROGRESS, state_directory};
+use super::model;
+use super::plan::{Boundary, Event, Phase, Plan};
 use crate::node::Node;
-use crate::plan::{Boundary, Event, Phase, Plan};
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// The longest wait for any one condition.
-const TIMEOUT: Duration = Duration::from_secs(90);
 const HOUR_MS: u64 = 3_600_000;
 const COMMIT_INTERVAL_MS: u64 = 100;
 /// The number of state directories, and thus the most instances at a time.
@@ -26,12 +26,12 @@ pub(crate) async fn wait_for(
     interval_ms: u64,
     mut pending: impl AsyncFnMut() -> Result<Option<String>>,
 ) -> Result<()> {
-    let start = Instant::now();
+    let deadline = Deadline::start();
     while let Some(what) = pending().await? {
-        if start.elapsed() > TIMEOUT {
+        if deadline.has_passed() {
             return Err(format!("timed out waiting for {what}").into());
         }
-        tokio::time::sleep(Duration::from_millis(interval_ms) + start.elapsed() / 50).await;
+        tokio::time::sleep(Duration::from_millis(interval_ms) + deadline.elapsed() / 50).await;
     }
     Ok(())
 }

@@ -10,9 +10,9 @@ use client::{
     Producer, Record, TopicPartition,
 };
 
-use crate::input::{Input, PARTITIONS};
-use crate::plan::Plan;
-use crate::run::{Result, wait_for};
+use super::input::{Input, PARTITIONS};
+use super::plan::Plan;
+use super::run::{Result, wait_for};
 
 pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
 

@@ -7,10 +7,10 @@ use streams::{
     StreamsBuilder, Suppressed, TimeWindows, Topology, Windowed,
 };
 
-use crate::cluster::topic;
-use crate::functions::{foreign_key, global_key, group, joined, number, rekey, window_key};
-use crate::plan::{Emit, End, Join, Operator, Plan, Windows};
-use crate::random::Random;
+use super::cluster::topic;
+use super::functions::{foreign_key, global_key, group, joined, number, rekey, window_key};
+use super::plan::{Emit, End, Join, Operator, Plan, Windows};
+use super::random::Random;
 
 type Stream = KStream<String, String>;
 type Table = KTable<String, String>;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::functions::is_closing;
-use crate::plan::{Emit, End, Plan, Windows};
+use super::functions::is_closing;
+use super::plan::{Emit, End, Plan, Windows};
 
 type Results = Vec<(String, String)>;
 

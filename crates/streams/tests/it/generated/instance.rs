@@ -9,10 +9,10 @@ use std::process::{Child, Command, Stdio};
 use streams::{DefaultStore, Streams};
 use tracing::span::{Attributes, Id, Record};
 
-use crate::cluster::application_id;
-use crate::plan::Plan;
-use crate::run::{Result, wait_for};
-use crate::topology;
+use super::cluster::application_id;
+use super::plan::Plan;
+use super::run::{Result, wait_for};
+use super::topology;
 
 const LAUNCH: &str = "STREAMS_TEST_LAUNCH";
 
@@ -50,7 +50,7 @@ pub(crate) struct Instance {
 impl Instance {
     pub(crate) fn start(launch: &Launch) -> Result<Self> {
         let child = Command::new(std::env::current_exe()?)
-            .args(["--exact", "instance::application", "--ignored", "--nocapture"])
+            .args(["--exact", "generated::instance::application", "--ignored", "--nocapture"])
             .env(LAUNCH, serde_json::to_string(launch)?)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())

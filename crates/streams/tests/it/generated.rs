@@ -2,7 +2,7 @@
 //! results with a model that shares no code with `streams`.
 //!
 //! ```text
-//! OTTLA_SEEDS=0..300 cargo test -p streams --test generated -- --nocapture
+//! OTTLA_SEEDS=0..300 cargo it streams generated -- --nocapture
 //! ```
 //! | Variable | Default | Effect |
 //! |---|---|---|
@@ -34,9 +34,6 @@ mod functions;
 mod input;
 mod instance;
 mod model;
-#[path = "../it/node.rs"]
-#[allow(dead_code, reason = "the other test target uses the rest")]
-mod node;
 mod plan;
 mod random;
 mod run;
@@ -46,11 +43,11 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use node::Node;
-use plan::Plan;
+use self::plan::Plan;
+use crate::node::Node;
 
 /// Covers each kind of window, async operators before joins and windows, kills, scaling and resets. Choose it anew when the generator changes.
-const SAMPLE: &str = "7,12,17,18,29,53,60,86,90";
+const SAMPLE: &str = "1,20,35,104,105,145,152,193,203";
 
 fn seeds() -> Vec<u64> {
     let text = std::env::var("OTTLA_SEEDS").unwrap_or_else(|_| SAMPLE.to_owned());

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::functions::{foreign_key, global_key, group, joined, rekey, window_key};
-use crate::input::{Input, partition};
-use crate::plan::{End, Join, Operator, Plan, Windows};
+use super::functions::{foreign_key, global_key, group, joined, rekey, window_key};
+use super::input::{Input, partition};
+use super::plan::{End, Join, Operator, Plan, Windows};
 
 pub(crate) struct Outcome {
     /// Keys and values.
