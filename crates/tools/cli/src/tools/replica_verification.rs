@@ -93,6 +93,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
                         now()
                     ));
                 }
+                console.flush();
             }
         };
         tokio::select! {
