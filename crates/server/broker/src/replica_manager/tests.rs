@@ -438,9 +438,9 @@ fn follower_joins_the_isr_whether_it_is_unfenced_before_or_after_its_only_fetch(
         node.publish(registration(is_fenced));
         handle.shard.submit_one(Op::Fetched(handle.slot, handle.shared.leader_epoch(), fetched(1)));
         run(&mut shard, &handle);
-        assert_eq!(node.replica_manager.in_sync.next_timeout().is_none(), is_fenced);
+        assert_eq!(node.replica_manager.alter_partition_manager.next_timeout().is_none(), is_fenced);
         node.publish(registration(false));
         run(&mut shard, &handle);
-        assert!(node.replica_manager.in_sync.next_timeout().is_some());
+        assert!(node.replica_manager.alter_partition_manager.next_timeout().is_some());
     }
 }
