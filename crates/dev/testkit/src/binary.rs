@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
+use std::time::SystemTime;
 
 use crate::require;
 
@@ -62,17 +63,52 @@ pub fn ottla(line: &str) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-/// Looks through `ottla.d`, the Makefile rule in which `cargo build` lists the binary's sources.
 fn newer_source(binary: &Path, workspace: &Path) -> Option<PathBuf> {
-    let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
     let built = modified(binary)?;
     let target = binary.parent()?;
-    // A space within a path is escaped.
-    let rule = fs::read_to_string(binary.with_extension("d")).ok()?.replace("\\ ", "\0");
-    let sources = rule.split_whitespace().skip(1).map(|word| PathBuf::from(word.replace('\0', " ")));
     // Generated files may belong to a build with other features.
-    let mut sources = sources.filter(|source| source.starts_with(workspace) && !source.starts_with(target));
-    sources.find(|source| modified(source) > Some(built))
+    let is_product = |source: &PathBuf| {
+        source.starts_with(workspace)
+            && !source.starts_with(target)
+            && !source.starts_with(workspace.join("crates/dev"))
+    };
+    let sources = dep_info_files(binary).into_iter().flat_map(|file| sources_in(&file));
+    sources
+        .map(|source| workspace.join(source))
+        .filter(is_product)
+        .find(|source| modified(source) > Some(built))
+}
+
+/// `cargo build` lists all sources in `ottla.d`. `cargo test` leaves only the compiler's list for each crate.
+fn dep_info_files(binary: &Path) -> Vec<PathBuf> {
+    let whole = binary.with_extension("d");
+    if whole.exists() {
+        return vec![whole];
+    }
+    let deps = binary.with_file_name("deps");
+    let mut files = Vec::new();
+    for entry in fs::read_dir(&deps).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let Some(unit) = name.strip_suffix(".d") else { continue };
+        let is_library = deps.join(format!("lib{unit}.rlib")).exists();
+        // The binary is a link to its file in `deps`. Other executables there are tests.
+        let is_binary = modified(&deps.join(unit)) == modified(binary);
+        if is_library || is_binary {
+            files.push(entry.path());
+        }
+    }
+    files
+}
+
+/// The first line is a Makefile rule, in which a space within a path is escaped.
+fn sources_in(dep_info: &Path) -> Vec<String> {
+    let text = fs::read_to_string(dep_info).unwrap_or_default();
+    let (_, sources) = text.lines().next().and_then(|rule| rule.split_once(": ")).unwrap_or_default();
+    sources.replace("\\ ", "\0").split_whitespace().map(|word| word.replace('\0', " ")).collect()
+}
+
+fn modified(path: &Path) -> Option<SystemTime> {
+    fs::metadata(path).ok()?.modified().ok()
 }
 
 #[cfg(test)]
@@ -89,16 +125,24 @@ mod tests {
             let file = fs::File::create(root.join(name)).unwrap();
             file.set_modified(UNIX_EPOCH + Duration::from_secs(second)).unwrap();
         };
-        fs::create_dir(root.join("target")).unwrap();
-        let rule = "@/target/ottla: @/deleted.rs @/target/generated.rs @/a\\ b.rs\n";
-        let escaped_root = root.display().to_string().replace(' ', "\\ ");
-        fs::write(root.join("target/ottla.d"), rule.replace('@', &escaped_root)).unwrap();
-        for (name, second) in [("a b.rs", 1), ("target/ottla", 2), ("target/generated.rs", 3), ("test.rs", 3)]
-        {
-            touch(name, second);
+        let newer = || newer_source(&root.join("target/ottla"), root);
+        fs::create_dir_all(root.join("target/deps")).unwrap();
+        for built in ["ottla", "deps/ottla-1", "deps/libsql-1.rlib"] {
+            touch(&format!("target/{built}"), 2);
         }
-        assert_eq!(newer_source(&root.join("target/ottla"), root), None);
-        touch("a b.rs", 3);
-        assert_eq!(newer_source(&root.join("target/ottla"), root), Some(root.join("a b.rs")));
+        for other in ["target/generated.rs", "target/deps/sql-2", "test.rs"] {
+            touch(other, 3);
+        }
+        fs::write(root.join("target/deps/sql-2.d"), "sql-2: test.rs\n").unwrap();
+        for (dep_info, source) in
+            [("deps/ottla-1.d", "main.rs"), ("deps/sql-1.d", "lib.rs"), ("ottla.d", "a b.rs")]
+        {
+            let rule = format!("output: deleted.rs target/generated.rs {}\n", source.replace(' ', "\\ "));
+            fs::write(root.join("target").join(dep_info), rule).unwrap();
+            touch(source, 3);
+            assert_eq!(newer(), Some(root.join(source)));
+            touch(source, 1);
+            assert_eq!(newer(), None, "{source}");
+        }
     }
 }

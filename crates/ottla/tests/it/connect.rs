@@ -119,7 +119,7 @@ pub fn ask(address: &str, method: &str, path: &str, body: &str) -> std::io::Resu
 
 /// Broker settings for tests whose sinks start before their topics exist. A sink learns of a new topic at its
 /// next heartbeat.
-const QUICK_HEARTBEATS: &[&str] = &[
+pub const QUICK_HEARTBEATS: &[&str] = &[
     "group.consumer.min.heartbeat.interval.ms=200",
     "group.consumer.heartbeat.interval.ms=200",
     "group.consumer.assignment.interval.ms=0",

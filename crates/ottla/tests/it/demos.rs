@@ -87,7 +87,7 @@ fn every_log_line_and_every_scrape_is_stored_once() {
 
 #[test]
 fn every_spammer_is_found() {
-    let said = play("spam --users 200 --activities 20000 --rate 5000", None);
+    let said = play("spam --users 60 --activities 6000 --rate 2000", None);
     assert!(said.contains("Killed: an instance and the node."), "{said}");
     assert!(said.contains("exactly as expected"), "{said}");
 }

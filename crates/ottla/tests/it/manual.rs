@@ -35,9 +35,17 @@ pub fn run_isolated(directory: &Path, script: &str) -> Option<String> {
     for tool in TOOLS.iter().filter(|tool| words.contains(tool)) {
         testkit::require_program(tool)?;
     }
+    // A script has many waits.
+    let seconds = 5 * testkit::timeout().as_secs();
     let output = Command::new("unshare")
         .args(ISOLATE)
-        .args(["timeout", "400", "bash", "-c", &format!("set -e; ip link set lo up; exec 2>&1\n{script}")])
+        .args([
+            "timeout",
+            &seconds.to_string(),
+            "bash",
+            "-c",
+            &format!("set -e; ip link set lo up; exec 2>&1\n{script}"),
+        ])
         .current_dir(directory)
         .env("PATH", testkit::search_path())
         .env("HOME", directory)

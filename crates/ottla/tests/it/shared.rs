@@ -4,6 +4,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use testkit::Cluster;
 
+use crate::connect::QUICK_HEARTBEATS;
+
 /// The Ottla or Apache Kafka cluster that `BOOTSTRAP_SERVERS` names, or else a node that ends with its last user.
 pub struct SharedCluster {
     pub servers: String,
@@ -17,7 +19,8 @@ impl SharedCluster {
             return Self { servers, _node: None };
         }
         let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-        let node = running.upgrade().unwrap_or_else(|| Arc::new(Cluster::standalone(&[]).started()));
+        let node =
+            running.upgrade().unwrap_or_else(|| Arc::new(Cluster::standalone(QUICK_HEARTBEATS).started()));
         *running = Arc::downgrade(&node);
         Self { servers: node.servers().to_owned(), _node: Some(node) }
     }

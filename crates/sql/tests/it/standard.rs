@@ -31,14 +31,13 @@ impl Connection {
 
     /// The names and the rows of the last result, or the code and the message of an error.
     async fn run(&self, sql: &str) -> Result<(String, String), (String, String)> {
-        // Unoptimized, the spilling join of one key takes a minute of CPU time on a slow machine.
-        let messages = tokio::time::timeout(4 * testkit::timeout(), self.0.simple_query(sql))
+        let messages = tokio::time::timeout(testkit::timeout(), self.0.simple_query(sql))
             .await
             .expect(sql)
             .map_err(|error| {
-                let error = error.as_db_error().unwrap_or_else(|| panic!("{sql}: {error}"));
-                (error.code().code().to_owned(), error.message().to_owned())
-            })?;
+            let error = error.as_db_error().unwrap_or_else(|| panic!("{sql}: {error}"));
+            (error.code().code().to_owned(), error.message().to_owned())
+        })?;
         let (mut names, mut rows) = (Vec::new(), Vec::new());
         for message in &messages {
             match message {
@@ -428,6 +427,12 @@ async fn large_queries_spill_and_end_with_their_client() {
         (0..200).map(|n| (n.to_string(), json!({"n": n, "text": "x".repeat(20_000)}).to_string())),
     )
     .await;
+    // The rows of one join key exceed the memory of a pass. They are few and long, because the plan that the query then
+    // starts again with has batches of three rows at this memory limit.
+    let skewed =
+        "SELECT count(a.rowkey || b.rowkey) FROM long_keys a JOIN long_keys b ON a.id / 1000000 = b.id";
+    node.write("long_keys", 4, (0..4000).map(|id| (format!("{id:k>300}"), json!({"id": id}).to_string())))
+        .await;
     let branches =
         "SELECT 1 FROM orders a, orders b WHERE a.id = b.id AND a.amount = 1 OR a.id = b.id AND b.amount = 2";
     client.expect_plan(branches, "HashJoinExec").await;
@@ -441,6 +446,7 @@ async fn large_queries_spill_and_end_with_their_client() {
         ("SELECT count(*) FROM orders a JOIN orders b USING (rowkey)", COUNT * (COUNT - 1) / 2);
     let streamed = "SELECT a.id FROM orders a JOIN orders b USING (rowkey) WHERE a.id + b.id = 14";
     client.expect_plan(join, "PassesExec").await;
+    client.expect_plan(skewed, "PassesExec").await;
     client.expect_plan(streamed, "SortMergeJoin").await;
     for (sql, expected) in [
         (join, COUNT),
@@ -449,8 +455,7 @@ async fn large_queries_spill_and_end_with_their_client() {
             "SELECT sum(n) FROM (SELECT count(rowkey) OVER (PARTITION BY id / 100) n FROM orders) s",
             100 * COUNT,
         ),
-        // The rows of one key exceed the memory of a pass.
-        ("SELECT count(a.rowkey || b.rowkey) FROM orders a JOIN orders b ON a.id / 1000000 = b.id", COUNT),
+        (skewed, 4000),
         (&format!("{join} WHERE a.customer <> '' AND b.customer <> '' AND a.id % 1 = 0"), COUNT),
         ("SELECT count(*) FROM (VALUES (0), (1)) small (k) JOIN orders ON k = id % 2", COUNT),
         ("SELECT count(DISTINCT rowkey) FROM orders", COUNT),

@@ -23,9 +23,13 @@ async fn kinds(servers: &str) -> Vec<Option<Assignor>> {
 }
 
 fn options(servers: &str, group: &str, kind: Option<Assignor>) -> ConsumerOptions {
-    let options = Consumer::builder(servers).group_id(group).auto_offset_reset(AutoOffsetReset::Earliest);
+    let mut options = Consumer::builder(servers).group_id(group).auto_offset_reset(AutoOffsetReset::Earliest);
     match kind {
-        Some(assignor) => options.group_protocol(GroupProtocol::Classic).assignors([assignor]),
+        Some(assignor) => {
+            // A member learns of a rebalance at its next heartbeat.
+            options.set("heartbeat.interval.ms", "200").unwrap();
+            options.group_protocol(GroupProtocol::Classic).assignors([assignor])
+        }
         None => options.group_protocol(GroupProtocol::Consumer),
     }
 }

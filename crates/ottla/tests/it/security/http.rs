@@ -7,6 +7,12 @@ use super::{PASSWORD, Site, address};
 
 /// Returns the status and the body. `user` is empty, a name, or `name:password`.
 fn call(site: &Site, user: &str, method: &str, url: &str, body: &str) -> (u16, String) {
+    call_each(site, user, method, &[url.to_owned()], body).remove(0)
+}
+
+/// Like [`call`], with one connection for all URLs, because a TLS handshake costs far more than a request.
+fn call_each(site: &Site, user: &str, method: &str, urls: &[String], body: &str) -> Vec<(u16, String)> {
+    const END: char = '\x1e';
     site.write("body", body);
     let login = match user {
         "" => String::new(),
@@ -14,10 +20,15 @@ fn call(site: &Site, user: &str, method: &str, url: &str, body: &str) -> (u16, S
         _ => format!("-u {user}:{PASSWORD}"),
     };
     let line = format!(
-        "curl -sS -m 60 --retry 30 --retry-delay 1 --retry-connrefused --cacert keys/ca.pem {login} -X {method} -H Content-Type:application/json --data-binary '@body' -w %{{http_code}} '{url}'"
+        "curl -sS -m 60 --retry 30 --retry-delay 1 --retry-connrefused --cacert keys/ca.pem {login} -X {method} -H Content-Type:application/json --data-binary '@body' -w %{{http_code}}{END} --fail-early '{}'",
+        urls.join("' '")
     );
-    let mut text = site.sh(&line);
-    (text.split_off(text.len() - 3).parse().unwrap(), text)
+    let output = site.sh(&line);
+    let responses = output.split_terminator(END).map(|response| response.split_at(response.len() - 3));
+    let responses: Vec<_> =
+        responses.map(|(body, status)| (status.parse().unwrap(), body.to_owned())).collect();
+    assert_eq!(responses.len(), urls.len(), "{output}");
+    responses
 }
 
 fn ksql(site: &Site, user: &str, url: &str, statement: &str) -> (u16, String) {
@@ -99,10 +110,7 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
         let routes: Vec<_> =
             source.split(".route(").skip(1).map(|rest| rest.split('"').nth(1).unwrap()).collect();
         assert!(routes.len() >= at_least);
-        for (route, method) in routes
-            .iter()
-            .flat_map(|route| ["GET", "POST", "PUT", "PATCH", "DELETE"].map(|method| (route, method)))
-        {
+        let url_of = |route: &&str| {
             let path: Vec<_> = route
                 .split('/')
                 .map(|part| match part {
@@ -113,8 +121,14 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
                     _ => part,
                 })
                 .collect();
-            let [anonymous, guest] = ["", "guest"]
-                .map(|user| call(&site, user, method, &format!("{base}{}", path.join("/")), &body));
+            format!("{base}{}", path.join("/"))
+        };
+        let urls: Vec<_> = routes.iter().map(url_of).collect();
+        let responses = ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter().flat_map(|method| {
+            let [anonymous, guest] = ["", "guest"].map(|user| call_each(&site, user, method, &urls, &body));
+            routes.iter().map(move |route| (method, route)).zip(anonymous.into_iter().zip(guest))
+        });
+        for ((method, route), (anonymous, guest)) in responses {
             let context = format!("{method} {route}: {anonymous:?} {guest:?}");
             assert!(
                 matches!(anonymous.0, 401 | 403)

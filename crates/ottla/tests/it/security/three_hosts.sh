@@ -111,7 +111,7 @@ done
 until_ok sql SUCCESS 1 "CREATE STREAM IF NOT EXISTS t (v INT) WITH (KAFKA_TOPIC='t', VALUE_FORMAT='DELIMITED', PARTITIONS=3);"
 until_ok sql SUCCESS 1 "CREATE STREAM IF NOT EXISTS u WITH (KAFKA_TOPIC='u') AS SELECT * FROM t;"
 for v in $(seq 4000); do
-  [ -e stop ] || { echo "$v" | tee -a sent && sleep 0.1; }
+  [ -e stop ] || { echo "$v" | tee -a sent && sleep 0.5; }
 done | ottla kafka-console-producer --command-config client.properties --topic t >producer.log 2>&1 &
 producer=$!
 
