@@ -222,6 +222,7 @@ impl Run {
                 .any(|verb| action.starts_with(verb));
             let start = Instant::now();
             loop {
+                let attempt = Instant::now();
                 let (status, result) = tokio::time::timeout(testkit::timeout(), self.act(action))
                     .await
                     .unwrap_or((0, "timeout".to_owned()));
@@ -239,7 +240,8 @@ impl Run {
                     failures.push(action);
                     break;
                 }
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                // A read may scan a whole topic, which takes CPU time from the query that it waits for.
+                tokio::time::sleep(Duration::from_millis(100) + 2 * attempt.elapsed()).await;
             }
         }
         assert_eq!(failures.len(), 0);

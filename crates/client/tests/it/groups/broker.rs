@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use base::ids::Offset;
@@ -50,8 +50,9 @@ pub(crate) const PARTITIONS: i32 = 4;
 /// Records of each partition; their values are `PARTITION-OFFSET`.
 pub(crate) const RECORDS: i64 = 60;
 const BATCH: i64 = 10;
-/// The session timeout. The heartbeat interval is 10 ms.
-const SESSION: Duration = Duration::from_millis(300);
+/// A session ends after this many heartbeats of other members, which each send one every 10 ms. By the clock, all
+/// sessions would end again and again on a busy machine.
+const SESSION_HEARTBEATS: u32 = 60;
 const TOPIC_ID: Uuid = Uuid::from_u128(7777);
 
 const SERVED: [ApiKey; 8] = [
@@ -100,7 +101,8 @@ struct State {
 }
 
 struct Member {
-    last_heartbeat: Instant,
+    /// The heartbeats of the group since its own last one.
+    silent_for: u32,
     epoch: i32,
     /// The previous epoch, which is still accepted because the response with the new one may have been lost.
     previous: i32,
@@ -112,7 +114,7 @@ struct Member {
 impl Member {
     fn new() -> Self {
         let (assigned, revoked) = (BTreeSet::new(), BTreeSet::new());
-        Self { last_heartbeat: Instant::now(), epoch: 0, previous: 0, assigned, revoked }
+        Self { silent_for: 0, epoch: 0, previous: 0, assigned, revoked }
     }
 }
 
@@ -266,7 +268,7 @@ impl State {
         }
         self.expire();
         let Some(member) = self.members.get_mut(id) else { return refuse(ErrorCode::UNKNOWN_MEMBER_ID) };
-        member.last_heartbeat = Instant::now();
+        member.silent_for = 0;
         if ![member.epoch, member.previous].contains(&request.member_epoch) {
             return refuse(ErrorCode::FENCED_MEMBER_EPOCH);
         }
@@ -286,10 +288,13 @@ impl State {
         }
     }
 
-    /// Removes members whose session has timed out.
+    /// Counts a heartbeat, and removes members whose session has timed out.
     fn expire(&mut self) {
         let count = self.members.len();
-        self.members.retain(|_, member| member.last_heartbeat.elapsed() < SESSION);
+        for member in self.members.values_mut() {
+            member.silent_for += 1;
+        }
+        self.members.retain(|_, member| member.silent_for < SESSION_HEARTBEATS);
         self.epoch += i32::from(self.members.len() != count);
     }
 
