@@ -78,10 +78,13 @@ fn each_command_of_the_page_runs() {
             let topic = "--create --topic orders --partitions 3 --replication-factor 3";
             said(dir, &here(&format!("ottla kafka-topics --bootstrap-server a:9092 {topic}")));
         } else if line.starts_with("ottla kafka-replica-verification") {
-            // This tool runs until it is killed, and prints only then. An idle machine gives it 3 s.
-            let seconds = testkit::timeout().as_secs() / 20;
-            let output = shell(dir, &format!("{} & sleep {seconds}; kill $!", here(line)));
-            assert!(!output.stdout.is_empty(), "{output:?}");
+            // This tool runs until it is killed.
+            let tool = Process::spawn(
+                Command::new("bash")
+                    .args(["-c", &format!("exec {}", here(line))])
+                    .env("PATH", testkit::search_path()),
+            );
+            tool.await_log("verification process is started");
         } else {
             let out = said(dir, &here(line));
             if line.contains("--generate") {

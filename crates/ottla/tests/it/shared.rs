@@ -1,7 +1,8 @@
 //! One cluster for the tests that do not interfere with each other.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use base::sync::Mutex;
 use testkit::Cluster;
 
 use crate::connect::QUICK_HEARTBEATS;
@@ -18,7 +19,7 @@ impl SharedCluster {
         if let Ok(servers) = std::env::var("BOOTSTRAP_SERVERS") {
             return Self { servers, _node: None };
         }
-        let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = RUNNING.lock();
         let node =
             running.upgrade().unwrap_or_else(|| Arc::new(Cluster::standalone(QUICK_HEARTBEATS).started()));
         *running = Arc::downgrade(&node);

@@ -107,7 +107,16 @@ async fn the_data_of_98a1f34_continues() {
 
 #[tokio::test]
 async fn the_data_of_8c9d898_continues() {
-    let platform = open("8c9d898", TIERED).await;
+    continue_everything("8c9d898").await;
+}
+
+#[tokio::test]
+async fn the_data_of_81e394ad_continues() {
+    continue_everything("81e394ad").await;
+}
+
+async fn continue_everything(release: &str) {
+    let platform = open(release, TIERED).await;
     continue_broker(&platform);
     continue_transactions(&platform);
     continue_registry(&platform).await;
@@ -133,7 +142,16 @@ async fn the_data_of_8c9d898_continues() {
 
 #[tokio::test]
 async fn the_backup_of_8c9d898_is_restored() {
-    let mut platform = unpack("8c9d898", TIERED);
+    restore_backup("8c9d898").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_81e394ad_is_restored() {
+    restore_backup("81e394ad").await;
+}
+
+async fn restore_backup(release: &str) {
+    let mut platform = unpack(release, TIERED);
     for directory in ["ottla-data", "ottla-data-sql"] {
         std::fs::remove_dir_all(platform.path(directory)).unwrap();
     }
@@ -148,7 +166,16 @@ async fn the_backup_of_8c9d898_is_restored() {
 
 #[tokio::test]
 async fn the_credentials_acls_and_quotas_of_8c9d898_apply() {
-    let mut platform = unpack("8c9d898", TIERED);
+    apply_security("8c9d898").await;
+}
+
+#[tokio::test]
+async fn the_credentials_acls_and_quotas_of_81e394ad_apply() {
+    apply_security("81e394ad").await;
+}
+
+async fn apply_security(release: &str) {
+    let mut platform = unpack(release, TIERED);
     let secured = format!("127.0.0.1:{}", testkit::free_port());
     let settings = format!(
         "listeners=PLAINTEXT://{},SASL_PLAINTEXT://{secured} sasl.enabled.mechanisms=SCRAM-SHA-256 \
