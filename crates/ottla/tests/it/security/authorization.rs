@@ -5,7 +5,7 @@
 use base::error_code::ErrorCode;
 use broker::dispatch::{Permission, built, permission};
 use bytes::Bytes;
-use metadata::controller::ControllerVerb;
+use metadata::controller::ControllerRequestBody;
 use protocol::api::ApiKey;
 use protocol::json::{bytes_to_json, json_to_bytes, name};
 use protocol::messages::envelope_request::EnvelopeRequest;
@@ -221,7 +221,7 @@ fn a_forwarded_request_has_the_rights_of_its_own_principal() {
         let (response, mut inner): (EnvelopeResponse, _) =
             (broker.ask(ApiKey::ENVELOPE, 0, &request).unwrap(), Reader::new(request.request_data));
         RequestHeader::decode(&mut inner).unwrap();
-        if ControllerVerb::from_request(Request::decode(key, version, &mut inner).unwrap()).is_ok() {
+        if ControllerRequestBody::from_request(Request::decode(key, version, &mut inner).unwrap()).is_ok() {
             assert_denied(
                 &errors(key, version, response.response_data.unwrap_or_else(|| panic!("{key} {version}"))),
                 row,
