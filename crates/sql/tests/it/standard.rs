@@ -431,7 +431,7 @@ async fn large_queries_spill_and_end_with_their_client() {
     // starts again with has batches of three rows at this memory limit.
     let skewed =
         "SELECT count(a.rowkey || b.rowkey) FROM long_keys a JOIN long_keys b ON a.id / 1000000 = b.id";
-    node.write("long_keys", 4, (0..4000).map(|id| (format!("{id:k>300}"), json!({"id": id}).to_string())))
+    node.write("long_keys", 4, (0..8000).map(|id| (format!("{id:k>150}"), json!({"id": id}).to_string())))
         .await;
     let branches =
         "SELECT 1 FROM orders a, orders b WHERE a.id = b.id AND a.amount = 1 OR a.id = b.id AND b.amount = 2";
@@ -455,7 +455,7 @@ async fn large_queries_spill_and_end_with_their_client() {
             "SELECT sum(n) FROM (SELECT count(rowkey) OVER (PARTITION BY id / 100) n FROM orders) s",
             100 * COUNT,
         ),
-        (skewed, 4000),
+        (skewed, 8000),
         (&format!("{join} WHERE a.customer <> '' AND b.customer <> '' AND a.id % 1 = 0"), COUNT),
         ("SELECT count(*) FROM (VALUES (0), (1)) small (k) JOIN orders ON k = id % 2", COUNT),
         ("SELECT count(DISTINCT rowkey) FROM orders", COUNT),

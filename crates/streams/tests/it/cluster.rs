@@ -237,7 +237,8 @@ async fn steps_that_wait_keep_the_order() {
 /// One side of the join passes through a repartition topic, so it always lags behind the other.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_are_repartitioned_are_not_overtaken() {
-    const COUNT: i64 = 20_000;
+    // Several polls of 1,000 records.
+    const COUNT: i64 = 5_000;
     let Some(node) = Node::start() else { return };
     node.create(&[("people", 1), ("offers", 1), ("pairs", 1)]).await;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as i64;

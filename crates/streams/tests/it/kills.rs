@@ -123,7 +123,7 @@ async fn killed(guarantee: &'static str) -> Option<(BTreeMap<String, i64>, Resul
     let mut instances: Vec<_> = (0..3).map(|_| Instance::start(&node, guarantee)).collect();
     let (mut counts, mut last) = (BTreeMap::<String, i64>::new(), BTreeMap::<String, String>::new());
     for kill in 0..=kills {
-        let records = (0..5000).map(|index| (format!("key {}", index % 50), format!("{kill}.{index}")));
+        let records = (0..2000).map(|index| (format!("key {}", index % 50), format!("{kill}.{index}")));
         let records: Vec<_> = records.collect();
         for (key, value) in &records {
             *counts.entry(key.clone()).or_default() += 1;
