@@ -223,7 +223,8 @@ async fn both_json_decoders_accept_the_same_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scans_read_only_committed_records_within_their_bounds() {
-    let Some((node, server, client)) = start().await else { return };
+    // The first retention check would delete these records of 1970.
+    let Some((node, server, client)) = start_with("log.retention.ms=-1").await else { return };
     server.execute(&stream("s", "s")).await;
     server.execute("CREATE SOURCE TABLE t (k STRING PRIMARY KEY, v STRING) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON');").await;
     for n in 1..=6 {
