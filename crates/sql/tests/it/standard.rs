@@ -223,7 +223,8 @@ async fn both_json_decoders_accept_the_same_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scans_read_only_committed_records_within_their_bounds() {
-    let Some((node, server, client)) = start().await else { return };
+    // The first retention check would delete these records of 1970.
+    let Some((node, server, client)) = start_with("log.retention.ms=-1").await else { return };
     server.execute(&stream("s", "s")).await;
     server.execute("CREATE SOURCE TABLE t (k STRING PRIMARY KEY, v STRING) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON');").await;
     for n in 1..=6 {
@@ -431,7 +432,7 @@ async fn large_queries_spill_and_end_with_their_client() {
     // starts again with has batches of three rows at this memory limit.
     let skewed =
         "SELECT count(a.rowkey || b.rowkey) FROM long_keys a JOIN long_keys b ON a.id / 1000000 = b.id";
-    node.write("long_keys", 4, (0..4000).map(|id| (format!("{id:k>300}"), json!({"id": id}).to_string())))
+    node.write("long_keys", 4, (0..8000).map(|id| (format!("{id:k>150}"), json!({"id": id}).to_string())))
         .await;
     let branches =
         "SELECT 1 FROM orders a, orders b WHERE a.id = b.id AND a.amount = 1 OR a.id = b.id AND b.amount = 2";
@@ -455,7 +456,7 @@ async fn large_queries_spill_and_end_with_their_client() {
             "SELECT sum(n) FROM (SELECT count(rowkey) OVER (PARTITION BY id / 100) n FROM orders) s",
             100 * COUNT,
         ),
-        (skewed, 4000),
+        (skewed, 8000),
         (&format!("{join} WHERE a.customer <> '' AND b.customer <> '' AND a.id % 1 = 0"), COUNT),
         ("SELECT count(*) FROM (VALUES (0), (1)) small (k) JOIN orders ON k = id % 2", COUNT),
         ("SELECT count(DISTINCT rowkey) FROM orders", COUNT),
