@@ -93,7 +93,7 @@ fn check(target: &str, stride: usize, attempt: impl Fn(&Case) -> Result<(), Fail
         }
     });
     let different = cases.iter().filter(|case| differs(case)).count();
-    let (failed, count) = (failed.into_inner().unwrap(), cases.len() - different);
+    let (failed, count) = (failed.into_inner(), cases.len() - different);
     let passed = count.saturating_sub(failed.len());
     println!(
         "{target}: {passed} of {count} pass; {different} differ on purpose; {} do not apply",

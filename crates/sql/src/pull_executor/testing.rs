@@ -70,6 +70,6 @@ impl Topics<'_> {
             rows.lock().push(row.to_vec());
             Ok(())
         })?;
-        Ok((rows.into_inner().unwrap(), spill.used()))
+        Ok((rows.into_inner(), spill.used()))
     }
 }

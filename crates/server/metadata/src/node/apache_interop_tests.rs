@@ -6,7 +6,6 @@
 
 #![expect(clippy::disallowed_methods, reason = "Apache Kafka is another process")]
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
@@ -71,14 +70,6 @@ impl Oracle {
     }
 }
 
-/// A port that is free together with the one a thousand above it.
-fn free_port() -> u16 {
-    (20_000..30_000)
-        .step_by(7)
-        .find(|port| [*port, port + 1000].iter().all(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()))
-        .expect("a free port")
-}
-
 fn drive(node: &mut MetadataReplica, request: Option<ControllerRequest>) -> Option<ControllerReply> {
     if let Some(request) = request {
         node.submit(request, 1);
@@ -128,7 +119,8 @@ fn formatted(data: &Path, port: u16, disk: &Arc<dyn Disk>) -> NodeSettings {
 fn the_metadata_log_round_trips_through_apache_kafka() {
     let Some(script) = testkit::oracle() else { return };
     let root = tempfile::tempdir().expect("a directory");
-    let oracle = Oracle { script: script.into(), dir: root.path().to_owned(), port: free_port() };
+    let port = testkit::Port::reserve_with(&[1000]);
+    let oracle = Oracle { script: script.into(), dir: root.path().to_owned(), port: port.number() };
     let data = root.path().join("data");
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let settings = formatted(&data, oracle.port, &disk);

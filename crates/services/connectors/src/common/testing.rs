@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::sync::Mutex;
 use bytes::Bytes;
@@ -11,8 +11,6 @@ use connect::{
     Tasks,
 };
 use http_body_util::{BodyExt, Full};
-
-pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 
 pub(crate) fn properties(pairs: &[(&str, &str)]) -> Properties {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -52,7 +50,7 @@ pub(crate) async fn sink(plugin: &Plugin, settings: &[(&str, &str)]) -> Result<B
 pub(crate) async fn polled(task: &mut dyn SourceTask, count: usize) -> Result<Vec<SourceRecord>> {
     let (mut records, started) = (Vec::new(), Instant::now());
     while records.len() < count {
-        assert!(started.elapsed() < DEADLINE, "{} of {count} records", records.len());
+        assert!(started.elapsed() < testkit::timeout(), "{} of {count} records", records.len());
         records.extend(task.poll().await?);
     }
     Ok(records)

@@ -6,7 +6,7 @@ use std::time::Instant;
 use connect::StoredOffsets;
 
 use super::*;
-use crate::common::testing::{DEADLINE, polled, source, store};
+use crate::common::testing::{polled, source, store};
 
 const HEADER: [(&str, &str); 2] =
     [("schema.generation.enabled", "true"), ("csv.first.row.as.header", "true")];
@@ -49,7 +49,7 @@ impl Spool {
     async fn run(&self, task: &mut dyn SourceTask, until: &str) -> Result<Vec<String>> {
         let (mut values, started) = (Vec::new(), Instant::now());
         while !self.has(until) {
-            assert!(started.elapsed() < DEADLINE, "{until} does not appear");
+            assert!(started.elapsed() < testkit::timeout(), "{until} does not appear");
             let records = task.poll().await?;
             store(&self.offsets, &records, &self.context);
             values.extend(records.iter().map(|one| one.record.value.value.to_string().replace("Struct", "")));

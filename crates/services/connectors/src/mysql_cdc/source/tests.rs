@@ -10,7 +10,6 @@ use testkit::servers::{self, PASSWORD, Server};
 
 use super::*;
 use crate::common::cdc::testing::{SIGNAL_TABLES, SIGNALS, show};
-use crate::common::testing::DEADLINE;
 
 mod generated;
 mod history;
@@ -94,7 +93,7 @@ impl Database {
         let (mut task, started) = (CaptureTask { label: "mysql", running: None }, Instant::now());
         // A statement of another test can delay the snapshot's lock.
         while let Err(error) = task.start(SourceTaskContext::new(self.offsets.clone()), &config).await {
-            if !error.is_retriable() || started.elapsed() > DEADLINE {
+            if !error.is_retriable() || started.elapsed() > testkit::timeout() {
                 return Err(error);
             }
         }
@@ -111,7 +110,7 @@ impl Database {
     async fn records(&self, task: &mut Running, count: usize) -> Vec<SourceRecord> {
         let (mut records, started) = (Vec::new(), Instant::now());
         while records.len() < count || matches!(task.phase, Phase::Snapshot(_)) {
-            assert!(started.elapsed() < DEADLINE, "{} of {count} records", records.len());
+            assert!(started.elapsed() < testkit::timeout(), "{} of {count} records", records.len());
             records.extend(self.poll(task).await.unwrap());
         }
         records
@@ -127,7 +126,7 @@ impl Database {
     async fn failure(&self, task: &mut Running) -> String {
         let started = Instant::now();
         loop {
-            assert!(started.elapsed() < DEADLINE, "the task does not fail");
+            assert!(started.elapsed() < testkit::timeout(), "the task does not fail");
             if let Err(error) = self.poll(task).await {
                 return error.to_string();
             }
@@ -464,7 +463,7 @@ async fn no_row_is_lost_wherever_the_connection_drops() {
         proxy.fail_at(step);
         let (mut keys, started) = (BTreeSet::new(), Instant::now());
         while keys.len() < 6 {
-            assert!(started.elapsed() < DEADLINE, "fault {step}: {keys:?}");
+            assert!(started.elapsed() < testkit::timeout(), "fault {step}: {keys:?}");
             match database.poll(&mut task).await {
                 Ok(records) => keys.extend(records.iter().map(|one| one.record.key.value.to_string())),
                 Err(error) => assert!(error.is_retriable(), "{error}"),

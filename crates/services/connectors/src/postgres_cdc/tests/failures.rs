@@ -108,6 +108,7 @@ async fn tables_cannot_be_rewritten_during_the_snapshot() {
 
 #[tokio::test]
 async fn client_certificates_and_verify_ca() {
+    let Some(()) = testkit::require_program("openssl") else { return };
     let Some(server) = testkit::require(servers::start_postgres()) else { return };
     let address = format!("jdbc:postgresql://127.0.0.1:{}/postgres", server.port).parse().unwrap();
     let client = open_postgres(&address, &Login::new(Some("tester"), Some(PASSWORD))).await.unwrap();

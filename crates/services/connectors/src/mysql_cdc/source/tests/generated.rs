@@ -329,7 +329,7 @@ impl Sequence<'_> {
         let (mut task, started) = (self.database.start(&settings).await?, Instant::now());
         while !self.expected.is_empty() || matches!(task.phase, Phase::Snapshot(_)) {
             assert!(
-                started.elapsed() < DEADLINE,
+                started.elapsed() < testkit::timeout(),
                 "missing {:?} after\n{}",
                 self.expected,
                 self.log.join("\n")

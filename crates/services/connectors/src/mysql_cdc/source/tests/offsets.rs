@@ -48,7 +48,7 @@ impl Database {
                 Instant::now(),
             );
             let mut records = Vec::new();
-            while records.is_empty() && started.elapsed() < DEADLINE {
+            while records.is_empty() && started.elapsed() < testkit::timeout() {
                 records = self.poll(&mut task).await.unwrap();
             }
             assert_eq!(
