@@ -221,7 +221,7 @@ pub(crate) mod tests {
     use crate::data::cast::text;
 
     /// Evaluates an expression without columns and shows the result.
-    pub fn check(sql: &str, expect: &str) {
+    pub(crate) fn check(sql: &str, expect: &str) {
         let expression = crate::syntax::parser::expression(sql).unwrap();
         let compiled =
             crate::expression::compile_constant(&expression).unwrap_or_else(|error| panic!("{sql}: {error}"));
