@@ -40,6 +40,19 @@ pub fn is_query_topic(topic: &str) -> bool {
     topic.starts_with("_confluent-ksql-") && (topic.contains("query_") || topic.contains("transient_"))
 }
 
+/// Returns whether the name has the form of a Kafka Streams repartition topic. Its application deletes what it has read.
+pub fn is_repartition_topic(topic: &str) -> bool {
+    let ends = ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+    let numbered = ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
+    let joins = |middle: &&str| {
+        let rest = topic.strip_suffix("-topic").and_then(|topic| topic.rsplit_once(middle));
+        rest.is_some_and(|(before, number)| {
+            !before.is_empty() && !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
+        })
+    };
+    ends.iter().any(|end| topic.ends_with(end)) || numbered.iter().any(joins)
+}
+
 /// The key of the record with which Connect's workers sign their requests to each other.
 const CONNECT_SESSION_KEY: &str = "session-key";
 /// The key of the records in SQL's command topic that are not statements.

@@ -22,7 +22,7 @@ both() { start west 9092 "$@"; start east 9192 "$@"; east topic create t --parti
 mirror() { ottla mirror create m --source 127.0.0.1:9192 -c promote.idle.ms=200 "$@"; }
 offsets() { echo $(for time in earliest latest; do ottla kafka-get-offsets --topic-partitions ${1:-t}:0 --time $time | cut -d: -f3; done); }
 trim() {
-  echo '{"version":1,"partitions":[{"topic":"t","partition":0,"offset":'$1'}]}' >trim.json
+  echo '{"version":1,"partitions":[{"topic":"'${2:-t}'","partition":0,"offset":'$1'}]}' >trim.json
   east kafka-delete-records --offset-json-file trim.json
 }
 metrics() { curl -s 127.0.0.1:9644/metrics | grep ^ottla_mirror; }
@@ -367,6 +367,20 @@ churn() { east produce c diverged -k key; east consume c | grep -c original; }
 says '^0$' churn; trim 8
 east mirror reverse back --source 127.0.0.1:9092 --yes || true
 says original east consume c; says 'only the source still has offsets 0-7' east mirror status back"#,
+    );
+}
+
+#[test]
+fn a_reversal_needs_no_records_of_a_repartition_topic_that_its_application_has_read() {
+    check(
+        r#"
+both; east topic create app-repartition --partitions 1 -c retention.ms=-1; seq 10 | east produce app-repartition
+mirror; says '^0 10$' offsets app-repartition; ottla mirror failover m --yes
+read_up_to() { ottla group reset $1 --topic app-repartition:0 --to $2 --yes; }
+trim 8 app-repartition; read_up_to app 8; east mirror reverse back --source 127.0.0.1:9092 --yes
+read_up_to other 10; read_up_to app 7
+refuses 'only the source still has offsets 0-7' east mirror promote back --timeout 8
+read_up_to app 8; east mirror promote back"#,
     );
 }
 

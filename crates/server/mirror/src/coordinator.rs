@@ -9,6 +9,7 @@ mod ended_queries;
 mod group_configs;
 mod group_offsets;
 mod groups;
+mod log_starts;
 mod own_groups;
 mod ownership;
 mod replacement;
@@ -202,7 +203,7 @@ impl Coordinator {
             findings.notes.extend(compared.notes);
         }
         topics::sync(mirror, &view, &source, &mut findings).await?;
-        topics::compare_starts(mirror, &view, &source, &mut findings).await;
+        self.compare_starts(&view, &source, &mut findings).await;
         ended_queries::delete_topics(mirror, &view, &source, &mut findings).await?;
         // Topics that appear from now on have no history to skip.
         let has_started = view.definition.started.is_none() || !view.topics.is_empty();

@@ -300,16 +300,7 @@ fn shown(member: &MemberDescription) -> String {
 
 /// Whether the name has the form of a Kafka Streams internal topic.
 pub(super) fn is_internal(topic: &str) -> bool {
-    let ends =
-        ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
-    let numbered = ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
-    let joins = |middle: &&str| {
-        let rest = topic.strip_suffix("-topic").and_then(|topic| topic.rsplit_once(middle));
-        rest.is_some_and(|(before, number)| {
-            !before.is_empty() && !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
-        })
-    };
-    ends.iter().any(|end| topic.ends_with(end)) || numbered.iter().any(joins)
+    topic.ends_with("-changelog") || base::internal_topics::is_repartition_topic(topic)
 }
 
 #[cfg(test)]
