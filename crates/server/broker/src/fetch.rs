@@ -28,7 +28,7 @@ use replication::follower_progress::Fetched;
 
 use crate::broker::Broker;
 use crate::handler_context;
-use crate::partition::FetchWaiter;
+use crate::partition::{FetchWaiter, PartitionHandle};
 use crate::quotas::Meter;
 use crate::remote::Delay;
 use crate::request_context::RequestContext;
@@ -61,7 +61,7 @@ pub struct ParkedFetch {
 enum WakeCondition {
     /// Enough bytes were appended across its partitions.
     Bytes(Arc<FetchWaiter>),
-    /// A partition of the follower's fetch session changed.
+    /// A partition of the fetch session changed.
     ChangedPartitions(Arc<ChangedPartitions>),
 }
 
@@ -156,6 +156,7 @@ impl Fetch {
     ) -> Option<ParkedFetch> {
         let reads = self.read(broker, now);
         self.report_follower_positions(&reads);
+        self.subscribe_consumer(&reads);
         // As in Kafka, a remote read has its own timeout, `remote.fetch.max.wait.ms`.
         let max_wait_ms =
             if reads.is_delayed { broker.config().remote_fetch_max_wait_ms } else { max_wait_ms };
@@ -172,7 +173,7 @@ impl Fetch {
     /// its leader epoch is not the current one.
     fn report_follower_positions(&self, reads: &FetchReads) {
         let (node, epoch) = (self.fetcher.replica, self.replica_epoch);
-        if node.0 < 0 {
+        if !self.is_follower() {
             return;
         }
 
@@ -186,6 +187,18 @@ impl Fetch {
                 let fetched = Fetched { node, epoch, offset, log_start, is_alive: true };
                 handle.shard.submit_one(Op::Fetched(handle.slot, partition.current_leader_epoch, fetched));
             }
+        }
+    }
+
+    fn is_follower(&self) -> bool {
+        self.fetcher.replica.0 >= 0
+    }
+
+    /// Subscribes a consumer's session to the changes of the partitions that were read.
+    fn subscribe_consumer(&self, reads: &FetchReads) {
+        let Some(changes) = self.open.changes.as_ref().filter(|_| !self.is_follower()) else { return };
+        for handle in reads.found.iter().filter_map(|found| found.handle.as_ref()) {
+            handle.shared.watch_as_consumer(changes);
         }
     }
 
@@ -212,7 +225,10 @@ impl Fetch {
             Some(changes) => {
                 changes.wait(waker);
                 // After the registration, so that a concurrent `expedite_follower_fetches` is not missed.
-                deadline = broker.follower_deadline_limit(now).map_or(deadline, |limit| limit.min(deadline));
+                if self.is_follower() {
+                    deadline =
+                        broker.follower_deadline_limit(now).map_or(deadline, |limit| limit.min(deadline));
+                }
                 WakeCondition::ChangedPartitions(changes.clone())
             }
             None => {
@@ -239,7 +255,11 @@ impl Fetch {
             reads.found.iter_mut().for_each(PartitionRead::drop_records);
         }
         if let Some(changes) = &self.open.changes {
-            self.mark_unread_as_changed(changes, &reads);
+            if self.is_follower() {
+                self.mark_unread_as_changed(changes, &reads);
+            } else {
+                self.mark_unsettled_as_changed(changes, &reads);
+            }
         }
         if reads.bytes > 0 {
             reads.found.iter().for_each(|found| found.count_sent(broker, self.fetcher.replica));
@@ -269,6 +289,23 @@ impl Fetch {
                 && partition.fetch_offset < handle.shared.reader().ends().log_end
             {
                 changes.add(handle.shared.topic_id, handle.shared.index, false);
+            }
+        }
+    }
+
+    /// Lets a consumer's next fetch skip only the partitions that it has read to the end without an error. Unlike a
+    /// follower, it may discard a response's records and repeat the same fetch offset.
+    fn mark_unsettled_as_changed(&self, changes: &ChangedPartitions, reads: &FetchReads) {
+        for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
+            // The high watermark is read again, because it may have advanced before the subscription.
+            let is_at_end = |handle: &PartitionHandle| {
+                partition.fetch_offset == handle.shared.reader().ends().high_watermark
+            };
+            let is_settled = found.is_empty()
+                && found.data.preferred_read_replica < 0
+                && found.handle.as_ref().is_some_and(is_at_end);
+            if !is_settled && let TopicKey::Id(topic) = partition.key.topic {
+                changes.add(topic, partition.key.index, false);
             }
         }
     }

@@ -174,6 +174,8 @@ pub struct PartitionShared {
     followers: Waiters,
     /// The followers' fetch sessions, which are notified of every change.
     sessions: Mutex<Vec<Weak<ChangedPartitions>>>,
+    /// The consumers' fetch sessions, which are notified like `readers`.
+    consumer_sessions: Mutex<Vec<Weak<ChangedPartitions>>>,
     repair: Mutex<Repair>,
     /// An offset that the scrubber should verify ahead of its regular pass; negative if there is none.
     suspect: AtomicI64,
@@ -241,6 +243,7 @@ impl PartitionShared {
             readers: Waiters::default(),
             followers: Waiters::default(),
             sessions: Mutex::default(),
+            consumer_sessions: Mutex::default(),
             repair: Mutex::default(),
             suspect: AtomicI64::new(-1),
             has_removed_segment: AtomicBool::new(false),
@@ -487,17 +490,25 @@ impl PartitionShared {
     /// again afterwards.
     pub fn wait(&self, waiter: Arc<FetchWaiter>, for_log_end: bool) {
         let waiters = if for_log_end { &self.followers } else { &self.readers };
-        waiters.list().push(waiter);
-        waiters.any.store(true, Ordering::SeqCst);
+        waiters.add(waiter);
     }
 
     /// Subscribes a follower's fetch session to this partition's changes. The caller must read the offsets
     /// again afterwards.
     pub fn watch(&self, changes: &Arc<ChangedPartitions>) {
-        let mut sessions = self.sessions.lock();
-        if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(changes)) {
-            sessions.push(Arc::downgrade(changes));
-        }
+        add_session(&mut self.sessions.lock(), changes);
+    }
+
+    /// Like [`PartitionShared::watch`], until the consumer's session drops the partition.
+    pub(crate) fn watch_as_consumer(&self, changes: &Arc<ChangedPartitions>) {
+        changes.subscribe(self.topic_id, self.index);
+        add_session(&mut self.consumer_sessions.lock(), changes);
+    }
+
+    fn notify_consumer_sessions(&self) {
+        self.consumer_sessions.lock().retain(|session| {
+            session.upgrade().is_some_and(|changes| changes.add_if_subscribed(self.topic_id, self.index))
+        });
     }
 
     fn notify_sessions(&self, is_urgent: bool) {
@@ -510,6 +521,7 @@ impl PartitionShared {
     /// Notifies consumers and fetch sessions that the high watermark advanced from `from` to `to`.
     pub fn advanced(&self, from: Offset, to: Offset) {
         self.notify_sessions(false);
+        self.notify_consumer_sessions();
         self.readers.add_bytes(|| self.reader.bytes_between(from, to));
     }
 
@@ -527,6 +539,7 @@ impl PartitionShared {
 
     /// Wakes all parked fetches except those that wait on a follower's fetch session.
     pub(crate) fn wake_readers(&self) {
+        self.notify_consumer_sessions();
         for waiters in [&self.readers, &self.followers] {
             let taken = std::mem::take(&mut *waiters.list());
             for waiter in taken {
@@ -536,7 +549,28 @@ impl PartitionShared {
     }
 }
 
+/// Adds a session unless it is there. An idle partition has no other occasion to drop those that are closed.
+fn add_session(sessions: &mut Vec<Weak<ChangedPartitions>>, changes: &Arc<ChangedPartitions>) {
+    if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(changes)) {
+        sessions.retain(|session| session.strong_count() > 0);
+        sessions.push(Arc::downgrade(changes));
+    }
+}
+
 impl Waiters {
+    fn add(&self, waiter: Arc<FetchWaiter>) {
+        let mut waiters = self.list();
+        if waiters.len() == waiters.capacity() {
+            // An idle partition would otherwise keep one for each fetch that has ever waited on it.
+            waiters.retain(|waiter| !waiter.is_done());
+            // As many additions as there are waiters then precede the next scan.
+            let waiting = waiters.len();
+            waiters.reserve(waiting);
+        }
+        waiters.push(waiter);
+        self.any.store(true, Ordering::SeqCst);
+    }
+
     fn add_bytes(&self, bytes: impl FnOnce() -> u64) {
         if !self.any.load(Ordering::SeqCst) {
             return;
@@ -576,7 +610,7 @@ impl FetchWaiter {
         self.bytes_needed.load(Ordering::Acquire) <= 0
     }
 
-    /// Cancels the waiter. Each partition drops it at its next advance.
+    /// Cancels the waiter. Each partition drops it at its next advance, or when its list is full.
     pub fn cancel(&self) {
         self.bytes_needed.store(i64::MIN / 2, Ordering::Release);
     }
@@ -617,6 +651,21 @@ mod tests {
             assert!(waiter.add_bytes(WAKE_BYTES));
             assert!(waiter.is_done());
         }
+    }
+
+    #[test]
+    fn an_idle_partition_forgets_the_fetches_that_have_ended() {
+        let waiters = Waiters::default();
+        let parked = FetchWaiter::new(1, Waker::noop().clone());
+        waiters.add(parked.clone());
+        for _ in 0..1000 {
+            let waiter = FetchWaiter::new(1, Waker::noop().clone());
+            waiters.add(waiter.clone());
+            waiter.cancel();
+        }
+        assert!(waiters.list().len() < 10);
+        waiters.add_bytes(|| 1);
+        assert!(parked.is_done());
     }
 
     #[test]

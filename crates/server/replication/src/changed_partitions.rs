@@ -1,4 +1,4 @@
-//! The set of changed partitions of a follower's fetch session, with the waker of its delayed fetch.
+//! The set of changed partitions of a fetch session, with the waker of its delayed fetch.
 //!
 //! ```text
 //!  append to a log ─► add ─► wakes the delayed fetch ─► take ─► these partitions are read
@@ -26,6 +26,8 @@ pub struct ChangedPartitions {
 #[derive(Debug, Default)]
 struct State {
     changed: BTreeSet<(TopicId, PartitionIndex)>,
+    /// Only for a consumer, whose partitions move away at each rebalance.
+    subscribed: BTreeSet<(TopicId, PartitionIndex)>,
     waker: Option<Waker>,
 }
 
@@ -41,6 +43,24 @@ impl ChangedPartitions {
         if let Some(waker) = waker {
             waker.wake();
         }
+    }
+
+    /// Makes [`ChangedPartitions::add_if_subscribed`] accept a partition.
+    pub fn subscribe(&self, topic: TopicId, index: PartitionIndex) {
+        self.state().subscribed.insert((topic, index));
+    }
+
+    pub(crate) fn unsubscribe(&self, topic: TopicId, index: PartitionIndex) {
+        self.state().subscribed.remove(&(topic, index));
+    }
+
+    /// Adds an urgent change. Returns false instead if the session has dropped the partition.
+    pub fn add_if_subscribed(&self, topic: TopicId, index: PartitionIndex) -> bool {
+        let is_subscribed = self.state().subscribed.contains(&(topic, index));
+        if is_subscribed {
+            self.add(topic, index, true);
+        }
+        is_subscribed
     }
 
     /// Wakes the delayed fetch without a change.

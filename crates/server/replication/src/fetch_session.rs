@@ -17,9 +17,11 @@
 //! keeps out of the result. `an_incremental_response_has_only_changed_partitions` tests records and the high
 //! watermark.
 //!
-//! An incremental fetch normally reads every partition of its session. For a follower that uses topic ids, it
-//! reads only those that the request lists or that the session's [`ChangedPartitions`] reports as changed. If that
-//! follower's broker epoch has changed, it reads all of them once.
+//! With topic ids, an incremental fetch reads only the partitions that the request lists or that the session's
+//! [`ChangedPartitions`] reports as changed. It reads all of them in these cases:
+//! - A follower's broker epoch has changed.
+//! - A consumer waits for more than one byte, so that most changes must not wake it.
+//! - A consumer has not done so for [`FULL_READ_INTERVAL_MS`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -33,6 +35,8 @@ use crate::changed_partitions::ChangedPartitions;
 /// A session may be evicted once it has been idle this long, in ms. A larger or privileged session may evict
 /// it once it is this old.
 const EVICTION_MS: i64 = 120_000;
+/// How late a consumer may learn of what no log reports, such as a revoked ACL or a new preferred read replica.
+const FULL_READ_INTERVAL_MS: i64 = 100;
 
 /// A topic in a Fetch request: its id from version 13 on, its name before.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -104,6 +108,8 @@ pub struct SessionRequest {
     pub forgotten: Vec<PartitionKey>,
     /// Whether the fetcher is a follower. A consumer's session cannot evict a follower's that is in use.
     pub privileged: bool,
+    /// Whether the fetcher is a consumer that any committed record satisfies.
+    pub waits_for_any_record: bool,
     /// The follower's broker epoch.
     pub replica_epoch: BrokerEpoch,
 }
@@ -117,8 +123,7 @@ pub struct OpenFetch {
     pub incremental: bool,
     /// The partitions to read, in the session's round-robin order.
     pub partitions: Vec<FetchPartition>,
-    /// For a follower's session, the set in which its partitions report changes. Unchanged partitions need
-    /// not be read.
+    /// The set in which the session's partitions report changes, if unchanged ones need not be read.
     pub changes: Option<Arc<ChangedPartitions>>,
 }
 
@@ -141,8 +146,9 @@ struct FetchSession {
     order: BTreeMap<u64, PartitionKey>,
     partitions: HashMap<PartitionKey, CachedPartition>,
     next_position: u64,
-    /// The changed partitions; only for a follower that uses topic ids.
+    /// The changed partitions; `None` if each fetch reads all.
     changes: Option<Arc<ChangedPartitions>>,
+    last_full_read: MonoTime,
 }
 
 #[derive(Debug)]
@@ -171,7 +177,8 @@ impl FetchSessions {
 
     /// Returns the changed partitions of each follower's session, ordered by session id.
     pub fn follower_sessions(&self) -> Vec<Arc<ChangedPartitions>> {
-        let all = self.sessions.iter().filter_map(|(id, session)| Some((*id, session.changes.clone()?)));
+        let followers = self.sessions.iter().filter(|(_, session)| session.privileged);
+        let all = followers.filter_map(|(id, session)| Some((*id, session.changes.clone()?)));
         all.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
@@ -222,6 +229,9 @@ impl FetchSessions {
         if session.by_id != request.by_id {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
+        if !session.privileged && !request.waits_for_any_record {
+            session.changes = None;
+        }
         let mut listed = BTreeSet::new();
         for partition in request.partitions {
             if session.changes.is_some() {
@@ -242,7 +252,13 @@ impl FetchSessions {
         // If the follower's broker epoch changed, read all partitions, so that each records the new epoch.
         let is_same_broker_epoch =
             std::mem::replace(&mut session.replica_epoch, request.replica_epoch) == request.replica_epoch;
-        let partitions = match session.changes.as_ref().filter(|_| is_same_broker_epoch) {
+        let is_full_read_due =
+            !session.privileged && now >= session.last_full_read.plus_ms(FULL_READ_INTERVAL_MS);
+        if is_full_read_due {
+            session.last_full_read = now;
+        }
+        let partitions = match session.changes.as_ref().filter(|_| is_same_broker_epoch && !is_full_read_due)
+        {
             Some(changes) => {
                 listed.extend(changes.take().into_iter().map(PartitionKey::from));
                 session.in_order(&listed)
@@ -257,7 +273,7 @@ impl FetchSessions {
         })
     }
 
-    /// Adds to a follower's delayed fetch the partitions that changed since it was opened or last updated.
+    /// Adds to a delayed fetch the partitions that changed since it was opened or last updated.
     pub fn look_again(&self, fetch: &mut OpenFetch) {
         let changed = fetch.changes.as_ref().map(|changes| changes.take()).unwrap_or_default();
         let session = self.sessions.get(&fetch.session_id);
@@ -320,7 +336,8 @@ impl FetchSession {
             order: BTreeMap::new(),
             partitions: HashMap::new(),
             next_position: 0,
-            changes: (by_id && privileged).then(Arc::default),
+            changes: (by_id && (privileged || request.waits_for_any_record)).then(Arc::default),
+            last_full_read: now,
         }
     }
 
@@ -351,6 +368,9 @@ impl FetchSession {
     fn forget(&mut self, key: &PartitionKey) {
         if let Some(cached) = self.partitions.remove(key) {
             self.order.remove(&cached.position);
+        }
+        if let (Some(changes), TopicKey::Id(topic)) = (&self.changes, &key.topic) {
+            changes.unsubscribe(*topic, key.index);
         }
     }
 

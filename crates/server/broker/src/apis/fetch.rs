@@ -40,7 +40,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .as_ref()
         .filter(|_| replica < 0)
         .and_then(|throttle| throttle.fetch.clone());
-    let opened = call.broker.open_fetch_session(session_request(&request, version, replica >= 0), call.now);
+    let opened = call.broker.open_fetch_session(session_request(&request, version, replica), call.now);
     let open = match opened {
         Ok(open) => open,
         Err(code) => return call.answer(&FetchResponse { error_code: code, ..FetchResponse::default() }),
@@ -80,7 +80,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 
 fn denied_follower(request: &FetchRequest, version: i16) -> FetchResponse {
     let mut response = FetchResponse::default();
-    for partition in session_request(request, version, false).partitions {
+    for partition in session_request(request, version, -1).partitions {
         push(
             &mut response.responses,
             &partition.key,
@@ -90,7 +90,7 @@ fn denied_follower(request: &FetchRequest, version: i16) -> FetchResponse {
     response
 }
 
-fn session_request(request: &FetchRequest, version: i16, privileged: bool) -> SessionRequest {
+fn session_request(request: &FetchRequest, version: i16, replica: i32) -> SessionRequest {
     let by_id = version >= TOPIC_IDS_FROM;
     let key = |name: &str, id| match by_id {
         true => TopicKey::Id(TopicId(id)),
@@ -124,7 +124,8 @@ fn session_request(request: &FetchRequest, version: i16, privileged: bool) -> Se
         by_id,
         partitions,
         forgotten,
-        privileged,
+        privileged: replica >= 0,
+        waits_for_any_record: replica == -1 && request.min_bytes <= 1,
         replica_epoch: BrokerEpoch(request.replica_state.replica_epoch),
     }
 }

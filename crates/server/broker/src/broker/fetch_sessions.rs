@@ -85,7 +85,7 @@ impl Broker {
         self.fetch_sessions.shard(shard).open(request, now.mono, || (random() & !mask) | shard)
     }
 
-    /// Adds the partitions that changed meanwhile to a follower's fetch; see [`FetchSessions::look_again`].
+    /// Adds the partitions that changed meanwhile to a fetch; see [`FetchSessions::look_again`].
     pub fn look_again(&self, fetch: &mut OpenFetch) {
         if fetch.changes.is_some() {
             self.fetch_sessions.shard(fetch.session_id).look_again(fetch);

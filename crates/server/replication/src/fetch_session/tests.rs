@@ -23,6 +23,7 @@ fn request(id: i32, epoch: i32, partitions: &[i32]) -> SessionRequest {
         partitions: partitions.iter().copied().map(partition).collect(),
         forgotten: Vec::new(),
         privileged: false,
+        waits_for_any_record: true,
         replica_epoch: BrokerEpoch::NONE,
     }
 }
@@ -119,6 +120,30 @@ fn a_followers_session_reads_only_changed_partitions() {
         order(&sessions.open(registered, AT, || 0).unwrap()),
         [0, 1, 2, 3],
         "the broker epoch changed"
+    );
+}
+
+#[test]
+fn a_consumers_session_reads_only_changed_partitions_between_full_reads() {
+    let id = |index| PartitionKey::from((TopicId::ZERO, PartitionIndex(index)));
+    let by_id = |id, epoch| SessionRequest { by_id: true, ..request(id, epoch, &[]) };
+    let mut sessions = FetchSessions::new(10);
+    let partitions = (0..3).map(|index| FetchPartition { key: id(index), ..partition(index) }).collect();
+    let changes =
+        sessions.open(SessionRequest { partitions, ..by_id(0, 0) }, AT, || 1).unwrap().changes.unwrap();
+    assert!(sessions.follower_sessions().is_empty());
+    let mut read = |request, ms| order(&sessions.open(request, AT.plus_ms(ms), || 0).unwrap());
+    let change = || changes.add_if_subscribed(TopicId::ZERO, PartitionIndex(2));
+
+    changes.subscribe(TopicId::ZERO, PartitionIndex(2));
+    assert!(change());
+    assert_eq!(read(by_id(1, 1), 1), [2]);
+    assert_eq!(read(by_id(1, 2), FULL_READ_INTERVAL_MS), [0, 1, 2]);
+    assert!(read(SessionRequest { forgotten: vec![id(2)], ..by_id(1, 3) }, FULL_READ_INTERVAL_MS).is_empty());
+    assert!(!change(), "a forgotten partition wakes no fetch");
+    assert_eq!(
+        read(SessionRequest { waits_for_any_record: false, ..by_id(1, 4) }, FULL_READ_INTERVAL_MS),
+        [0, 1]
     );
 }
 
