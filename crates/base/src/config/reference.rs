@@ -160,7 +160,7 @@ mod tests {
         check("| `num.partitions` | int | `1` | at least 1 |  | Default partition count of a new topic. |");
         check(
             "| `log.preallocate` \u{25cb} | boolean | `false` |  | cluster | Preallocates the file of a new segment at its full size. \
-             Not applicable to Ottla: it is meant for Windows, and segments are never preallocated. |",
+             Not applicable to Ottla: it is meant for Windows, and busy segments get their blocks ahead of time without it. |",
         );
         check(
             "| `log.retention.ms` | long | null |  | cluster | Age at which a segment is deleted; -1 means no time limit. \

@@ -37,7 +37,7 @@ use base::uuid::Uuid;
 
 use crate::check::Violation;
 use crate::clock::Clock;
-use crate::plan::Options;
+use crate::plan::{Mode, Options};
 use crate::random::Random;
 use crate::run::Run;
 use crate::transcript::Transcript;
@@ -285,7 +285,13 @@ impl Run for Controllers {
 }
 
 impl World {
-    fn of(plan: Plan, mut random: Random, options: &Options) -> Self {
+    fn of(mut plan: Plan, mut random: Random, options: &Options) -> Self {
+        if options.mode == Some(Mode::Journal) {
+            for (name, value) in [("ottla.log.journal.enable", "true"), ("log.flush.interval.messages", "1")]
+            {
+                plan.configs.push((name.to_owned(), value.to_owned()));
+            }
+        }
         let count = plan.brokers + plan.controllers;
         let machines = (0..count).map(|place| Machine::new(place, &plan, &mut random)).collect();
         let writers =

@@ -78,6 +78,8 @@ enum WorldArgument {
 enum ModeArgument {
     /// `flush.messages=1`: acknowledged records survive every crash.
     Durable,
+    /// The same, with `ottla.log.journal.enable`. It also applies to the worlds with several nodes.
+    Journal,
     /// Kafka's defaults.
     Default,
 }
@@ -117,6 +119,7 @@ fn run_all<W: Run>(arguments: &Arguments) -> bool {
     };
     let mode = arguments.mode.map(|mode| match mode {
         ModeArgument::Durable => Mode::Durable,
+        ModeArgument::Journal => Mode::Journal,
         ModeArgument::Default => Mode::Default,
     });
     let (mut runs, mut counts, mut found) = (0, W::Counts::default(), Vec::new());

@@ -12,6 +12,8 @@ use crate::random::Random;
 pub enum Mode {
     /// `flush.messages=1` on every topic: acknowledged records survive every crash.
     Durable,
+    /// The same, with `ottla.log.journal.enable`.
+    Journal,
     /// Kafka's defaults: a power loss may truncate logs.
     Default,
 }
@@ -99,7 +101,7 @@ impl Plan {
 
     /// Whether an ack means that the record is on disk.
     pub fn is_durable(&self) -> bool {
-        self.mode == Mode::Durable
+        self.mode != Mode::Default
     }
 
     /// Draws the partition count and configs of a new topic.
@@ -110,8 +112,8 @@ impl Plan {
             set("index.interval.bytes", "100");
         }
         match self.mode {
-            Mode::Durable if self.by_topic => set("flush.messages", "1"),
-            Mode::Durable => {}
+            Mode::Durable | Mode::Journal if self.by_topic => set("flush.messages", "1"),
+            Mode::Durable | Mode::Journal => {}
             Mode::Default if random.chance(1, 4) => set("flush.ms", "20"),
             Mode::Default if random.chance(1, 4) => set("flush.messages", "10"),
             Mode::Default => {}
@@ -156,6 +158,9 @@ impl Plan {
         ];
         if self.is_durable() && !self.by_topic {
             set.push(("log.flush.interval.messages", "1".to_owned()));
+        }
+        if self.mode == Mode::Journal {
+            set.push(("ottla.log.journal.enable", "true".to_owned()));
         }
         let own = set.into_iter().map(|(name, value)| (name.to_owned(), value));
         own.chain(self.configs.clone()).collect()

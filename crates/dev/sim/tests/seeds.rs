@@ -35,6 +35,13 @@ fn nothing_is_found_by_odd_seeds() {
 }
 
 #[test]
+fn nothing_is_found_with_a_journal() {
+    for seed in 0..SEEDS / 4 {
+        check(Options { mode: Some(Mode::Journal), ..options(seed) });
+    }
+}
+
+#[test]
 fn what_was_found_once_stays_mended() {
     for line in FOUND.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let words: Vec<&str> = line.split_ascii_whitespace().take(3).collect();

@@ -1,6 +1,6 @@
 //! Runs seeds of the cluster worlds. None may violate an invariant.
 
-use sim::plan::Options;
+use sim::plan::{Mode, Options};
 use sim::run::{Outcome, Run, run_in};
 use sim::{cluster, groups};
 
@@ -68,6 +68,14 @@ fn groups_keep_their_promises_through_crashes_and_failed_appends() {
 #[test]
 fn clusters_keep_their_promises() {
     (0..CLUSTERS).for_each(|seed| check(seed, cluster(seed)));
+}
+
+#[test]
+fn clusters_keep_their_promises_with_a_journal() {
+    for seed in 0..CLUSTERS {
+        let options = Options { seed, mode: Some(Mode::Journal), steps: cluster::World::STEPS, trace: false };
+        check(seed, run_in::<cluster::World>(&options));
+    }
 }
 
 #[test]

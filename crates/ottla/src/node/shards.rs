@@ -3,6 +3,7 @@
 //! ```text
 //!  connections ─► shard ─► fsync jobs ─► fsync threads, or `write_back` if no request waits ─► Op::Synced
 //!                   ├────► file jobs ──► file threads ─► Op::Resume
+//!                   ├────► journal trims ─► file threads
 //!                   └────► removals ───► `remover`
 //! ```
 
@@ -15,7 +16,7 @@ use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use broker::partition::Slot;
 use broker::queue::Queue;
-use broker::shard::{Effects, FileJob, Op, Shard, ShardQueue};
+use broker::shard::{Effects, FileJob, JournalTrim, Op, Shard, ShardQueue};
 use net::clock::SystemClock;
 use storage::sync::{SyncJob, Synced};
 
@@ -28,6 +29,7 @@ use super::write_back::{Leisure, Syncs};
 const SYNC_THREADS: usize = 2;
 /// The maximum number of partitions per log directory whose files are changed at once.
 const FILE_THREADS: usize = 4;
+const POOLS_OUTLIVE_SHARDS: &str = "the threads of a pool live as long as a shard can send";
 
 /// The shards of one log directory.
 pub struct ShardThreads {
@@ -37,17 +39,32 @@ pub struct ShardThreads {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// An fsync job and the shard to notify when it completes.
+/// Fsync jobs that run one after another, and the shard to notify when all are complete.
 pub struct SyncRequest {
     queue: Arc<ShardQueue>,
-    slot: Slot,
-    job: SyncJob,
+    jobs: Vec<(Slot, SyncJob)>,
+}
+
+/// The work of a file thread.
+enum FileTask {
+    Parked(Arc<ShardQueue>, FileJob),
+    Trim(JournalTrim),
+}
+
+impl FileTask {
+    fn run(self) {
+        match self {
+            Self::Parked(queue, job) => queue.submit_one(job.run()),
+            Self::Trim(trim) => trim.run(),
+        }
+    }
 }
 
 impl SyncRequest {
-    /// Executes the job with `run`, and submits the result to the shard.
-    pub fn run(self, run: impl FnOnce(SyncJob) -> Synced) {
-        self.queue.submit_one(Op::Synced(self.slot, run(self.job)));
+    /// Executes the jobs with `run`, and submits the results to the shard.
+    pub fn run(self, run: impl Fn(SyncJob) -> Synced) {
+        let mut results = self.jobs.into_iter().map(|(slot, job)| Op::Synced(slot, run(job))).collect();
+        self.queue.submit(&mut results);
     }
 }
 
@@ -70,8 +87,7 @@ impl ShardThreads {
         let awaited = awaited.clone();
         let run_sync = move |request: SyncRequest| request.run(|job| awaited.run(job));
         let syncs = start_pool(&format!("sync-{dir}"), SYNC_THREADS, run_sync, &mut threads)?;
-        let run_file_job = |(queue, job): (Arc<ShardQueue>, FileJob)| queue.submit_one(job.run());
-        let file_jobs = start_pool(&format!("files-{dir}"), FILE_THREADS, run_file_job, &mut threads)?;
+        let file_jobs = start_pool(&format!("files-{dir}"), FILE_THREADS, FileTask::run, &mut threads)?;
         let mut runners = Vec::new();
         for index in 0..count {
             let worker = ShardWorker {
@@ -117,10 +133,29 @@ struct ShardWorker {
     shard: Shard,
     effects: Effects,
     syncs: Sender<SyncRequest>,
-    file_jobs: Sender<(Arc<ShardQueue>, FileJob)>,
+    file_jobs: Sender<FileTask>,
     leisure: Leisure,
     remover: Remover,
     cleaner: CleanerBell,
+}
+
+impl ShardWorker {
+    fn start_syncs(&mut self, queue: &Arc<ShardQueue>) {
+        // These share one fsync, so they also share one run of the shard afterwards.
+        let jobs: Vec<_> = self.effects.syncs.extract_if(.., |(_, job)| job.uses_journal()).collect();
+        if !jobs.is_empty() {
+            self.syncs.send(SyncRequest { queue: queue.clone(), jobs }).expect(POOLS_OUTLIVE_SHARDS);
+        }
+        for (slot, job) in self.effects.syncs.drain(..) {
+            let is_awaited = job.is_awaited();
+            let request = SyncRequest { queue: queue.clone(), jobs: vec![(slot, job)] };
+            if is_awaited {
+                self.syncs.send(request).expect(POOLS_OUTLIVE_SHARDS);
+            } else {
+                self.leisure.sync(request);
+            }
+        }
+    }
 }
 
 impl Worker for ShardWorker {
@@ -133,15 +168,14 @@ impl Worker for ShardWorker {
 
     fn run(&mut self, queue: &Arc<ShardQueue>, ops: &mut Vec<Op>, now: Now) {
         self.shard.run(ops, now, &mut self.effects);
-        for (slot, job) in self.effects.syncs.drain(..) {
-            let request = SyncRequest { queue: queue.clone(), slot, job };
-            match request.job.is_awaited() {
-                true => self.syncs.send(request).expect("sync threads live as long as a shard can send"),
-                false => self.leisure.sync(request),
-            }
+        if !self.effects.syncs.is_empty() {
+            self.start_syncs(queue);
         }
         for job in self.effects.file_jobs.drain(..) {
-            self.file_jobs.send((queue.clone(), job)).expect("file threads live as long as a shard can send");
+            self.file_jobs.send(FileTask::Parked(queue.clone(), job)).expect(POOLS_OUTLIVE_SHARDS);
+        }
+        while let Some(trim) = self.effects.journal_trims.pop() {
+            self.file_jobs.send(FileTask::Trim(trim)).expect(POOLS_OUTLIVE_SHARDS);
         }
         for removal in self.effects.removals.drain(..) {
             self.remover.remove(removal);

@@ -16,6 +16,7 @@ mod disk_calls;
 mod everyday;
 mod first_light;
 mod install;
+mod journal;
 mod kafka_4_4;
 mod log_dirs;
 mod manual;

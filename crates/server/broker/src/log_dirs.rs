@@ -19,6 +19,7 @@ use storage::disk::Disk;
 use storage::error::ErrorKind;
 use storage::file_names::{DirKind, METADATA_TOPIC, TopicPartition};
 use storage::incarnation::Incarnation;
+use storage::journal::Journal;
 use storage::log::{Checkpoint, Log};
 use storage::log_dir::{LogDir, PartitionDir};
 
@@ -216,6 +217,26 @@ impl LogDirs {
         }
         check_online_dirs(&self.states)?;
         Ok(found)
+    }
+
+    /// Gives each online directory of `log.dirs` a journal, after [`LogDirs::open_logs`]. An I/O error takes its
+    /// directory offline.
+    pub fn create_journals(&self, file_bytes: u64, random: u64) {
+        for state in self.online() {
+            let Some((dir, _)) = self.locked.iter().find(|(dir, _)| dir.path() == state.path()) else {
+                continue;
+            };
+            match Journal::create(dir.disk(), dir.path(), file_bytes, random) {
+                Ok(Some(journal)) => {
+                    assert!(state.journal.set(journal).is_ok(), "a directory has one journal")
+                }
+                Ok(None) => tracing::warn!(
+                    dir = %dir.path().display(),
+                    "no disk space for ottla.log.journal.enable: until the next start, each partition is synced by itself"
+                ),
+                Err(error) => state.observe(&error),
+            }
+        }
     }
 
     /// Writes the checkpoint files, including recovery points and high watermarks, so that recovery after a

@@ -32,10 +32,12 @@ use replication::acks::Acks;
 use replication::follower_progress::Fetched;
 use storage::config::LogConfig;
 use storage::flush::{SyncJob, Synced};
+use storage::journal::TrimJob;
 use storage::log::Log;
 use storage::write_back::WriteBack;
 
 use crate::alter_partition_sender::AlterPartitionManager;
+use crate::log_dirs::LogDirState;
 use crate::partition::{LeaderAndIsr, PartitionShared, Slot};
 use crate::removal::Removal;
 
@@ -178,6 +180,23 @@ pub struct Adopt {
     pub alter_partition_manager: Arc<AlterPartitionManager>,
 }
 
+/// The fsyncs that make room in a log directory's journal. It may run on any thread.
+pub struct JournalTrim {
+    job: TrimJob,
+    dir: Arc<LogDirState>,
+}
+
+impl JournalTrim {
+    /// Runs the fsyncs. An I/O error takes the log directory offline.
+    pub fn run(self) {
+        if self.dir.is_online()
+            && let Err(error) = self.job.run()
+        {
+            self.dir.observe(&error);
+        }
+    }
+}
+
 /// The work that a shard leaves to its caller after a run.
 #[derive(Default)]
 pub struct Effects {
@@ -187,6 +206,8 @@ pub struct Effects {
     pub syncs: Vec<(Slot, SyncJob)>,
     /// The work on the files of parked partitions, to run on other threads.
     pub file_jobs: Vec<FileJob>,
+    /// Journals to trim on another thread.
+    pub journal_trims: Vec<JournalTrim>,
     /// Deleted files to unlink in the background.
     pub removals: Vec<Removal>,
     /// File ranges whose write-back can be started in the background.
@@ -206,10 +227,12 @@ impl Effects {
     }
 
     fn append(&mut self, other: Self) {
-        let Self { wakes, syncs, file_jobs, removals, write_backs, failures, has_compacted } = other;
+        let Self { wakes, syncs, file_jobs, journal_trims, removals, write_backs, failures, has_compacted } =
+            other;
         self.wakes.extend(wakes);
         self.syncs.extend(syncs);
         self.file_jobs.extend(file_jobs);
+        self.journal_trims.extend(journal_trims);
         self.removals.extend(removals);
         self.write_backs.extend(write_backs);
         self.failures.extend(failures);

@@ -33,6 +33,11 @@ pub trait Host {
         usize::MAX
     }
 
+    /// Returns the size of each file of a log directory's journal.
+    fn journal_file_bytes(&self) -> u64 {
+        storage::journal::FILE_BYTES
+    }
+
     /// Returns the wall clock and monotonic time.
     fn now(&self) -> Now;
 

@@ -82,6 +82,9 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let member = match config.roles.broker {
         true => {
             dirs.audit(&found).map_err(|error| error.to_string())?;
+            if config.broker.ottla_log_journal_enable {
+                dirs.create_journals(host.journal_file_bytes(), random() as u64);
+            }
             let mut replica_manager = replica_manager(&broker, disk, &dirs, found, host)?;
             let registration = settings::registration(config, &dirs, listeners, &random);
             replica_manager.lead_only_as(registration.incarnation_id);

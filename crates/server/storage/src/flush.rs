@@ -8,6 +8,9 @@
 //! created, and only after their segment files and those files' directory entries are fsynced. Checked by
 //! `crashes_leave_a_prefix_and_all_that_was_durable` and `a_new_segments_directory_entry_is_synced`.
 //!
+//! If the [`crate::journal`] has all that is unflushed, the job commits that instead. The recovery point then waits
+//! for the segment's own fsync.
+//!
 //! [`Log::close`] runs a closing job on the calling thread, without waiting for a job in flight, and repeats
 //! that job's fsyncs. `close` fails if any job has failed by then, because a second fsync can hide the error.
 //!
@@ -30,6 +33,7 @@ use crate::disk::{File, OpenMode};
 use crate::epoch_checkpoint::EpochWrite;
 use crate::error::{Error, IoContext};
 use crate::file_names::FileKind;
+use crate::journal::{Coverage, Member, Ticket};
 use crate::location::LogLocation;
 use crate::log::Log;
 use crate::segment::Segment;
@@ -38,6 +42,8 @@ use crate::segment::Segment;
 #[must_use = "the log creates no other job until this one has run"]
 pub struct SyncJob {
     location: Arc<LogLocation>,
+    /// The last entry to commit, if the job uses the journal instead of the log's files.
+    ticket: Option<Ticket>,
     epochs: Option<EpochWrite>,
     files: Vec<SyncFile>,
     dirs: Vec<PathBuf>,
@@ -82,6 +88,7 @@ pub struct Synced {
     up_to: Offset,
     closed_below: Offset,
     synced_dirs: bool,
+    uses_journal: bool,
     result: Result<(), Error>,
 }
 
@@ -89,6 +96,7 @@ pub struct Synced {
 #[derive(Default)]
 pub(crate) struct Durability {
     in_flight: bool,
+    pub(crate) coverage: Coverage,
     /// The lowest offset to which the log was truncated since the job in flight was created.
     truncated_to: Option<Offset>,
     /// Closed segments that were not synced, oldest first.
@@ -116,19 +124,40 @@ impl SyncJob {
         self.is_awaited
     }
 
+    /// Returns whether the job only commits the journal. Of such jobs, the first that runs does the work of all.
+    pub fn uses_journal(&self) -> bool {
+        self.ticket.is_some()
+    }
+
     /// Runs the fsyncs. The result must be passed to [`Log::synced`].
     pub fn run(self) -> Synced {
         let result = self.sync();
         self.location.has_failed_sync.fetch_or(result.is_err(), Ordering::AcqRel);
+        if result.is_err()
+            && let Some(member) = self.location.journal()
+        {
+            member.on_failed_sync();
+        }
+        let uses_journal = self.uses_journal();
         let synced_dirs = !self.dirs.is_empty();
         let location = self.location.clone();
-        Synced { location, up_to: self.up_to, closed_below: self.closed_below, synced_dirs, result }
+        Synced {
+            location,
+            up_to: self.up_to,
+            closed_below: self.closed_below,
+            synced_dirs,
+            uses_journal,
+            result,
+        }
     }
 
     /// Fsyncs files before directories, so that this job does not make an entry durable before its file's
     /// content.
     fn sync(&self) -> Result<(), Error> {
         let location = &self.location;
+        if let Some(ticket) = self.ticket {
+            return location.journal().expect("only a member has tickets").commit(ticket);
+        }
         self.epochs.iter().try_for_each(|epochs| epochs.run(location))?;
         for file in &self.files {
             let failed =
@@ -203,7 +232,12 @@ impl Log {
         if synced.synced_dirs {
             self.durability.is_new = false;
         }
-        self.recovery_point = self.recovery_point.max(up_to);
+        if synced.uses_journal {
+            let trimmed_end = self.location.journal().map_or(Offset::ZERO, Member::synced_end);
+            self.recovery_point = self.recovery_point.max(trimmed_end.min(up_to));
+        } else {
+            self.recovery_point = self.recovery_point.max(up_to);
+        }
         if up_to > self.ends.durable_end {
             self.ends.durable_end = up_to;
             let has_unflushed = up_to < self.ends.log_end;
@@ -231,7 +265,11 @@ impl Log {
 
     fn job(&mut self, with_active: bool) -> Option<SyncJob> {
         assert!(!self.durability.in_flight, "at most one sync job may be in flight");
-        match self.make_job(with_active) {
+        let job = match self.journal_ticket() {
+            Some(ticket) if with_active => Ok(self.journal_job(ticket)),
+            _ => self.make_job(with_active),
+        };
+        match job {
             Ok(job) => {
                 self.durability.in_flight = true;
                 Some(job)
@@ -243,6 +281,22 @@ impl Log {
                 None
             }
         }
+    }
+
+    /// Returns the journal entry whose commit makes the whole log durable, if there is one.
+    fn journal_ticket(&self) -> Option<Ticket> {
+        let unflushed = &self.durability;
+        let Coverage::Complete(ticket) = unflushed.coverage else { return None };
+        let has_other_changes = !unflushed.closed.is_empty()
+            || unflushed.dir_changed
+            || unflushed.is_new
+            || self.epoch_checkpoint.is_due();
+        if has_other_changes { None } else { Some(ticket) }
+    }
+
+    fn journal_job(&mut self, ticket: Ticket) -> SyncJob {
+        let job = self.job_of(Vec::new(), Vec::new(), self.ends.log_end);
+        SyncJob { ticket: Some(ticket), closed_below: Offset::NONE, ..job }
     }
 
     fn make_job(&mut self, with_active: bool) -> Result<SyncJob, Error> {
@@ -262,6 +316,9 @@ impl Log {
         }
         if with_active {
             files.push(SyncFile::new(&self.location, active.opened()?, FileKind::Log, active.base()));
+        }
+        if with_active && self.location.journal().is_some() {
+            self.durability.coverage = Coverage::Complete(Ticket::default());
         }
         let up_to = if with_active { self.ends.log_end } else { active.base() };
         let mut dirs = Vec::new();
@@ -283,6 +340,7 @@ impl Log {
         self.durability.truncated_to = None;
         SyncJob {
             location: self.location.clone(),
+            ticket: None,
             epochs: self.take_due_epochs(),
             files,
             dirs,

@@ -18,6 +18,7 @@ pub mod flush;
 pub mod future_replica;
 pub mod incarnation;
 pub mod inventory;
+pub mod journal;
 pub mod leader_epochs;
 pub mod log;
 pub mod log_dir;

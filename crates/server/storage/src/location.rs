@@ -2,8 +2,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use base::ids::Offset;
 use base::sync::{Mutex, MutexGuard};
@@ -11,7 +11,8 @@ use base::sync::{Mutex, MutexGuard};
 use crate::disk::file_cache::Slot;
 use crate::disk::{Disk, File, FileCache, OpenMode, sync_parent};
 use crate::error::{Error, IoContext};
-use crate::file_names::FileKind;
+use crate::file_names::{FileKind, TopicPartition};
+use crate::journal::Member;
 
 /// The disk and the partition directory, shared by a log, its segments and its readers. The directory is
 /// renamed when the partition is deleted or moved.
@@ -21,12 +22,31 @@ pub(crate) struct LogLocation {
     /// A sync job has failed, whether or not the log has received its result.
     pub(crate) has_failed_sync: AtomicBool,
     written_epochs: Mutex<u64>,
+    journal: OnceLock<Box<Member>>,
 }
 
 impl LogLocation {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Arc<Self> {
         let (has_failed_sync, written_epochs) = Default::default();
-        Arc::new(Self { disk, dir: Mutex::new(dir.into()), has_failed_sync, written_epochs })
+        Arc::new(Self {
+            disk,
+            dir: Mutex::new(dir.into()),
+            has_failed_sync,
+            written_epochs,
+            journal: OnceLock::new(),
+        })
+    }
+
+    pub(crate) fn journal(&self) -> Option<&Member> {
+        self.journal.get().map(Box::as_ref)
+    }
+
+    /// Links the log to a journal, unless it has one or its directory no longer has the partition's name.
+    pub(crate) fn join_journal(&self, partition: &TopicPartition, member: impl FnOnce() -> Member) {
+        let dir = self.dir.lock();
+        if dir.ends_with(partition.dir_name()) {
+            self.journal.get_or_init(|| Box::new(member()));
+        }
     }
 
     /// Locks the leader epoch checkpoint, and returns the number of its last write.
@@ -57,6 +77,9 @@ impl LogLocation {
         // A write that has looked up the old path would go to the next directory of that name.
         let _epochs = self.written_epochs();
         let mut dir = self.dir.lock();
+        if let Some(member) = self.journal() {
+            member.retire()?;
+        }
         self.disk.rename(&dir, to).context("rename", &dir)?;
         *dir = to.into();
         sync_parent(&*self.disk, to)

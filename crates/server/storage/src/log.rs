@@ -13,7 +13,7 @@
 //! Invariants:
 //! - Readers see a batch only after it is written to its segment file, though not necessarily fsynced
 //!   (`staged_batches_are_written_and_become_visible_together`).
-//! - Local records from the log start offset up to `durable_end` are fsynced
+//! - Local records from the log start offset up to `durable_end` are fsynced, in their segment or in the journal
 //!   (`crashes_leave_a_prefix_and_all_that_was_durable`). After a truncation, the caller must write the
 //!   checkpoints before it appends, because recovery derives `durable_end` from the checkpointed recovery
 //!   point.
@@ -277,6 +277,7 @@ impl Log {
         // A failed write may have left a partial batch, which needs recovery.
         self.check_online()?;
         self.write_staged(now)?;
+        self.withdraw_from_journal()?;
         self.write_trimmed_epochs()?;
         self.write_due_epochs()?;
         self.release_preallocation();

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! open               take .lock ─► read meta.properties, the clean shutdown marker and the checkpoints
-//! begin              remove the marker: any exit from here on is unclean
+//! begin              remove the marker: any exit from here on is unclean ─► replay the journal
 //! open_log           recover each partition, on any number of threads
 //! opened             record the boot and mount, for fast recovery after a process crash
 //! write_checkpoints  periodically
-//! stop               after closing every log: write the checkpoints ─► write the marker
+//! stop               after closing every log: remove the journal ─► write the checkpoints ─► write the marker
 //! ```
 //! Invariant: the clean shutdown marker is durably removed before any current replica's log is opened, which
 //! `open_log` asserts. `stop` writes it again, and the caller must first close all those logs, because
@@ -32,6 +32,7 @@ use crate::disk::{Disk, Lock, remove_dir_with_files};
 use crate::error::{Error, IoContext};
 use crate::file_names::{DirKind, METADATA_TOPIC, TopicPartition};
 use crate::incarnation::{self, Incarnation};
+use crate::journal;
 use crate::log::{Checkpoint, Log, LogSpec, Recovery};
 use crate::meta_properties::{self, MetaProperties};
 use crate::partition_metadata;
@@ -144,7 +145,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// Durably removes the clean shutdown marker. Logs may be opened and written only afterwards.
+    /// Durably removes the clean shutdown marker, and replays the journal. Logs may be opened and written only afterwards.
     ///
     /// # Errors
     /// An I/O operation failed; no log may be opened.
@@ -152,6 +153,7 @@ impl LogDir {
         if self.clean.is_some() {
             clean_shutdown::remove(&*self.disk, &self.path)?;
         }
+        journal::recover(&*self.disk, &self.path)?;
         self.is_marker_removed = true;
         Ok(())
     }
@@ -317,6 +319,7 @@ impl LogDir {
     /// # Errors
     /// An I/O operation failed: the next start recovers.
     pub fn stop(self, logs: &[Checkpoint], broker_epoch: BrokerEpoch) -> Result<(), Error> {
+        journal::recover(&*self.disk, &self.path)?;
         self.write_checkpoints(logs)?;
         clean_shutdown::write(&*self.disk, &self.path, broker_epoch)
     }

@@ -10,7 +10,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
 use base::ids::Offset;
-use base::time::Now;
+use base::time::{Now, WallTime};
 use base::uuid::Uuid;
 
 use crate::disk::{Disk, OpenMode, read_full, remove_dir_with_files, sync_parent};
@@ -59,7 +59,8 @@ impl Log {
         Ok(dir)
     }
 
-    fn quarantine(&self, offset: Offset, is_whole: bool, now: Now) -> Result<PathBuf, Error> {
+    fn quarantine(&mut self, offset: Offset, is_whole: bool, now: Now) -> Result<PathBuf, Error> {
+        self.withdraw_from_journal()?;
         let segments = self.segments();
         let (kept, later) =
             segments.split_at(segments.partition_point(|one| !is_whole && one.base() <= offset));
@@ -81,12 +82,8 @@ pub(crate) fn move_to_quarantine(
     now: Now,
 ) -> Result<PathBuf, Error> {
     let disk = location.disk();
-    // A follower may truncate twice in one millisecond, at different offsets.
-    let offset = tail.map_or(0, |(_, (_, offset))| offset.0 as u16);
-    let unique = Uuid::from_u128(TAG << 64 | u128::from((now.wall.0 as u64) << 16 | u64::from(offset)));
-    let dir = location.dir().with_file_name(name.renamed_dir(DirKind::Stray, unique));
-    disk.create_dir_all(&dir).context("create", &dir)?;
-    sync_parent(disk, &dir)?;
+    let offset = tail.map_or(Offset::ZERO, |(_, (_, offset))| offset);
+    let dir = create_folder(disk, &location.dir(), name, offset, now.wall)?;
     if let Some((segment, (position, offset))) =
         tail.filter(|(segment, (position, _))| *position < segment.size())
     {
@@ -99,6 +96,22 @@ pub(crate) fn move_to_quarantine(
         disk.rename(&path, &FileKind::Log.path(&dir, *base)).context("rename", &path)?;
     }
     disk.sync_dir(&dir).context("sync", &dir)?;
+    Ok(dir)
+}
+
+/// Durably creates a quarantine folder beside the partition directory `log`, for records from `offset` on.
+pub(crate) fn create_folder(
+    disk: &dyn Disk,
+    log: &Path,
+    name: &TopicPartition,
+    offset: Offset,
+    time: WallTime,
+) -> Result<PathBuf, Error> {
+    // A follower may truncate twice in one millisecond, at different offsets.
+    let unique = Uuid::from_u128(TAG << 64 | u128::from((time.0 as u64) << 16 | u64::from(offset.0 as u16)));
+    let dir = log.with_file_name(name.renamed_dir(DirKind::Stray, unique));
+    disk.create_dir_all(&dir).context("create", &dir)?;
+    sync_parent(disk, &dir)?;
     Ok(dir)
 }
 

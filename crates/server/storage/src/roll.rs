@@ -92,6 +92,7 @@ impl Log {
     fn try_roll_at(&mut self, base: Offset, now: Now) -> Result<(), Error> {
         assert!(self.staged.is_empty(), "staged batches must be written before a roll");
         assert!(base >= self.ends.log_end, "a new segment must not overlap the log");
+        self.withdraw_from_journal()?;
         // After a crash, Apache Kafka first recovers the segments that have no index file, like a new one. It
         // would take that segment's first batch for the start of an epoch that the checkpoint lacks.
         self.write_due_epochs()?;

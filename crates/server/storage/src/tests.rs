@@ -32,6 +32,7 @@ mod future;
 mod in_place;
 mod indexes;
 mod integrity;
+mod journal;
 mod log_dir;
 mod model;
 mod process_crash;

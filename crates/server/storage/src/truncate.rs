@@ -65,6 +65,7 @@ impl Log {
     }
 
     fn try_truncate_to(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
+        self.withdraw_from_journal()?;
         let mut segments = self.segments().to_vec();
         let kept = segments.partition_point(|segment| segment.base() <= offset);
         let removed = segments.split_off(kept);
@@ -127,6 +128,7 @@ impl Log {
 
     /// Removes all segments and snapshots. [`Log::begin_at`] follows.
     pub(crate) fn clear(&mut self, now: Now) -> Result<(), Error> {
+        self.withdraw_from_journal()?;
         for segment in self.segments().iter().rev() {
             self.schedule_deletion(segment, now)?;
         }

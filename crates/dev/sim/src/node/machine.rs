@@ -91,6 +91,11 @@ impl Host for Machine {
         16
     }
 
+    /// So small that a journal is trimmed many times in a run, and is sometimes full.
+    fn journal_file_bytes(&self) -> u64 {
+        2500
+    }
+
     fn now(&self) -> Now {
         self.now
     }

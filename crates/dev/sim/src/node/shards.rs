@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::time::{MonoTime, Now};
 use broker::partition::Slot;
 use broker::removal::{Removal, Unpaced};
-use broker::shard::{Effects, FileJob, Op, Shard, ShardQueue};
+use broker::shard::{Effects, FileJob, JournalTrim, Op, Shard, ShardQueue};
 use storage::sync::SyncJob;
 
 use super::Flag;
@@ -24,6 +24,7 @@ pub(super) enum DiskJob {
     Sync(Slot, SyncJob),
     Files(FileJob),
     Remove(Removal),
+    Trim(JournalTrim),
 }
 
 struct Driven {
@@ -61,6 +62,7 @@ impl Shards {
         effects.wake();
         self.pending.extend(effects.syncs.into_iter().map(|(slot, job)| (index, DiskJob::Sync(slot, job))));
         self.pending.extend(effects.file_jobs.into_iter().map(|job| (index, DiskJob::Files(job))));
+        self.pending.extend(effects.journal_trims.into_iter().map(|trim| (index, DiskJob::Trim(trim))));
         self.pending.extend(effects.removals.into_iter().map(|removal| (index, DiskJob::Remove(removal))));
     }
 
@@ -70,6 +72,7 @@ impl Shards {
         match job {
             DiskJob::Sync(slot, job) => queue.submit_one(Op::Synced(slot, job.run())),
             DiskJob::Files(job) => queue.submit_one(job.run()),
+            DiskJob::Trim(trim) => trim.run(),
             DiskJob::Remove(removal) => removal.run(&mut Unpaced),
         }
     }

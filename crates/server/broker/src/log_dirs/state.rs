@@ -11,6 +11,7 @@ use std::task::Waker;
 
 use base::ids::DirectoryId;
 use storage::disk::Disk;
+use storage::journal::Journal;
 
 use super::disk_space::{SpaceGuard, SpaceMeasurement};
 use super::reservation::{Reservation, Reservations};
@@ -23,6 +24,8 @@ pub struct LogDirState {
     failure: OnceLock<String>,
     space: Option<SpaceGuard>,
     reservations: Reservations,
+    /// Set at startup with `ottla.log.journal.enable`.
+    pub(crate) journal: OnceLock<Arc<Journal>>,
     /// Its free space or the repair of one of its replicas has changed state.
     needs_review: AtomicBool,
     /// One of its replicas has an offset for the scrubber to verify.
@@ -43,6 +46,7 @@ impl LogDirState {
             failure: OnceLock::new(),
             space: None,
             reservations: Reservations::default(),
+            journal: OnceLock::new(),
             needs_review: false.into(),
             has_suspects: false.into(),
             has_quarantined: true.into(),

@@ -40,10 +40,11 @@ use storage::append::{AppendRefusal, Appended};
 use storage::config::LogConfig;
 use storage::error::Error;
 use storage::flush::Synced;
+use storage::journal::Journal;
 use storage::log::Log;
 
 use super::write_state::{BatchKind, Closed, WriteState};
-use super::{Adopt, Append, Appender, Effects, LogOperation, OnLogStart};
+use super::{Adopt, Append, Appender, Effects, JournalTrim, LogOperation, OnLogStart};
 use crate::alter_partition_sender::AlterPartitionManager;
 use crate::broker::Broker;
 use crate::log_dirs::LogDirState;
@@ -142,9 +143,16 @@ impl HostedReplica {
             alter_partition_manager: adopt.alter_partition_manager,
             followed: None,
         };
+        hosted.use_journal();
         hosted.become_leader(now);
         hosted.advance_high_watermark();
         hosted
+    }
+
+    fn use_journal(&mut self) {
+        if let Some(journal) = self.dir.journal.get() {
+            self.log.use_journal(journal);
+        }
     }
 
     pub(super) fn slot(&self) -> Slot {
@@ -310,6 +318,9 @@ impl HostedReplica {
     /// Handles a completed fsync. The shard calls [`HostedReplica::settle`] afterwards.
     pub(super) fn on_synced(&mut self, _slot: Slot, synced: Synced, now: Now, effects: &mut Effects) {
         self.syncing = false;
+        if let Some(job) = self.dir.journal.get().and_then(Journal::trim_job) {
+            effects.journal_trims.push(JournalTrim { job, dir: self.dir.clone() });
+        }
         if let Err(error) = self.log.synced(synced, now) {
             self.fail(&error, effects);
         }
@@ -376,6 +387,7 @@ impl HostedReplica {
             self.fail(&error, effects);
         }
         self.dir = self.shared.log_dir();
+        self.use_journal();
     }
 
     /// Takes the log offline after its directory failed. Waiters get KAFKA_STORAGE_ERROR.

@@ -59,6 +59,9 @@ impl Log {
         self.active.batches_since_snapshot += staged.batches.len() as u64;
         self.ends.log_end = self.next_offset;
         self.durability.unflushed_since.get_or_insert(now.mono);
+        let parts =
+            staged.batches.iter().flat_map(|batch| [&batch.header.as_bytes()[..], &batch.payload[..]]);
+        self.copy_to_journal(start, parts);
         self.publish_written(staged, start, end);
         self.maybe_take_periodic_snapshot()
     }

@@ -15,6 +15,7 @@ use crate::directory::{FileKind, TopicPartition};
 use crate::disk::backup::BackupDisk;
 use crate::disk::{Disk, OpenMode, read_file, remove_if_there, replace_file, sync_parent};
 use crate::error::{Error, IoContext};
+use crate::journal;
 use crate::log::{Checkpoint, Log, LogSpec, Recovery};
 use crate::partition_metadata;
 use crate::verify::Fault;
@@ -41,6 +42,10 @@ pub fn repair(
 ) -> Result<Repaired, Error> {
     if plan.to_repair() == 0 {
         return Ok(Repaired::default());
+    }
+    if journal::exists(&*disk, dir)? {
+        let reason = "its journal must be replayed before a repair is planned".to_owned();
+        return Err(Error::Refused { path: dir.to_owned(), reason });
     }
     let backup_disk = BackupDisk::new(disk, dir, kept);
     let mut repair =

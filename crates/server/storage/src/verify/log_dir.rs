@@ -13,6 +13,7 @@ use crate::directory::{DirKind, METADATA_TOPIC, TopicPartition};
 use crate::disk::Disk;
 use crate::error::{Error, IoContext};
 use crate::incarnation;
+use crate::journal;
 use crate::log_dir::{LOCK_FILE, LOST_AND_FOUND, REMOTE_INDEX_CACHE};
 use crate::meta_properties::{self, MetaProperties};
 
@@ -45,7 +46,7 @@ pub(super) fn verify(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result
             file(disk, &path, &entry.name, &mut decompressors, report)?;
             continue;
         }
-        if [REMOTE_INDEX_CACHE, LOST_AND_FOUND].contains(&entry.name.as_str()) {
+        if [REMOTE_INDEX_CACHE, LOST_AND_FOUND, journal::WITNESS_DIR].contains(&entry.name.as_str()) {
             continue;
         }
         let Some(topic_partition) = partition_of(&path, &entry.name, report) else { continue };
@@ -126,6 +127,11 @@ fn file(
 ) -> Result<(), Error> {
     if name == BOOTSTRAP {
         return segment::snapshot(disk, path, decompressors, report);
+    }
+    if journal::FILE_NAMES.contains(&name) {
+        let what = "is a journal, from which the next start or repair completes the active segments";
+        report.add(Fault::Leftover, Severity::Left, path, None, what);
+        return Ok(());
     }
     if !FILES.contains(&name) && !checkpoint::ALL.contains(&name) && !name.starts_with(CONNECT_PREFIX) {
         report.add(Fault::ForeignFile, Severity::Left, path, None, "is an unknown file");

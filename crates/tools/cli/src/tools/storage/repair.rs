@@ -11,6 +11,7 @@ use base::time::{Now, WallTime};
 use base::uuid::Uuid;
 use metadata::format::draw_id;
 use storage::disk::os::OsDisk;
+use storage::journal;
 use storage::repair::{Known, Plan, Remedy, default_kept, repair};
 use storage::verify::verify;
 
@@ -72,6 +73,10 @@ fn one(
     let as_failure = |error: storage::Error| Failure::Error(error.to_string());
     let shown = dir.display();
     let _held = held(dir, execute)?;
+    if execute && journal::exists(&OsDisk, dir).map_err(as_failure)? {
+        journal::recover(&OsDisk, dir).map_err(as_failure)?;
+        console.line(format_args!("{shown}: the journal is replayed"));
+    }
     let report = verify(&OsDisk, dir).map_err(as_failure)?;
     let plan = Plan::of(&OsDisk, dir, &report, known).map_err(as_failure)?;
     for (finding, remedy) in &plan.steps {
