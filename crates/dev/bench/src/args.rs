@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::broker::Contender;
 use crate::load::{EndToEnd, Extent, Fetch, Load, Produce};
+use crate::traffic::TrafficLoad;
 
 /// Benchmarks brokers against each other and against the machine's limit.
 #[derive(Debug, Parser)]
@@ -39,6 +40,8 @@ pub enum Command {
     Cluster(ClusterArguments),
     /// Only the replicated writes of `cluster`.
     Replication(ReplicationArguments),
+    /// Measure three nodes under many partitions, small batches and retention.
+    Traffic(TrafficArguments),
     /// Measure the cost of transactions.
     Transactions(TransactionsArguments),
     /// Measure the cost and delivery latency of share groups.
@@ -244,6 +247,30 @@ pub struct ReplicationArguments {
     pub rounds: u32,
     /// The maximum duration of a pass.
     #[arg(long, default_value = "3", value_parser = seconds, value_name = "SECONDS")]
+    pub seconds: Duration,
+}
+
+/// `bench traffic`
+#[derive(Debug, Args)]
+#[non_exhaustive]
+pub struct TrafficArguments {
+    /// The brokers to measure.
+    #[command(flatten)]
+    pub contenders: Contenders,
+    /// The loads; by default all.
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<TrafficLoad>,
+    /// Start Ottla with ottla.log.journal.enable.
+    #[arg(long)]
+    pub journal: bool,
+    /// How long the baseline runs the loads before it is measured.
+    #[arg(long, default_value_t = 10)]
+    pub warm_minutes: u32,
+    /// Passes of each load on each broker.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rounds: u32,
+    /// The duration of a pass.
+    #[arg(long, default_value = "20", value_parser = seconds, value_name = "SECONDS")]
     pub seconds: Duration,
 }
 

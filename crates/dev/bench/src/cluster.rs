@@ -193,6 +193,24 @@ pub(crate) async fn create(admin: &Admin, topic: &NewTopic) -> Result<TopicId> {
     }
 }
 
+/// Returns the address of each partition's leader, once the brokers know a new topic.
+pub(crate) async fn leaders(admin: &Admin, cluster: &Cluster, name: &str) -> Result<Vec<SocketAddr>> {
+    let begin = Instant::now();
+    while begin.elapsed() < PATIENCE {
+        if let Ok(mut topic) = admin.describe_topics(&[name.into()]).await?.remove(0) {
+            topic.partitions.sort_by_key(|partition| partition.index);
+            let leaders = topic.partitions.iter().map(|partition| {
+                cluster.addresses.get(usize::try_from(partition.leader?.0 - 1).ok()?).copied()
+            });
+            if let Some(leaders) = leaders.collect() {
+                return Ok(leaders);
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    Err(Error::Answer(format!("a partition of {name} has no leader")))
+}
+
 /// Kills the active controller and returns the time until a topic is created.
 async fn without_controller(cluster: &Cluster, admin: &Admin) -> Result<Duration> {
     tokio::time::sleep(AROUND).await;

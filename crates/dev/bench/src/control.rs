@@ -1,4 +1,4 @@
-//! A blocking connection for the setup and cleanup around a measurement, such as creating topics.
+//! A blocking connection, with the requests for the setup and cleanup around a measurement.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use base::uuid::Uuid;
 use bytes::Bytes;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::error::{Error, Result, Tried};
 use crate::frames;
 
 /// The maximum size of a response.
-const ANSWER_MAX: usize = 1 << 20;
+const ANSWER_MAX: usize = 64 << 20;
 /// The request timeout. Apache Kafka needs more than a minute to load thousands of logs.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// The backoff between retries.
@@ -50,8 +51,25 @@ impl Control {
 
     /// Sends one request frame and returns the response without its length prefix.
     pub fn call(&mut self, frame: &[u8]) -> Result<Bytes> {
-        let address = self.address;
-        exchange(&mut self.stream, frame).tried(|| format!("a request to {address}"))
+        self.send(frame)?;
+        self.receive()
+    }
+
+    pub(crate) fn send(&mut self, frame: &[u8]) -> Result<()> {
+        self.stream.write_all(frame).tried(|| format!("a request to {}", self.address))
+    }
+
+    pub(crate) fn receive(&mut self) -> Result<Bytes> {
+        read_response(&mut self.stream).tried(|| format!("a response from {}", self.address))
+    }
+
+    /// Waits until a response begins to arrive, but not beyond `deadline`. Returns whether one does.
+    pub(crate) fn has_response_by(&self, deadline: Instant) -> Result<bool> {
+        let wait = deadline.saturating_duration_since(Instant::now());
+        let timeout = Timespec { tv_sec: wait.as_secs() as i64, tv_nsec: wait.subsec_nanos().into() };
+        let ready = poll(&mut [PollFd::new(&self.stream, PollFlags::IN)], Some(&timeout))
+            .tried(|| "poll".to_owned())?;
+        Ok(ready > 0)
     }
 
     /// Creates a topic and returns its id. Retries while the broker is not ready.
@@ -135,8 +153,7 @@ fn open(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-fn exchange(stream: &mut TcpStream, frame: &[u8]) -> io::Result<Bytes> {
-    stream.write_all(frame)?;
+fn read_response(stream: &mut TcpStream) -> io::Result<Bytes> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length) as usize;

@@ -11,6 +11,8 @@
 //! ```
 //! Invariant: a produce or fetch frame has its variable fields at the positions that the constants name.
 
+pub(crate) mod many_partitions;
+
 use base::error_code::ErrorCode;
 use base::uuid::Uuid;
 use bytes::Bytes;

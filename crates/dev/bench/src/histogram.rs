@@ -34,6 +34,15 @@ impl Histogram {
         self.longest = self.longest.max(latency);
     }
 
+    /// Adds the latencies of another histogram.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (count, more) in self.counts.iter_mut().zip(&other.counts) {
+            *count += more;
+        }
+        self.total += other.total;
+        self.longest = self.longest.max(other.longest);
+    }
+
     /// Returns the number of recorded latencies.
     pub fn count(&self) -> u64 {
         self.total

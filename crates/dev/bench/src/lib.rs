@@ -6,7 +6,7 @@
 //! compare ─► broker (starts, stops) ─► load (one thread, prebuilt frames) ─► address
 //!    └─────► process (/proc: CPU, memory, idle)
 //! ```
-//! Invariant: during a timed run, the generator builds no requests. It sends prebuilt bytes and records
+//! Invariant: during a timed run, the generator builds no produce requests. It sends prebuilt bytes and records
 //! times.
 
 pub mod args;
@@ -26,5 +26,6 @@ pub mod queues;
 pub mod replication;
 pub mod rolling;
 pub mod starts;
+pub mod traffic;
 pub mod transactions;
 mod warm_up;

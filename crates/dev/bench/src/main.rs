@@ -17,6 +17,7 @@ use bench::queues;
 use bench::replication::replication;
 use bench::rolling;
 use bench::starts;
+use bench::traffic::traffic;
 use bench::transactions;
 use clap::Parser;
 
@@ -38,6 +39,7 @@ fn main() -> ExitCode {
             transactions::transactions(&arguments).map(|report| print!("{report}"))
         }
         Command::Queues(arguments) => queues::queues(&arguments).map(|report| print!("{report}")),
+        Command::Traffic(arguments) => traffic(&arguments).map(|report| print!("{report}")),
         Command::Idle(arguments) => idle(&arguments),
         Command::Compare(arguments) => compare::compare(&arguments).map(|report| print!("{report}")),
         Command::Limit(arguments) => limit(&arguments),

@@ -19,10 +19,10 @@ use tokio::runtime::Runtime;
 use crate::args::Contenders;
 use crate::broker::Contender;
 use crate::broker::cluster::{Cluster, NODES};
-use crate::cluster::{connect, create};
+use crate::cluster::{connect, create, leaders};
 use crate::compare::goals::{self, Bound};
 use crate::compare::report::{Line, Report, Series};
-use crate::error::{Error, Result, Tried};
+use crate::error::{Result, Tried};
 use crate::load::replicated::Replicated;
 use crate::load::{EndToEnd, Topic, VALUE_SIZE};
 use crate::warm_up::WarmUp;
@@ -189,14 +189,7 @@ impl Bench<'_> {
             producer.send(Record::new(name.as_str()).partition(partition).value("first")).await?.await?;
         }
         producer.close().await?;
-        let mut described = self.admin.describe_topics(&[name.as_str().into()]).await?.remove(0)?.partitions;
-        described.sort_by_key(|partition| partition.index);
-        let leaders = described.iter().map(|partition| {
-            self.cluster.addresses.get(usize::try_from(partition.leader?.0 - 1).ok()?).copied()
-        });
-        let leaders = leaders
-            .collect::<Option<_>>()
-            .ok_or_else(|| Error::Answer(format!("a partition of {name} has no leader")))?;
+        let leaders = leaders(&self.admin, &self.cluster, &name).await?;
         Ok((Topic { name, id: id.0, log_end: 1 }, leaders))
     }
 }

@@ -14,7 +14,9 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::stop::Stop;
 use super::{Contender, ERRORS, Launch, PRINTED, free_port};
+use crate::control::Control;
 use crate::error::{Error, Result, Tried};
+use crate::frames;
 use crate::process::Process;
 
 /// The number of nodes in a cluster.
@@ -42,6 +44,26 @@ impl Contender {
         fs::create_dir_all(dir).tried(|| format!("create {}", dir.display()))?;
         let dir = dir.canonicalize().tried(|| format!("find {}", dir.display()))?;
         let port = free_port()?;
+        let cluster = self.launch_cluster(dir.clone(), port)?;
+        if self.settings.is_empty() || matches!(self.launch, Launch::Oracle(_)) {
+            return Ok(cluster);
+        }
+        // `ottla cluster` takes no settings, but starts again from the files that it has written.
+        for address in &cluster.addresses {
+            Control::connect_when_up(*address, || cluster.started.elapsed() < PATIENCE)?
+                .call(&frames::api_versions())?;
+        }
+        drop(cluster);
+        for id in 1..=NODES {
+            let path = dir.join(format!("{id}.properties"));
+            let added =
+                fs::read_to_string(&path).and_then(|text| fs::write(&path, text + &self.settings_text()));
+            added.tried(|| format!("add settings to {}", path.display()))?;
+        }
+        self.launch_cluster(dir, port)
+    }
+
+    fn launch_cluster(&self, dir: PathBuf, port: u16) -> Result<Cluster> {
         let mut command = match &self.launch {
             Launch::Command(words) => {
                 let mut command = Command::new(&words[0]);
@@ -51,6 +73,7 @@ impl Contender {
             Launch::Oracle(script) => {
                 let mut command = Command::new(script);
                 command.arg("cluster").arg(&dir).args([port.to_string(), NODES.to_string()]);
+                command.args(self.settings.iter().map(|(key, value)| format!("{key}={value}")));
                 command
             }
             Launch::Limit => return Err(Error::Usage("the bare loop has no cluster".to_owned())),
