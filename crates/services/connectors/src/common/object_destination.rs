@@ -207,12 +207,13 @@ impl Destination {
         Ok(())
     }
 
-    /// Returns whether the markers now say that the object with offset 0 is the sink's own.
+    /// Returns whether the object with offset 0 is taken for the sink's own.
     async fn mark_attempt(&self, origin: &Origin, object: FirstObject) -> Result<bool> {
         for attempt in 0..ATTEMPTS_MAX {
             match self.create_marker(origin, &attempt.to_string()).await? {
                 Creation::AlreadyExists => continue,
-                Creation::Unsupported => return Ok(false),
+                // Nothing shows that the object is foreign, so it is replaced with a warning.
+                Creation::Unsupported => return Ok(true),
                 Creation::Created => {}
             }
             let is_own = match (object, attempt.checked_sub(1)) {

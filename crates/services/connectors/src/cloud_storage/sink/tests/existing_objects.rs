@@ -101,6 +101,19 @@ async fn a_sink_that_may_only_write_repeats_its_objects_and_stops_at_those_of_an
 }
 
 #[tokio::test]
+async fn a_sink_that_may_not_write_markers_either_replaces_objects_with_a_warning() {
+    let (url, _) = http_server_with_headers(|line, headers, _| {
+        if !line.starts_with("PUT") || line.contains("_origins") {
+            return (403, String::new());
+        }
+        (if headers.contains_key("if-none-match") { 412 } else { 200 }, String::new())
+    })
+    .await;
+    let warnings = export_to_bucket(&url, "a/x", "1.1").await.unwrap().list();
+    assert!(warnings.iter().any(|warning| warning.message.contains("and replaced")), "{warnings:?}");
+}
+
+#[tokio::test]
 async fn a_bucket_needs_neither_conditional_writes_nor_reads() {
     // The statuses of HEAD and of a conditional PUT.
     for (head, conditional, release, expected) in [
