@@ -132,6 +132,8 @@ impl Log {
     pub(crate) fn withdraw_from_journal(&mut self) -> Result<(), Error> {
         let Some(member) = self.location.journal() else { return Ok(()) };
         member.withdraw()?;
+        // A new segment gets no entries before its own fsync, because a replay could not place them.
+        self.durability.coverage = Coverage::Incomplete;
         self.recovery_point = self.recovery_point.max(self.ends.durable_end);
         Ok(())
     }

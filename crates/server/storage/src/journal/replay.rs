@@ -1,7 +1,7 @@
 //! Writes a journal's batches to their segments, and removes it.
 //!
 //! Another program that opens the logs goes on without the records that only the journal has, and may use their offsets
-//! again. Those records are therefore quarantined, and no segment is changed.
+//! again. Those records are therefore quarantined, and no segment is changed. So are those whose segment is gone or too short.
 //!
 //! Invariant: a crash during a replay leaves a directory in which it can start again
 //! (`a_replay_survives_a_crash_at_every_step`).
@@ -53,13 +53,14 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
 }
 
 /// Replays and removes the journal of `dir`, if it has one. The caller holds the lock, and has no log open.
+/// Returns the quarantine folders of the records that could not be replayed.
 ///
 /// # Errors
 /// An I/O operation failed, or a later release has written the journal.
-pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let files = open_oldest_first(disk, dir)?;
     if files.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let mut segments = BTreeMap::new();
     for file in &files {
@@ -67,18 +68,17 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     }
     let witness_dir = dir.join(WITNESS_DIR);
     let has_witness = is_there(disk, &witness_dir.join(WITNESS_FILE))?;
+    let mut quarantined = Vec::new();
     for SegmentWrites { target, writes } in segments.values() {
         if !has_log(disk, dir, target)? {
             continue;
         }
         let segment = NamedFile::open(disk, target.segment_path(dir))?;
-        let mut unapplied = &writes[..];
-        if has_witness {
-            // Its records were not acknowledged before the file was durable.
-            let Some(segment) = &segment else { continue };
-            unapplied = replay(segment, writes)?;
-        }
-        quarantine_missing(disk, dir, target, segment.as_ref(), unapplied)?;
+        let unapplied = match &segment {
+            Some(segment) if has_witness => replay(segment, writes)?,
+            _ => writes,
+        };
+        quarantined.extend(quarantine_missing(disk, dir, target, segment.as_ref(), unapplied)?);
         if let Some(segment) = &segment {
             segment.sync()?;
         }
@@ -88,7 +88,10 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         disk.remove_file(&file.path).context("remove", &file.path)?;
         disk.sync_dir(dir).context("sync", dir)?;
     }
-    if has_witness { remove_dir_with_files(disk, &witness_dir) } else { Ok(()) }
+    if has_witness {
+        remove_dir_with_files(disk, &witness_dir)?;
+    }
+    Ok(quarantined)
 }
 
 fn open_oldest_first(disk: &dyn Disk, dir: &Path) -> Result<Vec<NamedFile>, Error> {
@@ -142,19 +145,14 @@ fn has_log(disk: &dyn Disk, dir: &Path, target: &Target) -> Result<bool, Error> 
     }
 }
 
-/// Returns the writes from the first one on whose place has another batch.
+/// Returns the writes from the first one on that would leave a gap, or whose place has another batch.
 ///
 /// It also writes what the file seems to have, because after a failed fsync only the page cache has that.
 fn replay<'a>(segment: &NamedFile, writes: &'a [Write<'a>]) -> Result<&'a [Write<'a>], Error> {
     let mut end = segment.length;
     for (index, write) in writes.iter().enumerate() {
-        if write.position > end {
-            // These were not acknowledged before the fsync of the missing bytes.
-            tracing::warn!(segment = %segment.path.display(), end, "the segment ends before its batches in the journal");
-            break;
-        }
         let batches = write.batches()?;
-        if has_other_batch(segment, write.position, &batches)? {
+        if write.position > end || has_other_batch(segment, write.position, &batches)? {
             return Ok(&writes[index..]);
         }
         segment.write(&batches, write.position)?;
@@ -175,21 +173,21 @@ fn has_other_batch(segment: &NamedFile, position: u64, batches: &[u8]) -> Result
     Ok(Batch::parse(&bytes).is_ok_and(|batch| batch.is_crc_valid()))
 }
 
-/// Quarantines the batches that the segment does not have.
+/// Quarantines the batches that the segment does not have. Returns their folder, if there are any.
 fn quarantine_missing(
     disk: &dyn Disk,
     dir: &Path,
     target: &Target,
     segment: Option<&NamedFile>,
     mut writes: &[Write<'_>],
-) -> Result<(), Error> {
+) -> Result<Option<PathBuf>, Error> {
     while let Some(segment) = segment
         && let [first, rest @ ..] = writes
         && segment.read(first.position, first.length)? == first.batches()?
     {
         writes = rest;
     }
-    let Some(first) = writes.first() else { return Ok(()) };
+    let Some(first) = writes.first() else { return Ok(None) };
     let offset = first_offset(&first.batches()?).unwrap_or(target.base);
     let log = dir.join(target.partition.dir_name());
     let folder = quarantine::create_folder(disk, &log, &target.partition, offset, first.journal.modified)?;
@@ -203,9 +201,10 @@ fn quarantine_missing(
     file.sync_data().context("sync", &path)?;
     tracing::error!(
         partition = %target.partition, %offset, quarantine = %folder.display(),
-        "another program has opened the log since its journal was written; the records that it lacks are quarantined"
+        "the log was shortened, or opened by another program, since its journal was written; the records that it lacks are quarantined"
     );
-    disk.sync_dir(&folder).context("sync", &folder)
+    disk.sync_dir(&folder).context("sync", &folder)?;
+    Ok(Some(folder))
 }
 
 fn is_there(disk: &dyn Disk, path: &Path) -> Result<bool, Error> {

@@ -213,7 +213,7 @@ fn a_log_that_is_created_again_gets_no_entry_of_its_predecessor() {
 #[test]
 fn a_replay_survives_a_crash_at_every_step() {
     let script = "a0 a1 s a0 a1 s a1 a1 s a0 s cut1";
-    check_crash_states(script, |disk| journal::recover(&**disk, Path::new(DATA)).unwrap());
+    check_crash_states(script, |disk| _ = journal::recover(&**disk, Path::new(DATA)).unwrap());
 }
 
 #[test]
@@ -316,6 +316,15 @@ fn after_interference(interfere: impl FnOnce(&MemoryDisk)) -> (usize, Vec<i64>) 
         quarantined.extend(records_of(&bytes.into()).into_iter().map(|(offset, _)| offset));
     }
     (values(&logs[0]).len(), quarantined)
+}
+
+#[test]
+fn records_are_quarantined_if_their_segment_is_gone_or_shortened() {
+    let segment = FileKind::Log.path(&Path::new(DATA).join("t-0"), Offset::ZERO);
+    let remove = |disk: &MemoryDisk| disk.remove_file(&segment).unwrap();
+    let shorten = |disk: &MemoryDisk| _ = disk.open(&segment, crate::disk::OpenMode::Truncate).unwrap();
+    assert_eq!(after_interference(remove), (0, vec![1, 2]));
+    assert_eq!(after_interference(shorten), (0, vec![1, 2]));
 }
 
 #[test]

@@ -74,8 +74,16 @@ fn one(
     let shown = dir.display();
     let _held = held(dir, execute)?;
     if execute && journal::exists(&OsDisk, dir).map_err(as_failure)? {
-        journal::recover(&OsDisk, dir).map_err(as_failure)?;
-        console.line(format_args!("{shown}: the journal is replayed"));
+        let quarantined = journal::recover(&OsDisk, dir).map_err(as_failure)?;
+        if quarantined.is_empty() {
+            console.line(format_args!("{shown}: the journal is replayed"));
+        }
+        for folder in quarantined {
+            console.line(format_args!(
+                "{shown}: records of the journal no longer fit their log, and are in {}",
+                folder.display()
+            ));
+        }
     }
     let report = verify(&OsDisk, dir).map_err(as_failure)?;
     let plan = Plan::of(&OsDisk, dir, &report, known).map_err(as_failure)?;
