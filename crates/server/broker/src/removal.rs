@@ -6,6 +6,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use storage::Error;
 use storage::disk::{Disk, remove_empty_dir};
@@ -14,6 +15,8 @@ use crate::log_dirs::LogDirState;
 
 /// A replica that was parked when its directory was renamed may still create files in it.
 const DIRECTORY_ATTEMPTS: usize = 10;
+/// A shorter step has not kept the disk busy.
+const BUSY_MIN: Duration = Duration::from_millis(1);
 
 /// A file or a partition directory to remove. It may run on any thread.
 pub struct Removal {
@@ -27,21 +30,6 @@ enum Target {
     Directory(PathBuf),
 }
 
-/// Spreads the freeing of files over time.
-pub trait Pace {
-    /// Calls `free`, which frees one file. Unless `is_urgent`, it may pause afterwards.
-    fn free(&mut self, is_urgent: &dyn Fn() -> bool, free: &mut dyn FnMut());
-}
-
-/// Frees files without a pause.
-pub struct Unpaced;
-
-impl Pace for Unpaced {
-    fn free(&mut self, _: &dyn Fn() -> bool, free: &mut dyn FnMut()) {
-        free();
-    }
-}
-
 impl Removal {
     pub(crate) fn of_file(disk: Arc<dyn Disk>, dir: Arc<LogDirState>, path: PathBuf) -> Self {
         Self { disk, dir, target: Target::File(path) }
@@ -52,11 +40,13 @@ impl Removal {
     }
 
     /// Removes the files. An I/O error takes their log directory offline.
-    pub fn run(self, pace: &mut dyn Pace) {
+    ///
+    /// `pause` gets the duration of each step that kept the disk busy, unless the disk is nearly full.
+    pub fn run(self, pause: &dyn Fn(Duration)) {
         let result = match &self.target {
             _ if !self.dir.is_online() => Ok(()),
-            Target::File(path) => self.free_file(path, pace),
-            Target::Directory(path) => self.free_directory(path, pace),
+            Target::File(path) => self.free_file(path, pause),
+            Target::Directory(path) => self.free_directory(path, pause),
         };
         if let Err(error) = result {
             tracing::error!(%error, "cannot remove deleted files");
@@ -64,10 +54,13 @@ impl Removal {
         }
     }
 
-    fn free_file(&self, path: &Path, pace: &mut dyn Pace) -> Result<(), Error> {
-        let mut result = Ok(());
-        pace.free(&|| !self.dir.has_headroom(0), &mut || result = self.disk.free_file(path));
-        match result {
+    fn free_file(&self, path: &Path, pause: &dyn Fn(Duration)) -> Result<(), Error> {
+        let after_step = |elapsed: Duration| {
+            if elapsed >= BUSY_MIN && self.dir.has_headroom(0) {
+                pause(elapsed);
+            }
+        };
+        match self.disk.free_file(path, &after_step) {
             // Its partition may have been deleted or moved since.
             Err(source) if source.kind() != ErrorKind::NotFound => {
                 Err(Error::Io { action: "remove", path: path.to_owned(), source })
@@ -76,13 +69,13 @@ impl Removal {
         }
     }
 
-    fn free_directory(&self, path: &Path, pace: &mut dyn Pace) -> Result<(), Error> {
+    fn free_directory(&self, path: &Path, pause: &dyn Fn(Duration)) -> Result<(), Error> {
         for _ in 0..DIRECTORY_ATTEMPTS {
             let listed = self.disk.list(path);
             for entry in
                 listed.map_err(|source| Error::Io { action: "list", path: path.to_owned(), source })?
             {
-                self.free_file(&path.join(entry.name), pace)?;
+                self.free_file(&path.join(entry.name), pause)?;
             }
             match remove_empty_dir(&*self.disk, path) {
                 Err(Error::Io { source, .. }) if source.kind() == ErrorKind::DirectoryNotEmpty => {}

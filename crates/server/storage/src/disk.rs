@@ -23,6 +23,7 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::time::WallTime;
 use wire::piece::RangeFile;
@@ -142,8 +143,9 @@ pub trait Disk: Send + Sync {
     /// Removes a file. Its blocks may be freed later.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a file, and waits until its blocks are freed unless it is still open.
-    fn free_file(&self, path: &Path) -> io::Result<()> {
+    /// Removes a file, and waits until its blocks are freed unless it is still open. `after_step` gets the duration of
+    /// each step of that work, and may pause.
+    fn free_file(&self, path: &Path, _after_step: &dyn Fn(Duration)) -> io::Result<()> {
         self.remove_file(path)
     }
 

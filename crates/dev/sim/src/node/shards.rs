@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::time::{MonoTime, Now};
 use broker::partition::Slot;
-use broker::removal::{Removal, Unpaced};
+use broker::removal::Removal;
 use broker::shard::{Effects, FileJob, JournalTrim, Op, Shard, ShardQueue};
 use storage::sync::SyncJob;
 
@@ -73,7 +73,7 @@ impl Shards {
             DiskJob::Sync(slot, job) => queue.submit_one(Op::Synced(slot, job.run())),
             DiskJob::Files(job) => queue.submit_one(job.run()),
             DiskJob::Trim(trim) => trim.run(),
-            DiskJob::Remove(removal) => removal.run(&mut Unpaced),
+            DiskJob::Remove(removal) => removal.run(&|_| {}),
         }
     }
 

@@ -24,6 +24,7 @@ use rustix::fs::{FileType, FlockOperation, Mode, OFlags};
 use wire::piece::RangeFile;
 
 mod blocking;
+mod freeing;
 mod incarnation;
 mod mapping;
 mod recent_writes;
@@ -198,8 +199,8 @@ impl Disk for OsDisk {
         blocking::remove_file(path)
     }
 
-    fn free_file(&self, path: &Path) -> io::Result<()> {
-        blocking(|| fs::remove_file(path))
+    fn free_file(&self, path: &Path, after_step: &dyn Fn(Duration)) -> io::Result<()> {
+        blocking(|| freeing::free(path, after_step))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {

@@ -13,6 +13,7 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use base::sync::Mutex;
 use base::time::WallTime;
@@ -105,8 +106,8 @@ impl Disk for BudgetedDisk {
         self.0.inner.remove_file(path)
     }
 
-    fn free_file(&self, path: &Path) -> io::Result<()> {
-        self.0.inner.free_file(path)
+    fn free_file(&self, path: &Path, after_step: &dyn Fn(Duration)) -> io::Result<()> {
+        self.0.inner.free_file(path, after_step)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
