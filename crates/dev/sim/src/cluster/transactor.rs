@@ -71,6 +71,8 @@ pub(super) struct Transactor {
     not_before: MonoTime,
     /// Delayed duplicates of requests, with their arrival times.
     late: Vec<(MonoTime, usize, Bytes)>,
+    /// The connections of duplicates that have arrived. They are closed once answered, because each open one slows the run.
+    late_connections: Vec<(usize, ConnectionId)>,
     left: Option<u32>,
 }
 
@@ -120,6 +122,7 @@ impl Transactor {
             asked: None,
             not_before: MonoTime(0),
             late: Vec::new(),
+            late_connections: Vec::new(),
             left: None,
         }
     }
@@ -156,10 +159,19 @@ impl Transactor {
 
     /// Sends a request or handles its response. Returns a line for the transcript.
     pub(super) fn step(&mut self, machines: &mut [Machine], ledger: &mut Ledger, now: Now) -> String {
+        self.late_connections.retain(|(to, connection)| {
+            let network = &mut machines[*to].network;
+            let is_answered = network.readable(*connection);
+            if is_answered {
+                network.close_by_client(*connection);
+            }
+            !is_answered
+        });
         if let Some(place) = self.late.iter().position(|(at, ..)| *at <= now.mono) {
             let (_, to, frame) = self.late.swap_remove(place);
             if let Some(connection) = machines[to].network.connect() {
                 machines[to].network.send(connection, frame);
+                self.late_connections.push((to, connection));
             }
             return format!("a delayed duplicate arrives at m{to}");
         }
