@@ -348,8 +348,14 @@ impl IcebergTask {
     async fn add(&mut self, record: &SinkRecord, later: &[SinkRecord]) -> Result<()> {
         let value = &record.record.value.value;
         let Some(operation) = self.mode.operation(value)? else { return Ok(()) };
-        let keyed = self.key_column.as_mut().map(|column| column.apply(record)).transpose()?;
-        let record = keyed.as_ref().unwrap_or(record);
+        let keyed;
+        let record = match &mut self.key_column {
+            Some(column) => {
+                keyed = column.apply(record)?;
+                &keyed
+            }
+            None => record,
+        };
         // A tombstone cannot be routed, but a delete just before it has already removed the row.
         if self.route_field.is_some() {
             let previous = self.last_deletes.remove(&record.origin);
@@ -384,6 +390,35 @@ impl IcebergTask {
         self.due.get_or_insert_with(|| {
             Instant::now() + commit_interval(&self.config).min(Duration::from_secs(86_400))
         });
+        Ok(())
+    }
+
+    /// Adds the first `count` records, which are of one partition, from the offset `taken` on, and advances that.
+    async fn add_run(&mut self, records: &[SinkRecord], count: usize, taken: &mut i64) -> Result<()> {
+        for (index, record) in records[..count].iter().enumerate() {
+            if record.offset < *taken {
+                continue;
+            }
+            let later = if self.route_field.is_none() { &records[index + 1..] } else { &[] };
+            if let Err(error) = self.add(record, later).await {
+                Box::pin(self.reject(record, error)).await?;
+            }
+            *taken = record.offset + 1;
+        }
+        Ok(())
+    }
+
+    /// Reports a record that was not added. Fails unless the task may go on without it.
+    async fn reject(&mut self, record: &SinkRecord, error: Error) -> Result<()> {
+        let error = error.within(format!("{}@{}", record.origin, record.offset));
+        if error.kind() != ErrorKind::Data {
+            return Err(error);
+        }
+        if let Err(error) = self.context.report(record, error).await {
+            // The records before it are not held up by its failure.
+            self.due = Some(Instant::now());
+            return self.commit_if_due().await.and(Err(error));
+        }
         Ok(())
     }
 
@@ -435,30 +470,15 @@ impl SinkTask for IcebergTask {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        for (index, record) in records.iter().enumerate() {
-            if self.taken.get(&record.origin).is_some_and(|taken| record.offset < *taken) {
-                continue;
-            }
-            let later = if self.route_field.is_none() { &records[index + 1..] } else { &[] };
-            match self
-                .add(record, later)
-                .await
-                .map_err(|error| error.within(format!("{}@{}", record.origin, record.offset)))
-            {
-                Err(error) if error.kind() == ErrorKind::Data => {
-                    if let Err(error) = self.context.report(record, error).await {
-                        // The records before it are not held up by its failure.
-                        self.due = Some(Instant::now());
-                        return self.commit_if_due().await.and(Err(error));
-                    }
-                }
-                added => added?,
-            }
-            if let Some(taken) = self.taken.get_mut(&record.origin) {
-                *taken = record.offset + 1;
-            } else {
-                self.taken.insert(record.origin.clone(), record.offset + 1);
-            }
+        let mut rest = records;
+        // The records of a partition are adjacent, so its offset is looked up and stored once.
+        for run in records.chunk_by(|record, next| record.origin == next.origin) {
+            let origin = &run[0].origin;
+            let mut taken = self.taken.get(origin).copied().unwrap_or(i64::MIN);
+            let result = self.add_run(rest, run.len(), &mut taken).await;
+            self.taken.insert(origin.clone(), taken);
+            result?;
+            rest = &rest[run.len()..];
         }
         self.commit_if_due().await
     }
