@@ -5,6 +5,9 @@
 
 #![expect(unsafe_code, reason = "an allocator has no safe form")]
 
+#[cfg(feature = "services")]
+pub mod small_blocks;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -57,10 +60,14 @@ fn check_large(growth: u64) {
     }
 }
 
-// SAFETY: each method passes its arguments unchanged to `System`, and `check` does not unwind.
+// SAFETY: each block returns to the allocator that it came from, and `check` does not unwind.
 unsafe impl GlobalAlloc for Limited {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        #[cfg(feature = "services")]
+        if small_blocks::is_enabled() && small_blocks::is_small(layout) {
+            return small_blocks::allocate(layout);
+        }
         check(layout.size());
         unsafe { System.alloc(layout) }
     }
@@ -73,12 +80,28 @@ unsafe impl GlobalAlloc for Limited {
 
     #[inline]
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        #[cfg(feature = "services")]
+        if small_blocks::is_enabled() && small_blocks::contains(pointer) {
+            // SAFETY: the caller guarantees that the new layout is valid, and both blocks have the copied bytes.
+            unsafe {
+                let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+                if !moved.is_null() {
+                    moved.copy_from_nonoverlapping(pointer, size.min(layout.size()));
+                    small_blocks::free(pointer);
+                }
+                return moved;
+            }
+        }
         check(size.saturating_sub(layout.size()));
         unsafe { System.realloc(pointer, layout, size) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        #[cfg(feature = "services")]
+        if small_blocks::is_enabled() && small_blocks::contains(pointer) {
+            return unsafe { small_blocks::free(pointer) };
+        }
         unsafe { System.dealloc(pointer, layout) }
     }
 }

@@ -34,6 +34,8 @@ pub fn limit_arenas() {
 
 /// Returns the free pages between allocations.
 pub fn release_free_memory() {
+    #[cfg(feature = "services")]
+    crate::allocator::small_blocks::release_free_memory();
     // SAFETY: `malloc_trim` has no preconditions.
     #[cfg(target_env = "gnu")]
     unsafe {

@@ -70,7 +70,23 @@ fn main() -> ExitCode {
     }
 }
 
+/// Returns whether this process runs a Connect worker, and no broker.
+#[cfg(feature = "services")]
+fn is_connect_worker(command: &Command) -> bool {
+    match command {
+        Command::ChildService(name) => name == "connect",
+        Command::Connect { name, .. } => name != "connect",
+        _ => false,
+    }
+}
+
 fn run(command: Command) -> ExitCode {
+    #[cfg(feature = "services")]
+    #[expect(unsafe_code, reason = "the allocator reads its switch without synchronization")]
+    if is_connect_worker(&command) {
+        // SAFETY: no other thread exists yet.
+        unsafe { allocator::small_blocks::enable() };
+    }
     match command {
         Command::Help => {
             println!("{}", arguments::USAGE);
