@@ -138,6 +138,8 @@ pub(crate) struct ActiveSegment {
     pub(crate) written_back: u64,
     /// The position up to which the file has preallocated blocks.
     pub(crate) preallocated_end: u64,
+    /// [`Log::appended_bytes`] when the blocks beyond its end were last freed.
+    pub(crate) appended_bytes_at_release: u64,
 }
 
 impl ActiveSegment {
@@ -154,6 +156,7 @@ impl ActiveSegment {
             batches_since_snapshot: 0,
             written_back: segment_size,
             preallocated_end: 0,
+            appended_bytes_at_release: 0,
         }
     }
 }

@@ -16,6 +16,8 @@ use crate::segment::Segment;
 const SEGMENT_END_BYTES: u64 = 1 << 20;
 /// A file system may use this much beyond a file's length for its own purposes.
 const OVERHEAD_BYTES_MAX: u64 = 1 << 20;
+/// A file system adds few blocks beyond the end of a smaller file.
+const LARGE_SEGMENT_BYTES: u64 = 4 << 20;
 
 impl Log {
     /// Returns the number of bytes that were appended since the log was opened.
@@ -54,16 +56,24 @@ impl Log {
         result.is_ok()
     }
 
-    /// Frees the preallocated blocks that appends have not used.
+    /// Returns whether the active segment may have blocks beyond its end. XFS adds some by itself when a file grows, and
+    /// never takes them back from one that was preallocated.
+    pub fn may_have_unused_blocks(&self) -> bool {
+        let has_grown = self.appended_bytes != self.active.appended_bytes_at_release;
+        self.preallocated_bytes() > 0 || (has_grown && self.active.segment.size() >= LARGE_SEGMENT_BYTES)
+    }
+
+    /// Frees the blocks beyond the end of the active segment.
     pub fn release_preallocation(&mut self) {
         let segment = &self.active.segment;
-        if self.preallocated_bytes() > 0
+        if self.may_have_unused_blocks()
             && !self.offline
             && let Err(error) = segment.file().and_then(|file| file.set_len(segment.size()))
         {
             tracing::debug!(log = %self.topic_partition, %error, "cannot release preallocated blocks");
         }
         self.active.preallocated_end = 0;
+        self.active.appended_bytes_at_release = self.appended_bytes;
     }
 
     fn allocated_end(&self) -> u64 {

@@ -400,7 +400,7 @@ impl HostedReplica {
     pub(super) fn has_space_to_reclaim(&self, now: Now) -> bool {
         // Retention reports the error.
         let has_expired = || self.log.count_expired_segments(now).map_or(true, |count| count > 0);
-        !self.log.is_offline() && (self.must_release_preallocation(now) || has_expired())
+        !self.log.is_offline() && (self.has_blocks_to_release(now) || has_expired())
     }
 
     pub(super) fn apply_retention(&mut self, now: Now, effects: &mut Effects) {

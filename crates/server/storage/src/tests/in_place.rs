@@ -127,6 +127,23 @@ fn preallocated_blocks_are_released() {
 }
 
 #[test]
+fn a_roll_releases_the_blocks_that_the_file_system_has_added() {
+    let dir = tempfile::tempdir().unwrap();
+    let spec = LogSpec { dir: dir.path().join("t-0"), ..spec(OsDisk::shared(), LogConfig::default()) };
+    let mut log = Log::create(spec, now(0)).unwrap();
+    for _ in 0..9 {
+        append(&mut log, now(0), batch(&[(0, &"x".repeat(500_000))])).unwrap();
+    }
+    let segment = log.active.segment.clone();
+    // As XFS does.
+    if testkit::require(segment.file().unwrap().preallocate(0..16 << 20)).is_none() {
+        return;
+    }
+    log.roll(now(0)).unwrap();
+    assert!(OsDisk.metadata(&segment.path()).unwrap().allocated_bytes < 5 << 20);
+}
+
+#[test]
 fn a_failed_preallocation_is_harmless() {
     let disk = disk();
     let mut log = Log::create(spec(disk.shared(), LogConfig::default()), now(0)).unwrap();

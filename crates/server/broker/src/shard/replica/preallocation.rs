@@ -60,7 +60,7 @@ impl HostedReplica {
     }
 
     pub(in crate::shard) fn adjust_preallocation(&mut self, now: Now) {
-        if self.must_release_preallocation(now) {
+        if self.has_blocks_to_release(now) {
             self.log.release_preallocation();
             self.preallocation.reservation = None;
         }
@@ -83,7 +83,12 @@ impl HostedReplica {
         }
     }
 
-    pub(super) fn must_release_preallocation(&self, now: Now) -> bool {
+    /// On a full disk, this includes the blocks that the file system has added by itself.
+    pub(super) fn has_blocks_to_release(&self, now: Now) -> bool {
+        self.must_release_preallocation(now) || (self.dir.is_full() && self.log.may_have_unused_blocks())
+    }
+
+    fn must_release_preallocation(&self, now: Now) -> bool {
         self.preallocation.expires_at().is_some_and(|at| at <= now.mono || self.dir.is_full())
     }
 
