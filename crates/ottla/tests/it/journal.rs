@@ -26,6 +26,7 @@ fn an_offline_repair_replays_the_journal_first() {
     check(&format!(
         r#"{POWER_LOSS}
 says 'is a journal' ottla storage verify --directory west
+ottla storage repair --directory west >plan || true; says 'replay the journal' cat plan
 ottla storage repair --directory west --execute >repaired; lacks LOST repaired
 ls -a west >names; lacks journal names; start west 9092; says '^12$' count"#
     ));

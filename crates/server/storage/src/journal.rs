@@ -31,6 +31,7 @@ use base::sync::Mutex;
 
 use self::format::{FRAME_HEADER_BYTES, Frame};
 pub(crate) use self::member::{Coverage, Member};
+pub(crate) use self::replay::check_complete;
 pub use self::replay::{exists, recover};
 use crate::disk::{Disk, File, OpenMode};
 use crate::error::{Error, IoContext};
@@ -39,7 +40,7 @@ use crate::error::{Error, IoContext};
 pub const FILE_BYTES: u64 = 64 << 20;
 pub(crate) const FILE_NAMES: [&str; 2] = [".ottla_journal_0", ".ottla_journal_1"];
 /// Its name is that of a deleted partition, and its file is named like a deleted segment. So every broker that ignores
-/// the journal removes that file when it opens the logs.
+/// the journal removes that file when it opens the logs. It exists only while both files of the journal do.
 pub(crate) const WITNESS_DIR: &str = "__ottla_journal_keep_this-0.00000000000000000000000000000000-delete";
 const WITNESS_FILE: &str = "witness.deleted";
 /// Bounds the memory of the entries that wait for a commit.
@@ -125,10 +126,10 @@ impl Journal {
         if file_bytes < file_bytes_max / 64 {
             return Ok(None);
         }
-        create_witness(&**disk, dir)?;
         let [first, second] = FILE_NAMES.map(|name| create_file(&**disk, &dir.join(name), file_bytes));
         let files = [first?, second?];
         disk.sync_dir(dir).context("sync", dir)?;
+        create_witness(&**disk, dir)?;
         let state = State {
             // The top bit is clear, so that it never wraps.
             generation: random >> 1,
@@ -303,7 +304,8 @@ fn create_witness(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     let path = witness_dir.join(WITNESS_FILE);
     disk.create_dir_all(&witness_dir).context("create", &witness_dir)?;
     disk.open(&path, OpenMode::Create).and_then(|file| file.sync_data()).context("create", &path)?;
-    disk.sync_dir(&witness_dir).context("sync", &witness_dir)
+    disk.sync_dir(&witness_dir).context("sync", &witness_dir)?;
+    disk.sync_dir(dir).context("sync", dir)
 }
 
 fn create_file(disk: &dyn Disk, path: &Path, bytes: u64) -> Result<Arc<dyn File>, Error> {

@@ -148,8 +148,9 @@ impl LogDir {
     /// Durably removes the clean shutdown marker, and replays the journal. Logs may be opened and written only afterwards.
     ///
     /// # Errors
-    /// An I/O operation failed; no log may be opened.
+    /// An I/O operation failed, or a file of the journal is missing; no log may be opened.
     pub fn begin(&mut self) -> Result<(), Error> {
+        journal::check_complete(&*self.disk, &self.path)?;
         if self.clean.is_some() {
             clean_shutdown::remove(&*self.disk, &self.path)?;
         }

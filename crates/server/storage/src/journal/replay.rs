@@ -52,6 +52,23 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
     Ok(is_there(disk, &dir.join(FILE_NAMES[0]))? || is_there(disk, &dir.join(FILE_NAMES[1]))?)
 }
 
+/// Fails if `dir` had a journal, and has lost a file of it. A copy with a shell's `*` leaves both out.
+pub(crate) fn check_complete(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+    if !is_there(disk, &dir.join(WITNESS_DIR).join(WITNESS_FILE))? {
+        return Ok(());
+    }
+    for path in FILE_NAMES.map(|name| dir.join(name)) {
+        if !is_there(disk, &path)? {
+            let reason = format!(
+                "it is missing, and may have the only copy of acknowledged records. If the directory was copied, copy its \
+                 hidden files too. To go on without those records, remove the folder {WITNESS_DIR}"
+            );
+            return Err(Error::Refused { path, reason });
+        }
+    }
+    Ok(())
+}
+
 /// Replays and removes the journal of `dir`, if it has one. The caller holds the lock, and has no log open.
 /// Returns the quarantine folders of the records that could not be replayed.
 ///
@@ -83,13 +100,14 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
             segment.sync()?;
         }
     }
+    if has_witness {
+        remove_dir_with_files(disk, &witness_dir)?;
+        disk.sync_dir(dir).context("sync", dir)?;
+    }
     // The newer file may void entries of the older one.
     for file in &files {
         disk.remove_file(&file.path).context("remove", &file.path)?;
         disk.sync_dir(dir).context("sync", dir)?;
-    }
-    if has_witness {
-        remove_dir_with_files(disk, &witness_dir)?;
     }
     Ok(quarantined)
 }

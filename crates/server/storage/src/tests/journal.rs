@@ -172,6 +172,7 @@ fn values(log: &Log) -> Vec<String> {
 fn check(disk: &MemoryDisk, promises: &[Promise; 2], what: &str) {
     let quarantined = || quarantine::list(disk, Path::new(DATA)).map_or(0, |folders| folders.len());
     let before = quarantined();
+    journal::check_complete(disk, Path::new(DATA)).unwrap_or_else(|error| panic!("{what}: {error}"));
     journal::recover(disk, Path::new(DATA)).unwrap_or_else(|error| panic!("{what}: {error}"));
     assert_eq!(quarantined(), before, "{what}: an entry was stale");
     let (_, logs) = open_logs(&disk.shared()).unwrap_or_else(|error| panic!("{what}: {error}"));
@@ -300,6 +301,21 @@ fn a_move_to_another_directory_leaves_no_entry_behind() {
     }
     disk.crash(Crash::LoseUnsynced);
     assert_eq!(values(&open_logs(&disk.shared()).unwrap().1[0]), node.promises[0].written[..2]);
+}
+
+#[test]
+fn a_directory_that_has_lost_its_journal_opens_only_after_the_operator_gives_that_up() {
+    for lost in [&FILE_NAMES[..], &FILE_NAMES[..1], &FILE_NAMES[1..]] {
+        let disk = MemoryDisk::new();
+        played(&disk.shared(), "a0 s a0 s");
+        disk.crash(Crash::LoseUnsynced);
+        for name in lost {
+            disk.remove_file(&Path::new(DATA).join(name)).unwrap();
+        }
+        assert!(open_logs(&disk.shared()).is_err_and(|error| error.to_string().contains(lost[0])));
+        remove_dir_with_files(&disk, &Path::new(DATA).join(WITNESS_DIR)).unwrap();
+        assert_eq!(values(&open_logs(&disk.shared()).unwrap().1[0]).len(), 1);
+    }
 }
 
 /// After a power loss, only the journal has offsets 1 and 2. Returns the log's length and the quarantined offsets.

@@ -73,7 +73,8 @@ fn one(
     let as_failure = |error: storage::Error| Failure::Error(error.to_string());
     let shown = dir.display();
     let _held = held(dir, execute)?;
-    if execute && journal::exists(&OsDisk, dir).map_err(as_failure)? {
+    let has_journal = journal::exists(&OsDisk, dir).map_err(as_failure)?;
+    if execute && has_journal {
         let quarantined = journal::recover(&OsDisk, dir).map_err(as_failure)?;
         if quarantined.is_empty() {
             console.line(format_args!("{shown}: the journal is replayed"));
@@ -102,6 +103,11 @@ fn one(
             if plan.to_repair() > 0 { " (with --execute)" } else { "" },
             plan.to_ask()
         ));
+        if has_journal && !execute {
+            console.line(format_args!(
+                "{shown}: replay the journal with --execute before Apache Kafka or an earlier release starts"
+            ));
+        }
         return Ok(plan.to_repair() + plan.to_ask());
     }
     let now = Now { wall: WallTime(time::now_ms()), ..Now::default() };
