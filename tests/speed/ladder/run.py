@@ -57,7 +57,7 @@ def tls_settings(home: Path) -> list[str]:
 
 
 @contextmanager
-def cluster(server: list[str], storage: list[str], home: Path, tls: bool) -> Iterator[list[int]]:
+def cluster(server: list[str], storage: list[str], home: Path, tls: bool, settings: tuple[str, ...] = ()) -> Iterator[list[int]]:
     """Gives the process ids of three combined nodes, and writes client.properties."""
     protocol, security = ("SSL", tls_settings(home)) if tls else ("PLAINTEXT", [])
     ports = {node: (free_port(), free_port()) for node in NODES}
@@ -72,13 +72,24 @@ def cluster(server: list[str], storage: list[str], home: Path, tls: bool) -> Ite
                 "process.roles=broker,controller", f"node.id={node}", f"controller.quorum.voters={voters}", f"log.dirs={home}/{node}",
                 f"listeners={protocol}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}", "controller.listener.names=CONTROLLER",
                 f"inter.broker.listener.name={protocol}", f"listener.security.protocol.map={protocol}:{protocol},CONTROLLER:PLAINTEXT",
-                "offsets.topic.num.partitions=3", "ottla.http.address=127.0.0.1:0", *security]))
+                "offsets.topic.num.partitions=3", "ottla.http.address=127.0.0.1:0", *security, *settings]))
             subprocess.run([*storage, "format", "-t", CLUSTER_ID, "-c", file], check=True, capture_output=True)
             pids.append(start([*server, str(file)], home / f"{node}.log").pid)
         until("the start of the nodes", lambda: all(listens(port) for port, _ in ports.values()))
         yield pids
     finally:
         end_all()
+
+
+@contextmanager
+def clients(home: Path, partitions: int, segment_bytes: int) -> Iterator[subprocess.Popen[str]]:
+    """Gives the process of Load.java, once it has created its topic and waits for the first pass."""
+    command = ["java", "-Xmx1g", "-cp", jars(), HERE / "Load.java", home / "client.properties", str(partitions), str(segment_bytes)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
+        assert load.stdout
+        if load.stdout.readline() != "ready\n":
+            sys.exit("the clients failed to start")
+        yield load
 
 
 def ticks(pids: list[int]) -> tuple[int, int, int]:
@@ -127,12 +138,8 @@ def await_idle(pids: list[int]) -> bool:
 
 def climb(name: str, home: Path, pids: list[int], options: argparse.Namespace) -> dict[int, list[Pass]]:
     """Warms the cluster up, and then runs the passes of each rate."""
-    command = ["java", "-Xmx1g", "-cp", jars(), HERE / "Load.java", home / "client.properties", str(options.partitions), str(options.segment_bytes)]
     found: dict[int, list[Pass]] = {}
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
-        assert load.stdout
-        if load.stdout.readline() != "ready\n":
-            sys.exit("the clients failed to start")
+    with clients(home, options.partitions, options.segment_bytes) as load:
         warming: list[Pass] = []
         quiet_passes = 0
         while quiet_passes < 3 or not is_warm([one.broker_cores for one in warming]) or is_improving(warming):
