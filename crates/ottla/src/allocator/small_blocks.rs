@@ -6,7 +6,7 @@
 use std::alloc::Layout;
 
 use libmimalloc_sys::{
-    mi_collect, mi_free, mi_is_in_heap_region, mi_malloc_aligned, mi_option_allow_thp, mi_option_set_enabled,
+    mi_any_heap_contains, mi_collect, mi_free, mi_malloc_aligned, mi_option_allow_thp, mi_option_set_enabled,
 };
 
 /// Each thread keeps a page for each size that it uses, so rare, large sizes are left to the system.
@@ -47,7 +47,7 @@ pub(super) fn allocate(layout: Layout) -> *mut u8 {
 #[inline]
 pub(super) fn contains(pointer: *const u8) -> bool {
     // SAFETY: it accepts any address.
-    unsafe { mi_is_in_heap_region(pointer.cast()) }
+    unsafe { mi_any_heap_contains(pointer.cast()) }
 }
 
 /// # Safety
