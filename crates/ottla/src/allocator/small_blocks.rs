@@ -19,7 +19,7 @@ static mut IS_ENABLED: bool = false;
 /// # Safety
 /// No other thread may allocate or free meanwhile.
 pub unsafe fn enable() {
-    // SAFETY: the caller guarantees that nobody reads either.
+    // SAFETY: the caller guarantees that no other thread reads the option or the flag.
     unsafe {
         // Huge pages would make each page of an idle task resident.
         mi_option_set_enabled(mi_option_allow_thp, false);
