@@ -29,6 +29,7 @@
 
 mod dsl;
 mod error;
+mod file_lock;
 mod error_handler;
 mod murmur3;
 mod processor_node;
@@ -43,6 +44,8 @@ mod topic_limits;
 mod topology;
 mod window_definitions;
 
+#[doc(hidden)]
+pub use file_lock::FileLock;
 #[doc(hidden)]
 pub use runtime::history;
 

@@ -103,7 +103,7 @@ impl Server {
             // Another server may use this directory. A running application holds the lock.
             let is_unlocked = || {
                 std::fs::File::open(entry.path().join("kafka-streams-process-metadata"))
-                    .is_ok_and(|file| file.try_lock().is_ok())
+                    .is_ok_and(|file| streams::FileLock::try_acquire(file).is_ok())
             };
             if application.starts_with(&prefix) && is_unlocked() {
                 let server = self.clone();

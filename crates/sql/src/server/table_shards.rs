@@ -26,6 +26,7 @@ use membership::{Peers, Status};
 pub(super) use placement::{SHARDS, key_prefix, shard_of};
 use registry::Shared;
 use replica::Replica;
+use streams::FileLock;
 use tokio::sync::Notify;
 
 use super::command_replay::State;
@@ -68,7 +69,7 @@ pub(super) enum Miss {
 pub(super) struct Tables {
     directory: PathBuf,
     /// Keeps other servers on this machine out of the directory.
-    _lock: File,
+    _lock: FileLock,
     pub(super) peers: Peers,
     /// Owner and standbys.
     copies: usize,
@@ -84,21 +85,21 @@ pub(super) struct Tables {
 const SPILL_DIRECTORY: &str = "spill";
 
 /// Takes the first numbered directory below `parent` that no other server uses. Returns it with its lock and its server's id.
-fn claim_directory(parent: &Path) -> io::Result<(PathBuf, File, u64)> {
+fn claim_directory(parent: &Path) -> io::Result<(PathBuf, FileLock, u64)> {
     for directory in (0..1000).map(|number| parent.join(number.to_string())) {
         std::fs::create_dir_all(&directory)?;
-        let mut file =
-            File::options().read(true).append(true).create(true).open(directory.join("server-id"))?;
-        match file.try_lock() {
-            Err(std::fs::TryLockError::WouldBlock) => continue,
+        let file = File::options().read(true).append(true).create(true).open(directory.join("server-id"))?;
+        let lock = match FileLock::try_acquire(file) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             locked => locked?,
-        }
+        };
+        let mut file = lock.file();
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         let id = String::from_utf8_lossy(&bytes).parse().unwrap_or_else(|_| crate::clock_and_random::bits());
         file.set_len(0)?;
         file.write_all(id.to_string().as_bytes())?;
-        return Ok((directory, file, id));
+        return Ok((directory, lock, id));
     }
     Err(io::Error::other("all directories are in use"))
 }
@@ -119,7 +120,7 @@ impl Tables {
             );
             claim_directory(&fallback)
         });
-        let (directory, file, id) = claimed.map_err(|error| {
+        let (directory, lock, id) = claimed.map_err(|error| {
             Error::server(format!("cannot use {}: {error}; set state.dir", parent.display()))
         })?;
         // A server that was killed has left the files of its queries.
@@ -127,7 +128,7 @@ impl Tables {
         let (wake, halts) = (Arc::new(Notify::new()), Arc::<Halts>::default());
         Ok(Arc::new(Self {
             directory,
-            _lock: file,
+            _lock: lock,
             peers: Peers::new(id),
             copies: properties.limit(limits::TABLE_REPLICAS) as usize,
             replicas: Mutex::default(),

@@ -7,12 +7,14 @@ use std::path::Path;
 
 use base::sync::Mutex;
 
+use crate::file_lock::FileLock;
+
 /// The process id, and the locked file that reserves it.
 pub(crate) struct Process {
     pub(crate) id: String,
     /// Whether another instance has locked the state directory.
     pub(crate) shares_directory: bool,
-    file: Mutex<Option<File>>,
+    file: Mutex<Option<FileLock>>,
 }
 
 /// The same file as Kafka Streams': `{"processId":"…"}`.
@@ -41,13 +43,12 @@ impl Process {
         }
     }
 
-    /// Locks a state directory until the file is dropped.
-    pub(crate) fn lock(folder: &Path) -> std::io::Result<File> {
+    /// Locks a state directory until the result is dropped.
+    pub(crate) fn lock(folder: &Path) -> std::io::Result<FileLock> {
         std::fs::create_dir_all(folder)?;
         let file =
             File::options().read(true).write(true).create(true).truncate(false).open(folder.join(FILE))?;
-        file.try_lock()?;
-        Ok(file)
+        FileLock::try_acquire(file)
     }
 
     /// Unlocks the state directory, which query handles must not keep locked.
@@ -56,19 +57,20 @@ impl Process {
     }
 }
 
-fn kept(folder: &Path) -> std::io::Result<(String, File)> {
-    let mut file = Process::lock(folder)?;
+fn kept(folder: &Path) -> std::io::Result<(String, FileLock)> {
+    let lock = Process::lock(folder)?;
+    let mut file = lock.file();
     let mut text = String::new();
     file.read_to_string(&mut text)?;
     let known: Metadata = serde_json::from_str(&text).unwrap_or_default();
     if !known.process_id.is_empty() {
-        return Ok((known.process_id, file));
+        return Ok((known.process_id, lock));
     }
     let new = Metadata { process_id: random_id() };
     file.set_len(0)?;
     file.rewind()?;
     file.write_all(&serde_json::to_vec(&new)?)?;
-    Ok((new.process_id, file))
+    Ok((new.process_id, lock))
 }
 
 /// Returns a random id in UUID format, as Kafka Streams uses.
