@@ -1,7 +1,7 @@
 //! Frees the blocks of a large file in steps. With `discard`, one unlink of a full segment keeps every read and fsync of
 //! the disk waiting for about a second.
 //!
-//! Invariant: a file shrinks only after it has lost its last name, and if nobody else has it open. A fetch, an upload or
+//! Invariant: a file shrinks only after it has lost its last name, and if it has no other descriptor. A fetch, an upload or
 //! a backup therefore reads all of it (`a_file_that_others_can_read_stays_whole`).
 
 use std::fs::{self, File};
