@@ -48,6 +48,7 @@ fn what_was_found_once_stays_mended() {
         let [seed, mode, steps] = words[..] else { panic!("'{line}' is not: seed mode steps what") };
         let mode = match mode {
             "durable" => Some(Mode::Durable),
+            "journal" => Some(Mode::Journal),
             "default" => Some(Mode::Default),
             "any" => None,
             other => panic!("'{other}' is no mode"),

@@ -220,8 +220,11 @@ impl LogDirs {
     }
 
     /// Gives each online directory of `log.dirs` a journal, after [`LogDirs::open_logs`]. An I/O error takes its
-    /// directory offline.
-    pub fn create_journals(&self, file_bytes: u64, random: u64) {
+    /// directory offline, and its logs out of `found`.
+    ///
+    /// # Errors
+    /// A message that names the failed directories without which the node cannot run.
+    pub fn create_journals(&self, found: &mut Found, file_bytes: u64, random: u64) -> Result<(), String> {
         for state in self.online() {
             let Some((dir, _)) = self.locked.iter().find(|(dir, _)| dir.path() == state.path()) else {
                 continue;
@@ -237,6 +240,10 @@ impl LogDirs {
                 Err(error) => state.observe(&error),
             }
         }
+        let is_online = |partition: &Path| self.online().any(|dir| partition.parent() == Some(dir.path()));
+        found.logs.retain(|log| is_online(&log.dir()));
+        found.futures.retain(|future| is_online(&future.path));
+        check_online_dirs(&self.states)
     }
 
     /// Writes the checkpoint files, including recovery points and high watermarks, so that recovery after a

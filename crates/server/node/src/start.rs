@@ -64,7 +64,8 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     };
     let (replica, found) =
         host.both(open, || dirs.open_logs(host.workers(), recovering, &Arc::default(), now));
-    let (replica, found) = (replica.map_err(|error| error.to_string())?, found?);
+    let replica = replica.map_err(|error| error.to_string())?;
+    let mut found = found?;
     tracing::debug!(logs = found.logs.len(), "opened");
     let handle = Arc::new(ControllerHandle::new(waker));
     let broker = Broker::new(
@@ -83,7 +84,7 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
         true => {
             dirs.audit(&found).map_err(|error| error.to_string())?;
             if config.broker.ottla_log_journal_enable {
-                dirs.create_journals(host.journal_file_bytes(), random() as u64);
+                dirs.create_journals(&mut found, host.journal_file_bytes(), random() as u64)?;
             }
             let mut replica_manager = replica_manager(&broker, disk, &dirs, found, host)?;
             let registration = settings::registration(config, &dirs, listeners, &random);
