@@ -93,6 +93,9 @@ fn check_no_disk_is_missing(dirs: &[LogDir], config: &NodeConfig, now: Now) -> R
     missing.extend(recorded.unwrap_or_default().logs.into_keys().filter(|name| {
         dirs.iter().all(|dir| dir.disk().metadata(&dir.path().join(name.dir_name())).is_err())
     }));
+    // A power loss can take the folder of a partition that was never synced.
+    let inside = stored.replicas_inside(&present, now).map_err(|error| error.to_string())?;
+    missing.retain(|name| !inside.contains(name));
     if missing.is_empty() {
         return Ok(());
     }

@@ -124,6 +124,36 @@ impl StoredMetadata {
         Ok(outside)
     }
 
+    /// Returns the replicas of this node that can only be in one of `present`: the metadata places them there, and the
+    /// node has registered no other log directory to which they could have moved.
+    ///
+    /// # Errors
+    /// The log cannot be loaded.
+    pub fn replicas_inside(
+        &self,
+        present: &[DirectoryId],
+        now: Now,
+    ) -> Result<BTreeSet<TopicPartition>, Error> {
+        let mut inside = BTreeSet::new();
+        if self.is_log_absent() {
+            return Ok(inside);
+        }
+        let (_, loaded, _) = self.load_copy(now)?;
+        let image = loaded.state.image();
+        let Some(broker) = image.broker(self.key.id) else { return Ok(inside) };
+        if broker.directories.iter().any(|id| !present.contains(id)) {
+            return Ok(inside);
+        }
+        for topic in image.topics() {
+            for (index, partition) in topic.partitions.iter() {
+                if partition.directory(self.key.id).is_some_and(|id| present.contains(&id)) {
+                    inside.insert(TopicPartition::new(topic.name.as_ref(), index.0));
+                }
+            }
+        }
+        Ok(inside)
+    }
+
     /// Returns the partitions that have an in-sync replica on another node.
     ///
     /// # Errors
