@@ -21,7 +21,7 @@ use protocol::messages::controller_registration_request::{
     ControllerRegistrationRequest, Feature as ControllerFeature, Listener as ControllerListener,
 };
 use quorum::{Endpoint, ReplicaKey, Timing, Voter, VoterSet};
-use storage::inventory::Recorded;
+use storage::inventory::{Extent, Recorded};
 use storage::log_dir::LogDir;
 
 /// Adapts the node's random source to the controller's `Random` trait.
@@ -90,12 +90,21 @@ fn check_no_disk_is_missing(dirs: &[LogDir], config: &NodeConfig, now: Now) -> R
         BTreeSet::from_iter(stored.replicas_outside(&present, now).map_err(|error| error.to_string())?);
     // The metadata log may have been reset, or may not name a replica's directory.
     let recorded = Recorded::read(&**home.disk(), home.path()).map_err(|error| error.to_string())?;
-    missing.extend(recorded.unwrap_or_default().logs.into_keys().filter(|name| {
-        dirs.iter().all(|dir| dir.disk().metadata(&dir.path().join(name.dir_name())).is_err())
-    }));
-    // A power loss can take the folder of a partition that was never synced.
     let inside = stored.replicas_inside(&present, now).map_err(|error| error.to_string())?;
-    missing.retain(|name| !inside.contains(name));
+    for (name, extent) in recorded.unwrap_or_default().logs {
+        if dirs.iter().any(|dir| dir.disk().metadata(&dir.path().join(name.dir_name())).is_ok()) {
+            continue;
+        }
+        // A power loss can take the folder of a partition that was never synced.
+        if extent == Extent::EMPTY && inside.contains(&name) {
+            tracing::warn!(
+                "the folder of {name} is missing. The metadata places it on a mounted disk, and not in the empty {}",
+                unformatted.path().display()
+            );
+        } else {
+            missing.insert(name);
+        }
+    }
     if missing.is_empty() {
         return Ok(());
     }
