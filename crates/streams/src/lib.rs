@@ -29,8 +29,8 @@
 
 mod dsl;
 mod error;
-mod file_lock;
 mod error_handler;
+mod file_lock;
 mod murmur3;
 mod processor_node;
 mod record_cache;
