@@ -21,6 +21,7 @@ pub mod node;
 pub mod precedence;
 pub mod properties;
 pub mod reference;
+pub mod replication_mode;
 pub mod schema_validation;
 mod subject_names;
 pub mod tables;

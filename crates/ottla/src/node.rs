@@ -29,6 +29,7 @@ mod metrics;
 mod mirrors;
 mod open_file_limit;
 mod parent;
+mod relay;
 mod remover;
 mod saved_ends;
 mod schema_registry;

@@ -5,6 +5,7 @@ use super::error::ConfigError;
 use super::layers::Layers;
 use super::properties::Properties;
 use super::remote::{RESTORE, Restore};
+use super::replication_mode;
 use super::schema_validation::ValidationRules;
 use super::tables::{TOPIC, TopicConfig};
 
@@ -14,6 +15,7 @@ use super::tables::{TOPIC, TopicConfig};
 /// # Errors
 /// An error to return to the client with INVALID_CONFIG.
 pub fn check(overrides: &Properties, layers: &Layers) -> Result<(), ConfigError> {
+    replication_mode::check(overrides, has_store(layers))?;
     if let Some(name) = overrides.keys().find(|name| TOPIC.index(name).is_none()) {
         return Err(ConfigError::Unknown { table: "topic", name: name.clone() });
     }
@@ -37,10 +39,14 @@ fn check_together(values: &Values, layers: &Layers) -> Result<(), ConfigError> {
         .map_or(Ok(()), |value| Err(ConfigError::invalid(RESTORE, value, "the topic is not tiered")))
 }
 
+fn has_store(layers: &Layers) -> bool {
+    let is_enabled = |value: &String| value.trim().eq_ignore_ascii_case("true");
+    layers.static_broker.get("remote.log.storage.system.enable").is_some_and(is_enabled)
+}
+
 fn check_tiered(config: &TopicConfig, layers: &Layers) -> Result<(), ConfigError> {
     let rule = |sentence: &str| Err(ConfigError::Rule(sentence.to_owned()));
-    let is_enabled = |value: &String| value.trim().eq_ignore_ascii_case("true");
-    if !layers.static_broker.get("remote.log.storage.system.enable").is_some_and(is_enabled) {
+    if !has_store(layers) {
         return rule(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
         );

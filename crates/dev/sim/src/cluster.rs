@@ -23,6 +23,7 @@ mod plan;
 pub mod queues;
 mod reader;
 pub mod recovery;
+pub mod relay;
 pub mod schemas;
 #[cfg(test)]
 mod scripts;
@@ -50,6 +51,8 @@ use machine::{Machine, Turn};
 use operator::Operator;
 use plan::Plan;
 use reader::CommittedReader;
+use relay::Relaying;
+use tiering::store::MemoryStore;
 use transactor::Transactor;
 
 /// The machine index of the first controller. The brokers follow it, and then the other controllers.
@@ -81,6 +84,7 @@ pub struct World {
     groups: Option<groups::Clients>,
     queues: Option<queues::Clients>,
     tiering: Option<tiering::Tiering>,
+    relaying: Option<Relaying>,
     ledger: Ledger,
     promises: Promises,
     transcript: Transcript,
@@ -120,6 +124,8 @@ pub struct Counts {
     pub accepted: u64,
     /// Records that were read from tiered storage.
     pub remote_records: u64,
+    /// Downloads of replication through the store.
+    pub relay_downloads: u64,
 }
 
 /// A cluster with transactional producers and a `read_committed` consumer.
@@ -141,6 +147,7 @@ impl AddAssign for Counts {
         self.snapshots += other.snapshots;
         self.accepted += other.accepted;
         self.remote_records += other.remote_records;
+        self.relay_downloads += other.relay_downloads;
     }
 }
 
@@ -158,13 +165,14 @@ impl fmt::Display for Counts {
             snapshots,
             accepted,
             remote_records,
+            relay_downloads,
         } = self;
         write!(
             f,
             "{steps} steps, {crashes} crashes, {breaks} network faults, {acked} records acked, \
              {images} images published, {committed} transactions committed, {reassignments} reassignments, \
              {voter_changes} voter changes, {snapshots} snapshots compared, {accepted} records accepted, \
-             {remote_records} remote records read"
+             {remote_records} remote records read, {relay_downloads} relay downloads"
         )
     }
 }
@@ -219,6 +227,9 @@ impl Run for World {
             self.step()?;
         }
         self.bring_to_end()?;
+        if self.relaying.is_some() {
+            self.check_relay()?;
+        }
         old_copies.map_or(Ok(()), |copies| self.lose_and_recover_metadata(&copies))
     }
 
@@ -227,7 +238,8 @@ impl Run for World {
     }
 
     fn counts(&self) -> Counts {
-        Counts { committed: self.ledger.committed(), ..self.counts }
+        let relay_downloads = self.relaying.as_ref().map_or(0, Relaying::downloads);
+        Counts { committed: self.ledger.committed(), relay_downloads, ..self.counts }
     }
 }
 
@@ -292,8 +304,14 @@ impl World {
                 plan.configs.push((name.to_owned(), value.to_owned()));
             }
         }
+        let is_relayed = options.mode == Some(Mode::Relay);
+        if is_relayed {
+            plan.configs.extend(relay::draw_configs(&mut random));
+        }
         let count = plan.brokers + plan.controllers;
-        let machines = (0..count).map(|place| Machine::new(place, &plan, &mut random)).collect();
+        let mut machines: Vec<_> = (0..count).map(|place| Machine::new(place, &plan, &mut random)).collect();
+        let relaying =
+            is_relayed.then(|| Relaying::new(MemoryStore::new(random.fork()), &mut machines, random.fork()));
         let writers =
             (0..plan.writers).map(|number| Writer::new(number, plan.weak.is_some(), random.fork())).collect();
         let transactors: Vec<_> =
@@ -315,6 +333,7 @@ impl World {
             groups: None,
             queues: None,
             tiering: None,
+            relaying,
             ledger: Ledger::default(),
             promises: Promises::default(),
             transcript: Transcript::new(options.trace),
@@ -355,6 +374,7 @@ impl World {
             self.crash(place)?;
         }
         self.cause_incidents();
+        self.disturb_relay();
         self.operator.hear(&mut self.machines, &mut self.counts);
         if let Some(order) = self.operator.ask(&self.plan, &mut self.machines) {
             self.transcript.line(format_args!("the operator: {order}"));
@@ -447,6 +467,9 @@ impl World {
                 .filter(|tiering| tiering.is_ready(&self.machines, now))
                 .map(|_| (0, Turn::Store)),
         );
+        if self.relaying.as_ref().is_some_and(|relaying| relaying.is_ready(now)) {
+            ready.push((0, Turn::RelayStore));
+        }
         if ready.is_empty() {
             return self.pass_time();
         }
@@ -475,6 +498,11 @@ impl World {
         }
         if let (Turn::Store, Some(tiering)) = (turn, &mut self.tiering) {
             return tiering.step(&mut self.machines, &mut self.ledger, &mut self.transcript, now);
+        }
+        if let (Turn::RelayStore, Some(relaying)) = (turn, &self.relaying) {
+            relaying.store.step(&mut self.transcript, now);
+            self.machines.iter_mut().for_each(Machine::look_again);
+            return Ok(());
         }
         if turn == Turn::Members {
             return self.with_groups(groups::Clients::step);
@@ -514,6 +542,7 @@ impl World {
             .chain(reader)
             .chain(self.queues.iter().map(queues::Clients::next_timeout))
             .chain(self.tiering.iter().map(tiering::Tiering::next_timeout))
+            .chain(self.relaying.as_ref().and_then(|relaying| relaying.store.next_timeout()))
             .chain(self.groups.iter().map(groups::Clients::next_timeout));
         let Some(next) = machines.chain(clients).chain(self.ways.next_opening(now)).min() else {
             return Err(Violation {
@@ -541,6 +570,9 @@ impl World {
         self.groups.iter_mut().for_each(groups::Clients::wind_down);
         self.queues.iter_mut().for_each(queues::Clients::wind_down);
         self.tiering.iter_mut().for_each(tiering::Tiering::wind_down);
+        if let Some(relaying) = &self.relaying {
+            relaying.heal();
+        }
         let last = self.counts.steps + ENDING_STEPS;
         // Until then, brokers' metadata may still show the state before the restarts.
         let settled = self.counts.steps + STEPS;

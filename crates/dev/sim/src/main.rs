@@ -71,6 +71,8 @@ enum WorldArgument {
     Mirrors,
     /// A topic with schema validation, and a registry that is slow or down.
     Schemas,
+    /// Replication through a store that is slow, broken or late, on a healthy cluster.
+    Relay,
 }
 
 /// The durability of topics.
@@ -80,6 +82,8 @@ enum ModeArgument {
     Durable,
     /// The same, with `ottla.log.journal.enable`. It also applies to the worlds with several nodes.
     Journal,
+    /// Replication through the store, in the worlds cluster, controllers, groups, queues, tiering and transactions.
+    Relay,
     /// Kafka's defaults.
     Default,
 }
@@ -106,6 +110,7 @@ fn main() -> ExitCode {
         WorldArgument::Recovery => run_all::<sim::cluster::recovery::World>(&arguments),
         WorldArgument::Mirrors => run_all::<sim::cluster::mirrors::World>(&arguments),
         WorldArgument::Schemas => run_all::<sim::cluster::schemas::World>(&arguments),
+        WorldArgument::Relay => run_all::<sim::cluster::relay::World>(&arguments),
         WorldArgument::Controllers => run_all::<sim::cluster::Controllers>(&arguments),
     };
     if has_found { ExitCode::FAILURE } else { ExitCode::SUCCESS }
@@ -120,6 +125,7 @@ fn run_all<W: Run>(arguments: &Arguments) -> bool {
     let mode = arguments.mode.map(|mode| match mode {
         ModeArgument::Durable => Mode::Durable,
         ModeArgument::Journal => Mode::Journal,
+        ModeArgument::Relay => Mode::Relay,
         ModeArgument::Default => Mode::Default,
     });
     let (mut runs, mut counts, mut found) = (0, W::Counts::default(), Vec::new());

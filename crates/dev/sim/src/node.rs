@@ -27,6 +27,7 @@ use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
 use broker::partition::PartitionHandle;
+use broker::relay::RelayWorker;
 use broker::remote::TieringWorker;
 use broker::scrubber::Scrubber;
 use metadata::image::Image;
@@ -58,6 +59,8 @@ pub struct Node {
     shares: Option<shares::Sharing>,
     /// The tasks of tiered storage, and whether they were woken.
     tiering: Option<(TieringWorker, Flag)>,
+    /// The same for replication through the store.
+    relay: Option<(RelayWorker, Flag)>,
     shards: Shards,
     cleaner: cleaner::Cleaner,
     scrubber: Scrubber,
@@ -121,6 +124,18 @@ impl Node {
         }
     }
 
+    pub(crate) fn is_relay_busy(&self, now: Now) -> bool {
+        let Some((worker, woken)) = &self.relay else { return false };
+        woken.is_set() || worker.next_timeout().is_some_and(|at| at <= now.mono)
+    }
+
+    pub(crate) fn run_relay(&mut self, now: Now) {
+        if let Some((worker, woken)) = &mut self.relay {
+            woken.take();
+            worker.run(now);
+        }
+    }
+
     /// Returns the node's next timer.
     pub fn next_timeout(&self) -> Option<MonoTime> {
         let timeouts = [
@@ -130,6 +145,7 @@ impl Node {
             self.groups.next_timeout(),
             self.transactions.next_timeout(),
             self.shares.as_ref().and_then(shares::Sharing::next_timeout),
+            self.relay.as_ref().and_then(|(worker, _)| worker.next_timeout()),
             self.tiering.as_ref().and_then(|(worker, _)| worker.next_timeout()),
         ];
         timeouts.into_iter().flatten().min()

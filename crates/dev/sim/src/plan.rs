@@ -14,6 +14,8 @@ pub enum Mode {
     Durable,
     /// The same, with `ottla.log.journal.enable`.
     Journal,
+    /// Clusters replicate through the store. For a single node, it is like `Durable`.
+    Relay,
     /// Kafka's defaults: a power loss may truncate logs.
     Default,
 }
@@ -112,8 +114,8 @@ impl Plan {
             set("index.interval.bytes", "100");
         }
         match self.mode {
-            Mode::Durable | Mode::Journal if self.by_topic => set("flush.messages", "1"),
-            Mode::Durable | Mode::Journal => {}
+            Mode::Durable | Mode::Journal | Mode::Relay if self.by_topic => set("flush.messages", "1"),
+            Mode::Durable | Mode::Journal | Mode::Relay => {}
             Mode::Default if random.chance(1, 4) => set("flush.ms", "20"),
             Mode::Default if random.chance(1, 4) => set("flush.messages", "10"),
             Mode::Default => {}

@@ -79,6 +79,31 @@ fn clusters_keep_their_promises_with_a_journal() {
 }
 
 #[test]
+fn clusters_keep_their_promises_when_they_replicate_through_the_store() {
+    let worlds =
+        [run_in::<cluster::World>, run_in::<cluster::Transactions>, run_in::<cluster::queues::World>];
+    let mut downloads = 0;
+    for (seed, run) in (0..6).zip(worlds.iter().cycle()) {
+        let outcome =
+            run(&Options { seed, mode: Some(Mode::Relay), steps: cluster::World::STEPS, trace: false });
+        downloads += outcome.counts.relay_downloads;
+        check(seed, outcome);
+    }
+    assert!(downloads > 50, "{downloads}");
+}
+
+#[test]
+fn a_slow_or_broken_store_only_delays_writes_and_repeats_by_seed() {
+    let mut hashes = Vec::new();
+    for seed in (0..CLUSTERS).chain([0]) {
+        let outcome = run::<cluster::relay::World>(seed);
+        hashes.push(outcome.hash);
+        check(seed, outcome);
+    }
+    assert!(hashes.first() == hashes.last() && hashes[0] != hashes[1]);
+}
+
+#[test]
 fn several_controllers_keep_their_promises() {
     (0..CLUSTERS).for_each(|seed| check(seed, run::<cluster::Controllers>(seed)));
 }

@@ -8,6 +8,7 @@ use base::config::remote::RemoteSettings;
 use base::time::Now;
 use broker::broker::{CoordinatorQueues, Random};
 use broker::coordinator::CoordinatorSettings;
+use broker::relay::{Relay, RelaySettings};
 use broker::remote::TieredStorage;
 use broker::replica_manager::CreateLogs;
 use broker::shard::ShardQueue;
@@ -29,6 +30,7 @@ use super::cleaner::CleanerBell;
 use super::coordinators::CoordinatorThread;
 use super::fetchers::FetcherPool;
 use super::log_dirs::{self, Threads};
+use super::relay::RelayThreads;
 use super::security::NodeSecurity;
 use super::shards::ShardThreads;
 use super::share_groups::ShareThreads;
@@ -59,6 +61,8 @@ pub struct Machine {
     pub shares: Option<ShareThreads>,
     /// Tiered storage, if it is enabled.
     pub remote: Option<RemoteThreads>,
+    /// Replication through the same store.
+    pub relay: Option<RelayThreads>,
     /// The shards of each log directory.
     pub shards: Vec<ShardThreads>,
     /// The socket options of connections to other nodes.
@@ -88,6 +92,7 @@ impl Machine {
             transactions: None,
             shares: None,
             remote: None,
+            relay: None,
             shards: Vec::new(),
             peer_sockets: Default::default(),
             security,
@@ -159,6 +164,16 @@ impl Host for Machine {
         let (threads, tiers) = RemoteThreads::open(settings).map_err(|error| error.to_string())?;
         self.remote = Some(threads);
         Ok(tiers)
+    }
+
+    fn open_relay(
+        &mut self,
+        store: RemoteSettings,
+        settings: RelaySettings,
+    ) -> Result<Option<Arc<Relay>>, String> {
+        let (threads, relay) = RelayThreads::open(store, settings).map_err(|error| error.to_string())?;
+        self.relay = Some(threads);
+        Ok(Some(relay))
     }
 
     fn start_shards(&mut self, dir: usize) -> Result<Vec<Arc<ShardQueue>>, String> {

@@ -9,6 +9,7 @@ mod health;
 mod mirrors;
 mod node;
 mod page;
+mod relay;
 mod services;
 mod share_groups;
 mod tiered_storage;
@@ -57,6 +58,7 @@ pub async fn scrape(observed: Observed, format: Format) -> String {
         topics::add(&mut page, &observed.broker);
         mirrors::add(&mut page, &observed.broker.mirrors().reports());
         health::add(&mut page, &observed.broker, observed.clock.now());
+        relay::add(&mut page, &observed.broker);
         tiered_storage::add(&mut page, &observed.broker, observed.clock.now());
         coordinated.add(&mut page, observed.clock.now().wall);
         clients::add(&mut page, &observed.broker.telemetry().pushed(observed.clock.mono()));

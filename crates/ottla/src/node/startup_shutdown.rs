@@ -37,6 +37,7 @@ use super::logging;
 use super::metadata::MetadataThread;
 use super::mirrors::MirrorThread;
 use super::open_file_limit::Budget;
+use super::relay::RelayThreads;
 use super::schema_registry::RegistryClient;
 use super::scrubber::ScrubberThread;
 use super::security::NodeSecurity;
@@ -75,6 +76,7 @@ pub struct Node {
     transactions: Option<CoordinatorThread<TransactionCoordinator>>,
     shares: Option<ShareThreads>,
     remote: Option<RemoteThreads>,
+    relay: Option<RelayThreads>,
     shards: Vec<ShardThreads>,
     balancer: Option<BalancerThread>,
     mirrors: Option<MirrorThread>,
@@ -135,13 +137,16 @@ impl Node {
             true => StopSignals::install().map_err(StartError::Signals)?,
             false => StopSignals::default(),
         };
+        if let Some(relay) = &mut machine.relay {
+            relay.start(&broker, clock).map_err(StartError::spawning("the relay threads"))?;
+        }
         runtime.block_on(until_served(served, &mut signals))?;
         if security.current().is_secured {
             // Clients must not be served with static settings that dynamic ones have replaced.
             runtime.block_on(security.reload(&broker.layers()));
         }
         let cleaned = Arc::new(CleanerMetrics::default());
-        let Machine { bell, groups, transactions, shares, mut remote, shards, .. } = machine;
+        let Machine { bell, groups, transactions, shares, mut remote, relay, shards, .. } = machine;
         let cleaner = CleanerThreads::start(bell, broker.clone(), dirs.clone(), clock, cleaned.clone())
             .map_err(StartError::spawning("the log cleaner threads"))?;
         let scrubber = ScrubberThread::start(broker.clone(), clock).map_err(threads)?;
@@ -224,6 +229,7 @@ impl Node {
             transactions,
             shares,
             remote,
+            relay,
             shards,
             balancer,
             mirrors,
@@ -283,6 +289,9 @@ impl Node {
         // This closes listeners and connections. Operations that they have already queued still complete.
         self.runtime.shutdown_timeout(Duration::from_secs(5));
         self.remote.into_iter().for_each(RemoteThreads::stop);
+        if let Some(relay) = self.relay {
+            relay.stop();
+        }
         self.cleaner.stop();
         self.movers.stop();
         self.scrubber.stop();

@@ -45,6 +45,7 @@ use crate::mirrors::Mirrors;
 use crate::pipelined_batch_errors::RefusedBatches;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
+use crate::relay::Relay;
 use crate::remote::TieredStorage;
 use crate::replication_throttle::LeaderThrottle;
 use crate::schema_check::SchemaChecks;
@@ -92,6 +93,7 @@ pub struct Broker {
     transactions: TransactionCoordinators,
     shares: Option<Shares>,
     tiers: Option<Arc<TieredStorage>>,
+    relay: Option<Arc<Relay>>,
     inter_broker_requests: InterBrokerRequestQueue,
     random: Random,
     failover: Failover,
@@ -139,6 +141,7 @@ impl Broker {
             transactions: TransactionCoordinators::new(coordinators.transactions),
             shares: None,
             tiers: None,
+            relay: None,
             random,
             failover: Failover::default(),
             health: HealthState::default(),
@@ -186,6 +189,16 @@ impl Broker {
     /// Returns the tiered storage, if `remote.log.storage.system.enable` is set.
     pub fn tiered_storage(&self) -> Option<&Arc<TieredStorage>> {
         self.tiers.as_ref()
+    }
+
+    /// Enables replication through the store.
+    pub fn with_relay(self, relay: Option<Arc<Relay>>) -> Self {
+        Self { relay, ..self }
+    }
+
+    /// Returns the state of replication through the store, if the broker has a store.
+    pub fn relay(&self) -> Option<&Arc<Relay>> {
+        self.relay.as_ref()
     }
 
     /// Returns this node's id.

@@ -4,7 +4,8 @@
 //! keeps its first result. With `acks=all`, the request's timeout gives the remaining partitions
 //! REQUEST_TIMED_OUT, even though their batches may still be committed.
 //!
-//! With `acks=1`, the timeout does not apply. With `acks=0`, there is no response, and an error closes the
+//! With `acks=1`, the timeout applies only if a partition is relayed.
+//! With `acks=0`, there is no response, and an error closes the
 //! connection. In debug builds, `PendingProduce::finish_if_complete` asserts that no result is missing. No
 //! unit test covers partitions that complete concurrently.
 
@@ -57,6 +58,8 @@ pub(crate) struct ProduceState {
     response: ProduceResponse,
     /// The number of partitions without a result; see [`is_pending`].
     remaining: usize,
+    /// How many of those are appended, and wait for replication through the store.
+    awaiting_relay: usize,
     _permit: Option<Permit>,
 }
 
@@ -69,6 +72,8 @@ pub struct ProducePart {
     pub(crate) sequenced: Option<(Producer, Sequence)>,
     /// The counters of the topic, with the bytes and records of an admitted batch.
     pub(crate) traffic: Option<(Arc<Traffic>, u32, i32)>,
+    /// Whether it counts in [`ProduceState::awaiting_relay`].
+    pub(crate) awaits_relay: bool,
 }
 
 impl PendingProduce {
@@ -100,6 +105,7 @@ impl PendingProduce {
             // Only the last partition may finish: a second caller would take an empty response, and could
             // send it first.
             if state.remaining > 0 {
+                state.release_unused_permit();
                 return;
             }
         }
@@ -202,6 +208,21 @@ impl Expire for PendingProduce {
 }
 
 impl ProducePart {
+    /// Records that the batch is appended, and waits for replication through the store.
+    pub(crate) fn await_relay(&mut self) {
+        self.awaits_relay = true;
+        let mut state = self.pending.state();
+        state.awaiting_relay += 1;
+        state.release_unused_permit();
+    }
+
+    fn complete(&self, fill: impl FnOnce(&mut PartitionProduceResponse), effects: &mut Effects) {
+        if self.awaits_relay {
+            self.pending.state().awaiting_relay -= 1;
+        }
+        self.pending.complete_partition((self.topic, self.partition), fill, effects);
+    }
+
     /// Completes the partition successfully: the batch has reached the requested `acks` level.
     pub(crate) fn accept(self, appended: Appended, effects: &mut Effects) {
         if let Some((traffic, bytes, records)) = &self.traffic {
@@ -214,7 +235,7 @@ impl ProducePart {
             response.log_append_time_ms = appended.log_append_time.map_or(-1, |time| time.0);
             response.log_start_offset = appended.log_start_offset.0;
         };
-        self.pending.complete_partition((self.topic, self.partition), fill, effects);
+        self.complete(fill, effects);
     }
 
     /// Returns the error of an earlier batch of the same producer that was rejected and is still missing from
@@ -271,7 +292,7 @@ impl ProducePart {
                 })
                 .collect();
         };
-        self.pending.complete_partition((self.topic, self.partition), fill, effects);
+        self.complete(fill, effects);
     }
 }
 
@@ -280,7 +301,14 @@ impl ProduceState {
         let responses: Vec<_> = request.topic_data.iter().map(empty_response).collect();
         let remaining = responses.iter().map(|topic| topic.partition_responses.len()).sum();
         let response = ProduceResponse { responses, ..ProduceResponse::default() };
-        Self { response, remaining, _permit: permit }
+        Self { response, remaining, awaiting_relay: 0, _permit: permit }
+    }
+
+    /// Requests that kept their memory while they wait for the store would block the producers of all topics.
+    fn release_unused_permit(&mut self) {
+        if self.remaining == self.awaiting_relay {
+            self._permit = None;
+        }
     }
 }
 

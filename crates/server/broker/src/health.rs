@@ -17,6 +17,7 @@ mod rejoin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::config::replication_mode::ReplicationMode;
 use base::ids::NodeId;
 use base::sync::Mutex;
 use base::time::{Now, WallTime};
@@ -25,7 +26,8 @@ use storage::file_names::TopicPartition;
 use storage::quarantine;
 
 use crate::broker::Broker;
-use crate::partition::{Health, PartitionHandle, PartitionShared};
+use crate::partition::{Health, PartitionHandle, PartitionShared, Writer};
+use crate::relay;
 use crate::repair_state::Repair;
 use crate::shard::Closed;
 use crate::share::{DeadLetterHealth, LostState};
@@ -52,7 +54,7 @@ pub enum Check {
     Integrity,
     /// The replication factor of internal topics.
     InternalTopics,
-    /// The object store of tiered storage.
+    /// The object store of tiered storage and of replication.
     Store,
     /// The backup's age.
     Backup,
@@ -280,6 +282,7 @@ fn replica_findings(broker: &Broker) -> Vec<Finding> {
     let store = broker.tiered_storage().map(|tiers| tiers.store_problems()).unwrap_or_default();
     label(Check::Integrity, Scope::Replica, damage.into_iter().flatten())
         .chain(label(Check::Store, Scope::Replica, tiers.into_iter().chain(store.into_iter().take(EXAMPLES))))
+        .chain(label(Check::Store, Scope::Replica, broker.relay().and_then(|relay| relay.problem())))
         .chain(label(Check::Backup, Scope::Replica, closed))
         .chain(label(Check::Disks, Scope::Replica, missing_logs(broker, &image)))
         .chain(label(Check::Moves, Scope::Replica, stuck_moves(broker)))
@@ -323,6 +326,8 @@ pub fn notices(broker: &Broker) -> Vec<String> {
     let mut notices = broker.tiered_storage().map_or_else(Vec::new, |tiers| tiers.backup_problems());
     notices.truncate(EXAMPLES);
     notices.extend(broker.mirrors().notices());
+    notices.extend(broker.relay().and_then(|relay| relay.cleanup_notice()));
+    notices.extend(unrelayed_partitions(broker));
     let lost = "every replica has lost files, and the partition continues without their records";
     notices
         .extend(finding(&broker.partitions(), lost, |one| one.serves_incomplete_log.load(Ordering::Relaxed)));
@@ -346,6 +351,18 @@ pub fn notices(broker: &Broker) -> Vec<String> {
         }
     }
     notices
+}
+
+/// Names the replicas whose topic asks for replication through the store in vain.
+fn unrelayed_partitions(broker: &Broker) -> Option<String> {
+    let image = broker.image();
+    let has_store = broker.relay().is_some();
+    let cause = if has_store { "while it is mirrored" } else { "because this broker has no store" };
+    let what = format!("has ottla.replication.mode=store, but is replicated directly {cause}");
+    finding(&broker.partitions(), &what, |shared| {
+        (!has_store || shared.write_state().writer != Writer::Clients)
+            && relay::configured_mode(broker, &image, &shared.topic) == ReplicationMode::Store
+    })
 }
 
 fn finding(

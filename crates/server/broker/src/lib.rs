@@ -44,6 +44,7 @@ pub mod partition;
 mod pipelined_batch_errors;
 pub mod producer_ids;
 pub mod quotas;
+pub mod relay;
 pub mod remote;
 pub mod removal;
 mod repair_state;
@@ -57,6 +58,7 @@ pub mod service_urls;
 pub mod session;
 pub mod shard;
 pub mod share;
+mod task_clock;
 pub mod telemetry;
 #[cfg(test)]
 mod testing;

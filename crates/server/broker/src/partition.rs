@@ -22,6 +22,7 @@ use storage::log::Checkpoint;
 use storage::read::LogReader;
 
 use crate::log_dirs::LogDirState;
+use crate::relay::{Relay, RelayedLog};
 use crate::repair_state::Repair;
 use crate::shard::{CheckEvent, Closed, ShardQueue, StoreCheck, WriteState};
 
@@ -69,6 +70,8 @@ pub struct LeaderAndIsr {
     pub role: Role,
     /// Who appends to the leader's log. It changes only with the leader epoch.
     pub writer: Writer,
+    /// Whether its records travel to the followers through the store.
+    pub is_relayed: bool,
 }
 
 /// The source of a leader's batches.
@@ -107,7 +110,7 @@ impl LeaderAndIsr {
         };
         let min_in_sync = usize::try_from(min_in_sync).unwrap_or(1).min(partition.replicas.len());
         let (epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
-        Self { epoch, partition_epoch, min_in_sync, role, writer: Writer::Clients }
+        Self { epoch, partition_epoch, min_in_sync, role, writer: Writer::Clients, is_relayed: false }
     }
 
     /// Returns whether this node is the leader.
@@ -192,6 +195,11 @@ pub struct PartitionShared {
     pub(crate) traffic: OnceLock<Arc<crate::metrics::Traffic>>,
     /// The broker's tiered storage, if it has any.
     pub(crate) tiers: OnceLock<Arc<crate::remote::TieredStorage>>,
+    /// The broker's relay, if it has one.
+    pub(crate) relay: OnceLock<Arc<Relay>>,
+    is_relayed: AtomicBool,
+    /// Set by the shard, while it leads a relayed partition.
+    relayed_log: Mutex<Option<Arc<RelayedLog>>>,
 }
 
 /// The fetches that wait for one of a log's offsets to advance.
@@ -238,6 +246,9 @@ impl PartitionShared {
             is_move_paused: AtomicBool::new(false),
             traffic: OnceLock::new(),
             tiers: OnceLock::new(),
+            relay: OnceLock::new(),
+            is_relayed: AtomicBool::new(leader_and_isr.is_relayed),
+            relayed_log: Mutex::default(),
             synced: AtomicBool::new(false),
             offline: AtomicBool::new(false),
             readers: Waiters::default(),
@@ -316,6 +327,11 @@ impl PartitionShared {
             self.reader.find_unreadable_transaction_index(from).inspect(|base| self.suspect(*base));
             self.read_failed(&error)
         })
+    }
+
+    /// Returns whether the scrubber has been asked to verify a batch, and has not begun yet.
+    pub fn has_suspect(&self) -> bool {
+        self.suspect.load(Ordering::Relaxed) >= 0
     }
 
     pub(crate) fn take_suspect(&self) -> Option<Offset> {
@@ -428,8 +444,22 @@ impl PartitionShared {
     pub fn set_leader_and_isr(&self, leader_and_isr: &LeaderAndIsr) {
         self.health.store(Health::of(leader_and_isr) as u8, Ordering::Relaxed);
         *self.writer.lock() = leader_and_isr.writer;
+        self.is_relayed.store(leader_and_isr.is_relayed, Ordering::Relaxed);
         self.leads.store(leader_and_isr.leads(), Ordering::Release);
         self.set_leader_epoch(leader_and_isr.epoch);
+    }
+
+    /// Returns whether its records travel through the store, according to the latest metadata.
+    pub(crate) fn is_relayed(&self) -> bool {
+        self.is_relayed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn relayed_log(&self) -> Option<Arc<RelayedLog>> {
+        self.relayed_log.lock().clone()
+    }
+
+    pub(crate) fn set_relayed_log(&self, log: Option<Arc<RelayedLog>>) {
+        *self.relayed_log.lock() = log;
     }
 
     /// Returns the ISR state; always [`Health::Whole`] on a follower.
@@ -529,6 +559,31 @@ impl PartitionShared {
     pub fn written(&self, from: Offset, to: Offset) {
         self.notify_sessions(true);
         self.followers.add_bytes(|| self.reader.bytes_between(from, to));
+    }
+
+    /// Returns whether a follower accepts records through the store.
+    pub(crate) fn has_store_readers(&self) -> bool {
+        self.sessions.lock().iter().filter_map(Weak::upgrade).any(|session| session.reads_store())
+    }
+
+    /// Like [`PartitionShared::written`], but only for the followers that do not wait for the upload.
+    pub(crate) fn written_and_held(&self, bytes: u64) {
+        for session in self.sessions.lock().iter().filter_map(Weak::upgrade) {
+            if !session.reads_store() {
+                session.add(self.topic_id, self.index, true);
+            }
+        }
+        self.followers.add_bytes(|| bytes);
+    }
+
+    /// Marks the partition as changed in the followers' sessions, and adds them to those that the caller must wake.
+    pub(crate) fn mark_released(&self, to_wake: &mut Vec<Arc<ChangedPartitions>>) {
+        for session in self.sessions.lock().iter().filter_map(Weak::upgrade) {
+            session.add(self.topic_id, self.index, false);
+            if !to_wake.iter().any(|known| Arc::ptr_eq(known, &session)) {
+                to_wake.push(session);
+            }
+        }
     }
 
     /// Wakes all parked fetches, after a change of leadership, log start offset or disk state.

@@ -111,6 +111,7 @@ struct PartitionConfig {
     min_in_sync: i32,
     tiering: Option<Tiering>,
     writer: Writer,
+    is_relayed: bool,
 }
 
 impl HostedDir {
@@ -473,6 +474,9 @@ impl ReplicaManager {
         let (name, state) = (topic.name.clone(), dir.state.clone());
         let shared = Arc::new(PartitionShared::new(topic.id, name, index, &leader_and_isr, reader, state));
         self.broker.tiered_storage().into_iter().for_each(|tiers| _ = shared.tiers.set(tiers.clone()));
+        if let Some(relay) = self.broker.relay() {
+            shared.relay.get_or_init(|| relay.clone());
+        }
         let is_tiered = config.tiering.is_some();
         // The partitions of a topic that is created now have nothing in the store, unless a mirror creates a
         // deleted topic again, with the same id.

@@ -1,5 +1,6 @@
 //! The replica fetchers of a broker. There are `num.replica.fetchers` of them, each with its part of the
-//! follower partitions and its own connection to every leader.
+//! follower partitions and its own connection to every leader. Topics that replicate through the store get as many
+//! again, so that a download delays no other topic.
 //!
 //! ```text
 //!  metadata thread ── Published ──► fetcher ── Fetch ──► leader
@@ -8,22 +9,25 @@
 //!                                   shard
 //! ```
 //! Invariant: two replica fetchers never append to or truncate the same partition at the same time. When
-//! `num.replica.fetchers` changes, `FetcherManager::run` assigns partitions again only after every fetcher
+//! `num.replica.fetchers` or a topic's mode changes, partitions are assigned again only after every fetcher
 //! has dropped its own, and the shards have finished its appends and truncations. Each fetcher asserts that
 //! for itself on a new assignment. A Fetch in flight is not awaited: the data in its response is ignored.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 
-use base::ids::NodeId;
+use base::config::replication_mode::ReplicationMode;
+use base::ids::{NodeId, TopicId};
 use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
 use broker::queue::Queue;
+use broker::relay;
 use metadata::delta::Delta;
-use metadata::image::Image;
+use metadata::image::{Image, ResourceType};
 use replication::throttle::Throttle;
 
 use crate::peers::Peers;
@@ -133,11 +137,16 @@ pub(crate) struct FetcherManager {
     threads: Option<Box<dyn FetcherThreads>>,
     /// Wakes the metadata thread.
     waker: Waker,
-    /// Only grows: fetchers from index `count` on have no assignment.
-    queues: Vec<Arc<FetcherQueue>>,
+    /// By mode and index. It only grows, so some fetchers may have no assignment.
+    queues: BTreeMap<(ReplicationMode, usize), Arc<FetcherQueue>>,
     /// The fetchers without a thread, which the metadata thread runs.
     local: Vec<(Arc<FetcherQueue>, Fetcher)>,
+    /// The fetchers that have an assignment.
+    assigned: Vec<Arc<FetcherQueue>>,
+    /// The number of fetchers for each mode in the last assignment.
     count: usize,
+    /// The topics that replicate through the store.
+    relayed_topics: BTreeSet<TopicId>,
     release: Option<Arc<Release>>,
 }
 
@@ -147,33 +156,83 @@ impl FetcherManager {
         threads: Option<Box<dyn FetcherThreads>>,
         waker: Waker,
     ) -> Self {
-        let (throttle, queues, local) = Default::default();
-        Self { template, throttle, threads, waker, queues, local, count: 0, release: None }
+        Self {
+            template,
+            throttle: Arc::default(),
+            threads,
+            waker,
+            queues: BTreeMap::new(),
+            local: Vec::new(),
+            assigned: Vec::new(),
+            count: 0,
+            relayed_topics: BTreeSet::new(),
+            release: None,
+        }
     }
 
     /// Sends a metadata update to the fetchers. It must already be applied to the local logs.
     pub(crate) fn published(&mut self, image: &Arc<Image>, delta: Delta) {
+        if self.update_relayed_topics(image, &delta) {
+            self.release_all();
+        }
         let delta = Arc::new(delta);
-        for queue in &self.queues[..self.count] {
+        for queue in &self.assigned {
             queue.submit_one(FetcherEvent(Event::Published(image.clone(), delta.clone())));
         }
+    }
+
+    /// Returns whether the partitions must be assigned again: a topic has changed its mode, or is the first that
+    /// replicates through the store.
+    fn update_relayed_topics(&mut self, image: &Image, delta: &Delta) -> bool {
+        let had_none = self.relayed_topics.is_empty();
+        for id in delta.topics_deleted.keys() {
+            self.relayed_topics.remove(id);
+        }
+        let is_relayed =
+            |name: &str| relay::mode_of(&self.template.broker, image, name) == ReplicationMode::Store;
+        let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
+        self.relayed_topics.extend(created.filter(|topic| is_relayed(&topic.name)).map(|topic| topic.id));
+        let mut has_changed = false;
+        let configured = delta.configs_changed.iter().filter(|resource| resource.kind == ResourceType::Topic);
+        for topic in configured.filter_map(|resource| image.topic_by_name(&resource.name)) {
+            has_changed |= if is_relayed(&topic.name) {
+                self.relayed_topics.insert(topic.id)
+            } else {
+                self.relayed_topics.remove(&topic.id)
+            };
+        }
+        has_changed || (had_none && !self.relayed_topics.is_empty())
+    }
+
+    fn release_all(&mut self) {
+        if self.assigned.is_empty() {
+            return;
+        }
+        let release =
+            Arc::new(Release { pending: AtomicUsize::new(self.assigned.len()), waker: self.waker.clone() });
+        for queue in self.assigned.drain(..) {
+            queue.submit_one(FetcherEvent(Event::Released(release.clone())));
+        }
+        self.release = Some(release);
     }
 
     /// Applies changes of `num.replica.fetchers`, and runs the fetchers that have no thread.
     pub(crate) fn run(&mut self, now: Now) {
         let wanted = usize::try_from(self.template.broker.config().num_replica_fetchers)
             .map_or(1, |count| count.clamp(1, FETCHERS_MAX));
-        if self.count != wanted && self.count > 0 {
-            let release =
-                Arc::new(Release { pending: AtomicUsize::new(self.count), waker: self.waker.clone() });
-            for queue in &self.queues[..std::mem::take(&mut self.count)] {
-                queue.submit_one(FetcherEvent(Event::Released(release.clone())));
-            }
-            self.release = Some(release);
+        if self.count != wanted {
+            self.release_all();
         }
         self.release.take_if(|release| release.pending.load(Ordering::Acquire) == 0);
-        if self.count == 0 && self.release.is_none() {
-            self.assign(wanted);
+        if self.assigned.is_empty() && self.release.is_none() {
+            if wanted != self.count.max(1) {
+                tracing::info!(count = wanted, "assigned the follower partitions to the replica fetchers");
+            }
+            self.count = wanted;
+            self.assign(ReplicationMode::Direct);
+            if !self.relayed_topics.is_empty() {
+                self.assign(ReplicationMode::Store);
+            }
         }
         let mut events = Vec::new();
         for (queue, fetcher) in &mut self.local {
@@ -186,21 +245,20 @@ impl FetcherManager {
         self.local.iter().filter_map(|(_, fetcher)| fetcher.next_timeout()).min()
     }
 
-    fn assign(&mut self, count: usize) {
-        while self.queues.len() < count {
-            self.add_fetcher();
-        }
-        if count > 1 || self.queues.len() > 1 {
-            tracing::info!(count, "assigned the follower partitions to the replica fetchers");
-        }
-        self.count = count;
+    fn assign(&mut self, mode: ReplicationMode) {
         let image = self.template.broker.image();
-        for (index, queue) in self.queues[..count].iter().enumerate() {
-            queue.submit_one(FetcherEvent(Event::Assigned(image.clone(), Assignment { index, count })));
+        for index in 0..self.count {
+            if !self.queues.contains_key(&(mode, index)) {
+                self.add_fetcher(mode, index);
+            }
+            let queue = self.queues[&(mode, index)].clone();
+            let assignment = Assignment { mode, index, count: self.count };
+            queue.submit_one(FetcherEvent(Event::Assigned(image.clone(), assignment)));
+            self.assigned.push(queue);
         }
     }
 
-    fn add_fetcher(&mut self) {
+    fn add_fetcher(&mut self, mode: ReplicationMode, index: usize) {
         let FetcherTemplate { broker, dirs, peers, listener } = &self.template;
         let make = |queue: &Arc<FetcherQueue>| Fetcher {
             replica_fetcher: ReplicaFetcher::new(
@@ -220,10 +278,11 @@ impl FetcherManager {
                 .inspect_err(|error| tracing::warn!("a replica fetcher shares the metadata thread: {error}"))
                 .ok()
         });
-        self.queues.push(started.unwrap_or_else(|| {
+        let queue = started.unwrap_or_else(|| {
             let queue = Arc::new(Queue::new(self.waker.clone()));
             self.local.push((queue.clone(), make(&queue)));
             queue
-        }));
+        });
+        self.queues.insert((mode, index), queue);
     }
 }

@@ -8,6 +8,7 @@ use base::config::remote::RemoteSettings;
 use base::time::Now;
 use broker::broker::{CoordinatorQueues, Random};
 use broker::log_dirs::Workers;
+use broker::relay::{Relay, RelaySettings};
 use broker::remote::TieredStorage;
 use broker::replica_manager::CreateLogs;
 use broker::shard::ShardQueue;
@@ -74,6 +75,19 @@ pub trait Host {
     /// A message that gives the cause.
     fn open_tiered_storage(&mut self, _settings: RemoteSettings) -> Result<Arc<TieredStorage>, String> {
         Err("this host has no tiered storage".to_owned())
+    }
+
+    /// Opens the same store for replication. The host runs a [`broker::relay::RelayWorker`] once the node has started.
+    /// A node without a relay replicates directly.
+    ///
+    /// # Errors
+    /// A message that gives the cause.
+    fn open_relay(
+        &mut self,
+        _store: RemoteSettings,
+        _settings: RelaySettings,
+    ) -> Result<Option<Arc<Relay>>, String> {
+        Ok(None)
     }
 
     /// Starts the shards of log directory number `dir`, at least one.

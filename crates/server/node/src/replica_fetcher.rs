@@ -20,25 +20,24 @@
 //! Once the fetcher knows of a leader change, it ignores the old leader's responses for that partition.
 
 mod fetch_session;
+mod leader_state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::config::BrokerConfig;
+use base::config::replication_mode::ReplicationMode;
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::partition::{PartitionHandle, TopicIdPartition};
+use broker::relay::{self, READS_STORE, Relay};
 use broker::replication_throttle::is_follower_throttled;
 use broker::shard::{Follow, Followed, Op};
 use metadata::delta::Delta;
 use metadata::image::{Image, ResourceType};
 use net::peer::{Call, PeerError};
-use protocol::messages::fetch_request::{
-    FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
-};
 use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::request::{Request, Response};
@@ -47,7 +46,7 @@ use wire::piece::Piece;
 
 use crate::fetcher_manager::{Event, FetcherEvent, FetcherQueue};
 use crate::peers::{Peers, Purpose};
-use fetch_session::Session;
+use leader_state::{LeaderState, PartitionState};
 
 /// The ListOffsets timestamp that requests the log end offset.
 const LATEST: i64 = -1;
@@ -59,17 +58,16 @@ const EARLIEST: i64 = -2;
 /// and producers are waiting.
 const FIRST_BACKOFF_MS: i64 = 5;
 
-/// A fetcher with more leaders than this lengthens the wait of idle fetches in proportion, so that an idle broker's
-/// cost does not grow with the cluster. A leader still responds as soon as it has records or a new partition.
-const LEADERS_PER_WAIT: usize = 12;
-
-/// The longest wait of a fetch, in ms, while a parked partition is missing from it. The next one adds it again.
-const PARKED_WAIT_MS: i32 = 5;
+/// The longest wait of a fetch, in ms, that acknowledges records from the store. Its response has their high watermark,
+/// for which this broker's consumers would otherwise wait until the next upload.
+const RELAYED_WAIT_MS: i32 = 50;
 
 /// The completion of a request to a leader, or of an operation on a shard.
 pub(crate) enum Completion {
     /// A Fetch response.
     Fetched(Result<Response, PeerError>),
+    /// A Fetch response had extents that could not be downloaded.
+    DownloadFailed,
     /// A ListOffsets response, with the timestamp that was requested (`LATEST` or `EARLIEST`).
     Offset(TopicIdPartition, i64, Result<Response, PeerError>),
     /// A shard has applied an append or a truncation.
@@ -82,9 +80,10 @@ pub(crate) enum Completion {
     RoleApplied,
 }
 
-/// The partitions of fetcher number `index` of `count`.
+/// The partitions of fetcher number `index` of the `count` for topics in `mode`.
 #[derive(Clone, Copy)]
 pub(crate) struct Assignment {
+    pub(crate) mode: ReplicationMode,
     pub(crate) index: usize,
     pub(crate) count: usize,
 }
@@ -111,42 +110,6 @@ pub(crate) struct ReplicaFetcher {
     pending_on_shard: BTreeSet<TopicIdPartition>,
     /// Whether a log was truncated since the checkpoints were last written.
     was_truncated: bool,
-}
-
-/// The fetch state for one leader.
-#[derive(Default)]
-struct LeaderState {
-    partitions: BTreeMap<TopicIdPartition, PartitionState>,
-    session: Session,
-    /// The partitions that are backing off after an error or are throttled, by the time when they resume.
-    delayed: BTreeSet<(MonoTime, TopicIdPartition)>,
-    is_fetch_in_flight: bool,
-    /// Whether the last Fetch succeeded.
-    has_responded: bool,
-    /// The bytes of the current response that were accepted for moving replicas.
-    moving_bytes: u64,
-    /// The number of shard operations and ListOffsets requests outstanding for the last response.
-    pending_operations: usize,
-    /// The number of shard operations that wait for the disk, and that the next Fetch does not wait for.
-    parked_operations: usize,
-    /// The number of added partitions whose shard may not have applied the follower role yet.
-    pending_roles: usize,
-    /// The earliest time of the next Fetch.
-    next_at: MonoTime,
-}
-
-struct PartitionState {
-    handle: PartitionHandle,
-    epoch: LeaderEpoch,
-    /// Whether it is in `follower.replication.throttled.replicas`.
-    is_throttled: bool,
-    /// A reassignment is adding this replica, and it is not in sync yet.
-    is_moving: bool,
-    /// Whether a Fetch has listed it with the current leader epoch and log. Until then, response data for it
-    /// is stale and is ignored.
-    is_listed: bool,
-    /// Consecutive errors.
-    failures: u32,
 }
 
 impl ReplicaFetcher {
@@ -232,7 +195,12 @@ impl ReplicaFetcher {
     }
 
     fn update_partition(&mut self, image: &Image, replica: TopicIdPartition) {
-        if !self.assignment.is_some_and(|assignment| assignment.contains(replica)) {
+        let Some(assignment) = self.assignment.filter(|assignment| assignment.contains(replica)) else {
+            return;
+        };
+        if let Some(topic) = image.topic_by_id(replica.0)
+            && relay::mode_of(&self.broker, image, &topic.name) != assignment.mode
+        {
             return;
         }
         let (node, handle) = (self.broker.node(), self.broker.hosted(replica.0, replica.1));
@@ -319,6 +287,10 @@ impl ReplicaFetcher {
     /// Sends a Fetch to each idle leader that is due.
     pub(crate) fn run(&mut self, peers: &mut Peers, now: Now) {
         let (image, leaders) = (self.broker.image(), self.leaders.len());
+        let relay = match self.assignment {
+            Some(Assignment { mode: ReplicationMode::Store, .. }) => self.broker.relay(),
+            _ => None,
+        };
         for (id, leader) in &mut self.leaders {
             if !leader.is_idle() || leader.next_at > now.mono {
                 continue;
@@ -333,7 +305,7 @@ impl ReplicaFetcher {
             if let Some(until) = throttled_until {
                 leader.hold_throttled(until);
             }
-            let Some(request) = leader.fetch(&self.broker, leaders) else { continue };
+            let Some(mut request) = leader.fetch(&self.broker, leaders) else { continue };
             assert!(
                 !self.was_truncated,
                 "the checkpoints are written between a truncation and the next fetch"
@@ -349,7 +321,14 @@ impl ReplicaFetcher {
             leader.is_fetch_in_flight = true;
             leader.next_at = now.mono;
             let (events, id) = (self.events.clone(), *id);
-            let on_response = Box::new(move |response| submit(&events, id, Completion::Fetched(response)));
+            let relay = relay.filter(|relay| relay.is_used_between(&image, self.broker.node(), id)).cloned();
+            if relay.is_some() {
+                READS_STORE.clone_into(&mut request.rack_id);
+                if !request.topics.is_empty() {
+                    request.max_wait_ms = request.max_wait_ms.min(RELAYED_WAIT_MS);
+                }
+            }
+            let on_response = Box::new(move |response| on_fetched(events, id, relay, response));
             let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
             let call = Call { request: Request::Fetch(request), deadline, on_response };
             peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
@@ -392,6 +371,10 @@ impl ReplicaFetcher {
                 // Keep this short: the connection has its own backoff, and the leader may change meanwhile.
                 let is_session_unknown = refusal == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
                 leader.next_at = if is_session_unknown { now.mono } else { now.mono.plus_ms(20) };
+            }
+            Completion::DownloadFailed => {
+                leader.is_fetch_in_flight = false;
+                leader.session.reset();
             }
             Completion::Offset(replica, timestamp, completion) => {
                 leader.pending_operations -= 1;
@@ -603,113 +586,27 @@ impl ReplicaFetcher {
     }
 }
 
-impl LeaderState {
-    fn is_idle(&self) -> bool {
-        !self.is_fetch_in_flight && self.pending_operations == 0 && self.pending_roles == 0
-    }
-
-    /// Removes the partition from the session until `until`. Otherwise every response would repeat its error.
-    fn delay(&mut self, replica: TopicIdPartition, until: MonoTime) {
-        if self.partitions.get(&replica).is_some_and(|partition| partition.is_listed) {
-            self.session.forget(replica);
-            self.delayed.insert((until, replica));
-        }
-    }
-
-    fn hold_throttled(&mut self, until: MonoTime) {
-        let held: BTreeSet<TopicIdPartition> = self.delayed.iter().map(|(_, replica)| *replica).collect();
-        let throttled =
-            self.partitions.iter().filter(|(replica, one)| one.is_throttled && !held.contains(replica));
-        let throttled: Vec<TopicIdPartition> = throttled.map(|(replica, _)| *replica).collect();
-        throttled.into_iter().for_each(|replica| self.delay(replica, until));
-    }
-
-    /// A partition in `pending_on_shard` is listed again when its operation completes.
-    fn end_delays(&mut self, pending_on_shard: &BTreeSet<TopicIdPartition>, now: Now) {
-        while let Some((at, replica)) = self.delayed.first().copied().filter(|(at, _)| *at <= now.mono) {
-            self.delayed.remove(&(at, replica));
-            let partition = self.partitions.get(&replica).filter(|_| !pending_on_shard.contains(&replica));
-            if partition.is_some_and(|partition| partition.is_listed && !partition.handle.shared.is_offline())
-            {
-                self.session.mark(replica);
-            }
-        }
-    }
-
-    /// Returns the next Fetch request, or `None` if there is no partition to fetch. The fetcher has `leaders`.
-    fn fetch(&mut self, broker: &Broker, leaders: usize) -> Option<FetchRequest> {
-        if self.session.is_empty() {
-            return None;
-        }
-        let config = broker.config();
-        let next = self.session.next();
-        let max_wait_ms = match next.listed.is_empty() && self.delayed.is_empty() {
-            _ if next.has_more_to_list => 0,
-            _ if self.parked_operations > 0 => config.replica_fetch_wait_max_ms.min(PARKED_WAIT_MS),
-            true => idle_wait_ms(&config, leaders),
-            false => config.replica_fetch_wait_max_ms,
-        };
-        let mut topics: Vec<FetchTopic> = Vec::new();
-        for replica in next.listed {
-            let partition =
-                self.partitions.get_mut(&replica).expect("the session lists only fetched partitions");
-            partition.is_listed = true;
-            let reader = partition.handle.shared.reader();
-            let ends = reader.ends();
-            let (topic, index) = replica;
-            let data = FetchPartition {
-                partition: index.0,
-                current_leader_epoch: partition.epoch.0,
-                fetch_offset: ends.log_end.0,
-                last_fetched_epoch: reader.latest_epoch().unwrap_or(LeaderEpoch::NONE).0,
-                log_start_offset: ends.log_start.0,
-                partition_max_bytes: config.replica_fetch_max_bytes,
-                ..FetchPartition::default()
+/// Passes a Fetch response to its fetcher, after the download of its extents.
+fn on_fetched(
+    events: Arc<FetcherQueue>,
+    leader: NodeId,
+    relay: Option<Arc<Relay>>,
+    response: Result<Response, PeerError>,
+) {
+    match (relay, response) {
+        (Some(relay), Ok(Response::Fetch(response))) => relay.download(response, move |downloaded| {
+            let completion = match downloaded {
+                Some(response) => Completion::Fetched(Ok(Response::Fetch(response))),
+                None => Completion::DownloadFailed,
             };
-            match topics.last_mut().filter(|last| last.topic_id == topic.0) {
-                Some(last) => last.partitions.push(data),
-                None => {
-                    let name = partition.handle.shared.topic.to_string();
-                    topics.push(FetchTopic { topic: name, topic_id: topic.0, partitions: vec![data] });
-                }
-            }
-        }
-        Some(FetchRequest {
-            replica_state: ReplicaState {
-                replica_id: broker.node().0,
-                replica_epoch: broker.producer_ids().epoch().0,
-            },
-            max_wait_ms,
-            min_bytes: config.replica_fetch_min_bytes,
-            max_bytes: config.replica_fetch_response_max_bytes,
-            session_id: next.id,
-            session_epoch: next.epoch,
-            topics,
-            forgotten_topics_data: forgotten(&next.forgotten),
-            ..FetchRequest::default()
-        })
+            submit(&events, leader, completion);
+        }),
+        (_, response) => submit(&events, leader, Completion::Fetched(response)),
     }
-}
-
-/// Returns the wait of a fetch that lists no partition. It stays well below the timeouts that it could trigger.
-fn idle_wait_ms(config: &BrokerConfig, leaders: usize) -> i32 {
-    let configured = i64::from(config.replica_fetch_wait_max_ms);
-    let limit = config.replica_lag_time_max_ms.min(config.replica_socket_timeout_ms.into()) / 6;
-    (configured * leaders.div_ceil(LEADERS_PER_WAIT) as i64).min(limit).max(configured) as i32
 }
 
 fn submit(events: &FetcherQueue, leader: NodeId, completion: Completion) {
     events.submit_one(FetcherEvent(Event::Completed(leader, Box::new(completion))));
-}
-
-fn forgotten(replicas: &[TopicIdPartition]) -> Vec<ForgottenTopic> {
-    let of_topic = replicas.chunk_by(|one, next| one.0 == next.0);
-    let topics = of_topic.map(|replicas| ForgottenTopic {
-        topic_id: replicas[0].0.0,
-        partitions: replicas.iter().map(|(_, index)| index.0).collect(),
-        ..ForgottenTopic::default()
-    });
-    topics.collect()
 }
 
 fn offset_in(reply: Result<Response, PeerError>) -> Option<Offset> {

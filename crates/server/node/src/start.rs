@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use base::config::NodeConfig;
 use base::config::remote::RemoteSettings;
+use base::config::replication_mode::{NEEDS_STORE, ReplicationMode};
 use broker::broker::Broker;
 use broker::controller_channel::ControllerHandle;
 use broker::lifecycle::Lifecycle;
 use broker::log_dirs::{Found, LogDirs};
+use broker::relay::RelaySettings;
 use broker::replica_manager::{HostedDir, ReplicaManager};
 use metadata::image::Image;
 use metadata::node::MetadataReplica;
@@ -39,15 +41,17 @@ pub struct Node {
 /// # Errors
 /// A message that gives the cause and the remedy.
 pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host) -> Result<Node, String> {
-    let tiers = match config.roles.broker && config.broker.remote_log_storage_system_enable {
-        true => Some(
-            host.open_tiered_storage(
-                RemoteSettings::parse(&config.broker, &config.layers.static_broker)
-                    .map_err(|error| error.to_string())?,
-            )?,
-        ),
-        false => None,
-    };
+    let mut tiers = None;
+    let mut relay = None;
+    if config.roles.broker && config.broker.remote_log_storage_system_enable {
+        let store = RemoteSettings::parse(&config.broker, &config.layers.static_broker)
+            .map_err(|error| error.to_string())?;
+        let relay_settings = RelaySettings::new(&config.broker, &store.key_prefix);
+        tiers = Some(host.open_tiered_storage(store.clone())?);
+        relay = host.open_relay(store, relay_settings)?;
+    } else if config.roles.broker && config.broker.ottla_replication_mode == ReplicationMode::Store {
+        return Err(NEEDS_STORE.to_owned());
+    }
     let (random, waker) = (host.random(), host.metadata_waker());
     let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]).map(Into::into).collect();
     let disk: Arc<dyn Disk> = Arc::new(BudgetedDisk::new(host.disk(), host.open_files_max(), paths));
@@ -78,7 +82,7 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
         random.clone(),
     );
     let shares = if config.roles.broker { host.start_shares(&config.broker)? } else { None };
-    let broker = Arc::new(broker.with_shares(shares).with_tiered_storage(tiers));
+    let broker = Arc::new(broker.with_shares(shares).with_tiered_storage(tiers).with_relay(relay));
     broker.set_log_dirs(dirs.states().to_vec());
     let member = match config.roles.broker {
         true => {

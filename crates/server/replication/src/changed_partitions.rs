@@ -12,6 +12,7 @@
 //! by `changes_are_returned_once_and_urgent_ones_wake`.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
 use base::ids::{PartitionIndex, TopicId};
@@ -21,6 +22,7 @@ use base::sync::{Mutex, MutexGuard};
 #[derive(Debug, Default)]
 pub struct ChangedPartitions {
     state: Mutex<State>,
+    reads_store: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +63,16 @@ impl ChangedPartitions {
             self.add(topic, index, true);
         }
         is_subscribed
+    }
+
+    /// Records whether the follower's latest fetch accepts records through the store.
+    pub fn set_reads_store(&self, reads_store: bool) {
+        self.reads_store.store(reads_store, Ordering::SeqCst);
+    }
+
+    /// Returns whether the follower accepts records through the store, so that an append has nothing for it yet.
+    pub fn reads_store(&self) -> bool {
+        self.reads_store.load(Ordering::SeqCst)
     }
 
     /// Wakes the delayed fetch without a change.

@@ -66,7 +66,7 @@ impl Followers {
         Self { epoch_start, known: BTreeMap::new() }
     }
 
-    /// Records a follower's fetch. `leader_end` is the leader's log end offset.
+    /// Records a follower's fetch. `leader_end` is the end of what it may fetch, normally the leader's log end offset.
     pub fn fetched(&mut self, fetched: Fetched, leader_end: Offset, now: Now) {
         let Fetched { node, epoch, offset: end, log_start, is_alive } = fetched;
         let before = self.known.get(&node).filter(|before| before.epoch == epoch);

@@ -43,6 +43,13 @@ pub struct ObjectStorage {
     root: Option<(Arc<str>, u64)>,
 }
 
+/// Who finds an object that was damaged on its way to the store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Integrity {
+    CheckedByStore,
+    CheckedByReader,
+}
+
 struct Parts {
     storage: ObjectStorage,
     key: String,
@@ -56,6 +63,23 @@ impl ObjectStorage {
     /// # Errors
     /// The settings name no usable store.
     pub fn open(settings: &RemoteSettings, runtime: Handle) -> Result<Self, ConfigError> {
+        Self::open_with(settings, runtime, Integrity::CheckedByStore)
+    }
+
+    /// Like [`ObjectStorage::open`], for objects that are never the only copy, and that their readers verify. Uploads
+    /// skip SHA-256 where the bucket allows it.
+    ///
+    /// # Errors
+    /// The settings name no usable store.
+    pub fn open_for_transit(settings: &RemoteSettings, runtime: Handle) -> Result<Self, ConfigError> {
+        Self::open_with(settings, runtime, Integrity::CheckedByReader)
+    }
+
+    fn open_with(
+        settings: &RemoteSettings,
+        runtime: Handle,
+        integrity: Integrity,
+    ) -> Result<Self, ConfigError> {
         let mut attributes = Attributes::new();
         let mut bucket = None;
         let opened: Result<Arc<dyn ObjectStore>, String> = match &settings.backend {
@@ -63,7 +87,7 @@ impl ObjectStorage {
                 s3.storage_class
                     .iter()
                     .for_each(|class| _ = attributes.insert(Attribute::StorageClass, class.clone().into()));
-                Bucket::open(s3).map(|opened| bucket.insert(Arc::new(opened)).client())
+                Bucket::open(s3, integrity).map(|opened| bucket.insert(Arc::new(opened)).client())
             }
             Backend::Gcs(own) => {
                 built(service::object_stores::gcs(own).map(|own| own.with_retry(retry()).build()))

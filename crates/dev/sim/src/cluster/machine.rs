@@ -50,6 +50,8 @@ pub(super) enum Turn {
     Scrubber,
     /// The tasks of tiered storage.
     Tiering,
+    /// The worker of replication through the store.
+    Relay,
     /// The client side of one of this machine's outgoing connections.
     Peer(usize),
     /// A producer. Clients run on no machine.
@@ -64,6 +66,8 @@ pub(super) enum Turn {
     Workers,
     /// The object store and the auditor of a tiered topic.
     Store,
+    /// The object store of replication.
+    RelayStore,
 }
 
 /// A simulated machine.
@@ -72,6 +76,7 @@ pub(super) struct Machine {
     properties: Vec<(String, String)>,
     pub(super) disk: MemoryDisk,
     pub(super) store: Option<Arc<dyn RemoteStore>>,
+    pub(super) relay_store: Option<Arc<dyn RemoteStore>>,
     rejects_controllers: bool,
     /// The drift of its monotonic clock in parts per million. `skew_ms` is the offset of its wall clock.
     drift_ppm: i64,
@@ -114,6 +119,7 @@ impl Machine {
             properties: plan.properties(place),
             disk: plan.incidents.new_disk(),
             store: None,
+            relay_store: None,
             rejects_controllers: plan.incidents.firewall && !plan.is_controller(place),
             drift_ppm: random.range(-500, 500),
             skew_ms: random.range(-60_000, 60_000),
@@ -200,6 +206,7 @@ impl Machine {
         let node = Node::start_with(
             self.disk.shared(),
             self.store.clone(),
+            self.relay_store.clone(),
             self.properties.clone(),
             1,
             now,
@@ -288,6 +295,7 @@ impl Machine {
         turns.extend(node.has_metadata_sync().then_some(Turn::MetadataSync));
         turns.extend(node.are_coordinators_busy(own).then_some(Turn::Groups));
         turns.extend(node.is_tiering_busy(own).then_some(Turn::Tiering));
+        turns.extend(node.is_relay_busy(own).then_some(Turn::Relay));
         turns.extend(node.next_cleaning().filter(|at| *at <= own.mono).map(|_| Turn::Cleaner));
         turns.extend(node.next_scrub().filter(|at| *at <= own.mono).map(|_| Turn::Scrubber));
         // A busy node needs no deadline: its next turn invalidates the cache.
@@ -333,6 +341,7 @@ impl Machine {
             Turn::Cleaner => node.run_cleaner(own)?,
             Turn::Scrubber => node.run_scrubber(own),
             Turn::Tiering => node.run_tiering(own),
+            Turn::Relay => node.run_relay(own),
             Turn::Groups => node.run_coordinators(own),
             Turn::Peer(_)
             | Turn::Writer
@@ -340,6 +349,7 @@ impl Machine {
             | Turn::Reader
             | Turn::Members
             | Turn::Store
+            | Turn::RelayStore
             | Turn::Workers => {
                 unreachable!("these turns do not belong to a node")
             }

@@ -10,6 +10,7 @@ use base::time::Now;
 use broker::broker::CoordinatorQueues;
 use broker::coordinator::CoordinatorSettings;
 use broker::log_dirs::Workers;
+use broker::relay::{Relay, RelaySettings};
 use broker::remote::TieredStorage;
 use broker::replica_manager::CreateLogs;
 use broker::shard::ShardQueue;
@@ -49,6 +50,8 @@ pub(super) struct Machine {
     pub(super) shares: Option<Sharing>,
     /// The store of tiered storage, and what wakes its tasks.
     pub(super) store: Option<(Arc<dyn RemoteStore>, Waker)>,
+    /// The same for replication through the store.
+    pub(super) relay_store: Option<(Arc<dyn RemoteStore>, Waker)>,
     pub(super) shards: Shards,
     /// The peers that the node has created.
     pub(super) peers: Arc<Mutex<Vec<Arc<Peer>>>>,
@@ -69,6 +72,7 @@ impl Machine {
             transactions: None,
             shares: None,
             store: None,
+            relay_store: None,
             shards,
             peers,
         }
@@ -130,6 +134,17 @@ impl Host for Machine {
     fn open_tiered_storage(&mut self, settings: RemoteSettings) -> Result<Arc<TieredStorage>, String> {
         let (store, waker) = self.store.take().ok_or("this world has no store")?;
         Ok(TieredStorage::new(store, settings, waker))
+    }
+
+    fn open_relay(
+        &mut self,
+        _store: RemoteSettings,
+        mut settings: RelaySettings,
+    ) -> Result<Option<Arc<Relay>>, String> {
+        // So short that objects are deleted and swept within a run.
+        settings.object_lifetime_ms = 3_000;
+        settings.sweep_interval_ms = 2_000;
+        Ok(self.relay_store.take().map(|(store, waker)| Relay::new(store, settings, waker)))
     }
 
     fn start_shards(&mut self, _dir: usize) -> Result<Vec<Arc<ShardQueue>>, String> {

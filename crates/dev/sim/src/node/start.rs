@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base::config::NodeConfig;
 use base::time::Now;
+use broker::relay::RelayWorker;
 use broker::remote::TieringWorker;
 use protocol::messages::broker_registration_request::Listener;
 use storage::disk::Disk;
@@ -25,13 +26,14 @@ impl Node {
         now: Now,
         random: Random,
     ) -> Result<Self, String> {
-        Self::start_with(disk, None, properties, shards_per_dir, now, random)
+        Self::start_with(disk, None, None, properties, shards_per_dir, now, random)
     }
 
-    /// Like [`Node::start`], with a store for tiered storage.
+    /// Like [`Node::start`], with the stores of tiered storage and of replication.
     pub(crate) fn start_with(
         disk: Arc<dyn Disk>,
         store: Option<Arc<dyn RemoteStore>>,
+        relay_store: Option<Arc<dyn RemoteStore>>,
         properties: Vec<(String, String)>,
         shards_per_dir: usize,
         now: Now,
@@ -49,6 +51,8 @@ impl Node {
         let mut machine = Machine::new(disk, now, random, shards_per_dir);
         let tiering_woken = Flag::default();
         machine.store = store.map(|store| (store, tiering_woken.waker()));
+        let relay_woken = Flag::default();
+        machine.relay_store = relay_store.map(|store| (store, relay_woken.waker()));
         let node::Node { broker, dirs, metadata } = node::start(&config, listeners, &mut machine)?;
         let Machine { woken, groups, transactions, shares, shards, peers, .. } = machine;
         // The metadata task runs once without a wake-up.
@@ -59,6 +63,7 @@ impl Node {
         Ok(Self {
             tiering: TieringWorker::new(broker.clone(), tiering_woken.waker())
                 .map(|worker| (worker, tiering_woken)),
+            relay: RelayWorker::new(broker.clone(), relay_woken.waker()).map(|worker| (worker, relay_woken)),
             broker,
             metadata,
             woken,

@@ -15,6 +15,7 @@ use crate::fetch::{Fetch, push};
 pub use crate::fetch::{Isolation, ParkedFetch};
 use crate::handler_context::Call;
 use crate::quotas::Meter;
+use crate::relay::READS_STORE;
 
 /// The first version that names topics by id (KIP-516).
 const TOPIC_IDS_FROM: i16 = 13;
@@ -49,6 +50,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .max_bytes
         .clamp(0, call.broker.config().fetch_max_bytes)
         .min(quota.as_ref().map_or(i32::MAX, Meter::burst));
+    let mut reads_store = false;
+    // Only a session can wait for a release instead of an append.
+    if replica >= 0
+        && call.broker.relay().is_some()
+        && let Some(changes) = &open.changes
+    {
+        reads_store = request.rack_id == READS_STORE;
+        changes.set_reads_store(reads_store);
+    }
     let fetch = Fetch {
         context: call.context.clone(),
         ticket: call.ticket,
@@ -56,6 +66,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         quota,
         fetcher: Fetcher {
             rights,
+            reads_store,
             replica: NodeId(replica),
             isolation: match (replica, request.isolation_level) {
                 (-1, 1) => Isolation::ReadCommitted,

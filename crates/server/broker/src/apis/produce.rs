@@ -55,9 +55,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         broker: broker.clone(),
         state: Mutex::new(ProduceState::new(&request, permit)),
     });
-    if acks == Some(Acks::All) {
-        tickets.expire_at(ticket, now.mono.plus_ms(request.timeout_ms.into()), pending.clone());
-    }
+    let mut waits_for_followers = matches!(acks, Some(Acks::All));
     let mut effects = Effects::default();
     pending.finish_if_complete(&mut effects);
     let mut held = Vec::new();
@@ -82,13 +80,21 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 partition: position as u32,
                 sequenced: sequenced(&data).filter(|_| !is_denied),
                 traffic: None,
+                awaits_relay: false,
             };
             let validated = match (&request_error, acks, &found) {
                 (Some(refused), ..) => Err(AppendRefusal::from(refused.as_ref().clone())),
                 (None, None, _) => Err(AppendRefusal::of(ErrorCode::INVALID_REQUIRED_ACKS)),
                 (None, Some(_), Err(code)) => Err(AppendRefusal::of(*code)),
                 (None, Some(acks), Ok(id)) => {
-                    validate(&pending, *id, data).map(|validated| (validated, acks))
+                    validate(&pending, *id, data).map(|validated| {
+                        // Otherwise each leader change would lose the acknowledged records of an interval.
+                        if matches!(acks, Acks::Leader) && validated.handle.shared.is_relayed() {
+                            waits_for_followers = true;
+                            return (validated, Acks::All);
+                        }
+                        (validated, acks)
+                    })
                 }
             };
             match validated {
@@ -103,6 +109,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 Err(refusal) => part.refuse(refusal, &mut effects),
             }
         }
+    }
+    if waits_for_followers {
+        tickets.expire_at(ticket, now.mono.plus_ms(request.timeout_ms.into()), pending);
     }
     effects.wake();
     if !held.is_empty() {

@@ -21,7 +21,12 @@ use super::Isolation;
 use super::replica_selector::preferred_read_replica;
 use crate::broker::Broker;
 use crate::partition::{DEBUGGING_REPLICA_ID, PartitionHandle};
+use crate::relay::Available;
 use crate::remote::Delay;
+
+/// A response has no further extents once they stand for this many bytes. The limits of the request would allow one
+/// partition only 1 MiB for each round trip to the store.
+const EXTENT_BYTES_MAX: usize = 32 << 20;
 
 /// The consumer or follower that fetches.
 #[derive(Clone, Debug)]
@@ -32,6 +37,8 @@ pub(crate) struct Fetcher {
     pub(crate) rights: crate::access::Rights,
     /// The rack of a consumer that may fetch from a follower, possibly empty. `None` for any other fetcher.
     pub(crate) rack: Option<Arc<str>>,
+    /// Whether it is a follower that accepts extents in place of records.
+    pub(crate) reads_store: bool,
 }
 
 /// The results of all partitions of a fetch.
@@ -55,6 +62,16 @@ pub(super) struct PartitionRead {
     pub(super) handle: Option<PartitionHandle>,
     /// Why its remote records are not available yet.
     pub(super) delay: Option<Delay>,
+    /// The size of the records that its extents stand for.
+    extent_bytes: usize,
+}
+
+/// How much may be read from one partition.
+#[derive(Clone, Copy)]
+struct Limits {
+    record_bytes: usize,
+    min_one_batch: bool,
+    extent_bytes: usize,
 }
 
 /// When a partition's result allows the fetch to complete.
@@ -66,6 +83,8 @@ enum Urgency {
     Immediate,
     /// When tiered storage has its records.
     Delayed(Delay),
+    /// Immediately: it has extents for this many bytes of records.
+    Relayed(usize),
 }
 
 impl Fetcher {
@@ -116,6 +135,13 @@ impl PartitionRead {
         let traffic = broker.metrics().traffic_of(&handle.shared);
         if replica.0 >= 0 {
             traffic.replication_bytes_out.fetch_add(bytes, Relaxed);
+            if let Some(relay) = broker.relay() {
+                if self.extent_bytes > 0 {
+                    relay.counters().sent_through_store_bytes.fetch_add(self.extent_bytes as u64, Relaxed);
+                } else if handle.shared.is_relayed() {
+                    relay.counters().sent_directly_bytes.fetch_add(bytes, Relaxed);
+                }
+            }
         } else {
             traffic.fetches.fetch_add(1, Relaxed);
             traffic.bytes_out.fetch_add(bytes, Relaxed);
@@ -146,6 +172,7 @@ pub(super) fn read(
         is_delayed: false,
     };
     let (mut topic, mut allowed) = (None, Ok(()));
+    let mut extent_budget = EXTENT_BYTES_MAX;
     for request in partitions {
         if fetcher.rights.is_restricted() && topic.replace(&request.key.topic) != Some(&request.key.topic) {
             allowed = fetcher.authorize(&request.key.topic);
@@ -157,21 +184,35 @@ pub(super) fn read(
                 let throttle_rate = broker.throttled().rate(broker, &handle, fetcher.replica);
                 let is_throttled =
                     throttle_rate.is_some_and(|rate| broker.throttled().is_exceeded(rate, now));
-                let (limit, is_first) = if is_throttled { (0, false) } else { (limit, reads.bytes == 0) };
-                let (data, urgency) =
-                    read_partition(broker, &handle, request, fetcher, (limit, is_first), now)
-                        .unwrap_or_else(|code| (error_data(request, code), Urgency::Immediate));
-                reads.must_respond |= urgency == Urgency::Immediate;
+                let limits = if is_throttled {
+                    Limits { record_bytes: 0, min_one_batch: false, extent_bytes: 0 }
+                } else {
+                    Limits {
+                        record_bytes: limit,
+                        min_one_batch: reads.bytes == 0,
+                        extent_bytes: extent_budget,
+                    }
+                };
+                let (data, urgency) = read_partition(broker, &handle, request, fetcher, limits, now)
+                    .unwrap_or_else(|code| (error_data(request, code), Urgency::Immediate));
+                reads.must_respond |= matches!(urgency, Urgency::Immediate | Urgency::Relayed(_));
                 let delay = match urgency {
                     Urgency::Delayed(delay) => Some(delay),
                     _ => None,
                 };
                 reads.is_delayed |= delay.is_some();
-                let bytes = data.records.as_ref().map_or(0, Piece::len);
+                let mut extent_bytes = 0;
+                if let Urgency::Relayed(bytes) = urgency {
+                    extent_bytes = bytes;
+                    extent_budget = extent_budget.saturating_sub(bytes);
+                }
+                let bytes = data.records.as_ref().map_or(0, Piece::len) + extent_bytes;
                 throttle_rate.into_iter().for_each(|rate| broker.throttled().record(bytes, rate, now));
-                PartitionRead { data, handle: Some(handle), delay }
+                PartitionRead { data, handle: Some(handle), delay, extent_bytes }
             }
-            Err(code) => PartitionRead { data: error_data(request, code), handle: None, delay: None },
+            Err(code) => {
+                PartitionRead { data: error_data(request, code), handle: None, delay: None, extent_bytes: 0 }
+            }
         };
         reads.bytes += found.bytes();
         reads.must_respond |= found.data.error_code != ErrorCode::NONE;
@@ -206,10 +247,11 @@ fn read_partition(
     handle: &PartitionHandle,
     request: &FetchPartition,
     fetcher: &Fetcher,
-    (limit, min_one_batch): (usize, bool),
+    limits: Limits,
     now: Now,
 ) -> Result<(PartitionData, Urgency), ErrorCode> {
     let Fetcher { replica, isolation, .. } = *fetcher;
+    let Limits { record_bytes: limit, min_one_batch, extent_bytes } = limits;
     let reader = handle.shared.reader();
     handle.check_leader_epoch(request.current_leader_epoch)?;
     if replica.0 >= 0
@@ -241,12 +283,24 @@ fn read_partition(
             return Ok((data, Urgency::Immediate));
         }
     }
-    let up_to = match isolation {
+    let mut up_to = match isolation {
         Isolation::ReadUncommitted => ends.high_watermark,
         Isolation::ReadCommitted => ends.last_stable,
         Isolation::LogEnd => ends.log_end,
     };
     let (from, is_committed) = (request.fetch_offset, isolation == Isolation::ReadCommitted);
+    if fetcher.reads_store
+        && from >= ends.log_start.max(ends.local_log_start)
+        && let Some(log) = handle.shared.relayed_log().filter(|log| log.epoch == request.current_leader_epoch)
+    {
+        match log.available(from, extent_bytes, now.mono) {
+            Available::Extents(extents) => {
+                data.records = Some(extents.encode().into());
+                return Ok((data, Urgency::Relayed(extents.record_bytes())));
+            }
+            Available::RecordsUpTo(end) => up_to = end,
+        }
+    }
     match reader.read(from, up_to, limit, min_one_batch) {
         Ok(read) => {
             let urgency = if read.next_segment_follows { Urgency::Immediate } else { Urgency::Normal };

@@ -1,21 +1,18 @@
 //! A small executor without threads or a clock of its own, so that the simulator can drive the tasks of
 //! tiered storage.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::pin::{Pin, pin};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use futures_channel::oneshot;
-use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use super::{Context, manager, ownership, scrub_schedule};
 use crate::broker::Broker;
-
-pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+use crate::task_clock::Task;
 
 /// Runs the tasks of a broker's tiered storage. Call [`TieringWorker::run`] on a thread that may block on the
 /// disk.
@@ -49,7 +46,7 @@ impl TieringWorker {
 
     /// Returns when [`TieringWorker::run`] must be called next, even without a wake-up.
     pub fn next_timeout(&self) -> Option<MonoTime> {
-        self.context.clock.0.lock().timers.first_key_value().map(|((at, _), _)| *at)
+        self.context.clock.next_timeout()
     }
 }
 
@@ -57,66 +54,6 @@ impl Drop for TieringWorker {
     fn drop(&mut self) {
         // Breaks a reference cycle: jobs hold partitions, which hold the queue.
         self.context.tiers.jobs.drain(&mut Vec::new());
-    }
-}
-
-/// The time of the worker's current run, and the timers of sleeping tasks.
-#[derive(Default)]
-pub(super) struct Clock(Mutex<Timers>);
-
-#[derive(Default)]
-struct Timers {
-    now: Now,
-    next_id: u64,
-    timers: BTreeMap<(MonoTime, u64), oneshot::Sender<()>>,
-}
-
-/// Cancels a timer when its task stops waiting.
-struct Timer<'a>(&'a Clock, (MonoTime, u64));
-
-impl Drop for Timer<'_> {
-    fn drop(&mut self) {
-        self.0.0.lock().timers.remove(&self.1);
-    }
-}
-
-impl Clock {
-    pub(super) fn now(&self) -> Now {
-        self.0.lock().now
-    }
-
-    /// Always completes in a later run, so that a task can yield to others.
-    pub(super) async fn sleep_until(&self, at: MonoTime) {
-        let (sender, receiver) = oneshot::channel();
-        let _timer = {
-            let mut state = self.0.lock();
-            state.next_id += 1;
-            let key = (at, state.next_id);
-            state.timers.insert(key, sender);
-            Timer(self, key)
-        };
-        let _ = receiver.await;
-    }
-
-    pub(super) async fn sleep_ms(&self, ms: i64) {
-        self.sleep_until(self.now().mono.plus_ms(ms)).await;
-    }
-
-    /// Awaits `future`. Returns `None` if it is not ready by `at`.
-    pub(super) async fn until<T>(&self, at: MonoTime, future: impl Future<Output = T>) -> Option<T> {
-        match select(pin!(future), pin!(self.sleep_until(at))).await {
-            Either::Left((value, _)) => Some(value),
-            Either::Right(_) => None,
-        }
-    }
-
-    fn advance(&self, now: Now) {
-        let mut state = self.0.lock();
-        state.now = now;
-        let later = state.timers.split_off(&(now.mono, u64::MAX));
-        let due = std::mem::replace(&mut state.timers, later);
-        drop(state);
-        due.into_values().for_each(|sender| _ = sender.send(()));
     }
 }
 

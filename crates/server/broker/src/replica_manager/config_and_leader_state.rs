@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use base::config::replication_mode::ReplicationMode;
 use base::config::{BrokerConfig, Layers, Properties};
 use base::ids::NodeId;
 use metadata::delta::Delta;
@@ -15,6 +16,7 @@ use storage::remote::{Tiering, TopicFolder};
 use super::{PartitionConfig, ReplicaManager};
 use crate::dynamic_configs::to_properties;
 use crate::partition::{LeaderAndIsr, PartitionShared, Role, Writer};
+use crate::relay;
 use crate::shard::{CheckEvent, Op};
 use crate::topic_config::log_config;
 
@@ -89,8 +91,10 @@ impl ReplicaManager {
         } else if self.is_registered && ![node, NodeId::NONE].contains(&partition.leader) {
             shared.advance_store_check(CheckEvent::Waived);
         }
+        // The followers then move their partitions between their fetchers.
+        let changes_mode = shared.is_relayed() != leader_and_isr.is_relayed;
         shared.set_leader_and_isr(&leader_and_isr);
-        if is_elected || (leader_and_isr.leads() && !partition.adding_replicas.is_empty()) {
+        if is_elected || changes_mode || (leader_and_isr.leads() && !partition.adding_replicas.is_empty()) {
             self.broker.expedite_follower_fetches();
         }
         if let Some(tiers) = tiers
@@ -119,7 +123,7 @@ impl ReplicaManager {
     pub(super) fn leader_state_of(&self, partition: &Partition, config: &PartitionConfig) -> LeaderAndIsr {
         let leader_and_isr = LeaderAndIsr::of(partition, self.broker.node(), config.min_in_sync);
         let role = if self.is_registered { leader_and_isr.role } else { Role::Follower };
-        LeaderAndIsr { role, writer: config.writer, ..leader_and_isr }
+        LeaderAndIsr { role, writer: config.writer, is_relayed: config.is_relayed, ..leader_and_isr }
     }
 
     pub(super) fn partition_config(&self, image: &Image, topic: &Topic) -> PartitionConfig {
@@ -159,6 +163,9 @@ impl ReplicaManager {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
         let log = Arc::new(log_config(&config, &self.broker.config()));
-        PartitionConfig { log, min_in_sync: config.min_insync_replicas, tiering, writer }
+        // A mirror may truncate its leader's log within a leader epoch, which would invalidate extents.
+        let is_relayed = writer == Writer::Clients
+            && relay::mode_of(&self.broker, image, &topic.name) == ReplicationMode::Store;
+        PartitionConfig { log, min_in_sync: config.min_insync_replicas, tiering, writer, is_relayed }
     }
 }

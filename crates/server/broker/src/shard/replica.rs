@@ -20,6 +20,7 @@ mod inventory;
 mod isr;
 mod mirror;
 mod preallocation;
+mod relay;
 
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,7 @@ use crate::alter_partition_sender::AlterPartitionManager;
 use crate::broker::Broker;
 use crate::log_dirs::LogDirState;
 use crate::partition::{LeaderAndIsr, PartitionShared, Role, Slot, Writer};
+use crate::relay::{Content, RelayedLog};
 use crate::removal::Removal;
 use crate::repair_state::LOG_END;
 use inventory::RecordedExtent;
@@ -65,7 +67,8 @@ pub(super) struct HostedReplica {
     shared: Arc<PartitionShared>,
     leader_and_isr: LeaderAndIsr,
     durability: Durability,
-    staged: bool,
+    /// What the next write consists of.
+    staged: Option<Content>,
     /// The replica is in its shard's list of partitions to settle.
     pub(super) is_touched: bool,
     syncing: bool,
@@ -95,6 +98,8 @@ pub(super) struct HostedReplica {
     /// At most one for each follower.
     repeated_fetches: Vec<RepeatedFetch>,
     preallocation: Preallocation,
+    /// Set while this node leads a partition whose records travel through the store.
+    relayed: Option<Arc<RelayedLog>>,
 }
 
 /// The result of [`HostedReplica::stage_in_place`].
@@ -131,7 +136,8 @@ impl HostedReplica {
             log: adopt.log,
             shared: adopt.shared,
             durability,
-            staged: false,
+            staged: None,
+            relayed: None,
             is_touched: false,
             syncing: false,
             waiting: Default::default(),
@@ -145,6 +151,7 @@ impl HostedReplica {
         };
         hosted.use_journal();
         hosted.become_leader(now);
+        hosted.update_relay();
         hosted.advance_high_watermark();
         hosted
     }
@@ -241,12 +248,20 @@ impl HostedReplica {
         staged: Result<Appended, AppendRefusal>,
         effects: &mut Effects,
     ) -> Staging {
-        let Append { acks, appender, .. } = append;
+        let Append { acks, mut appender, .. } = append;
         match staged {
             Ok(appended) => {
                 let needed = appended.last_offset.next();
+                if self.relayed.is_some()
+                    && let Appender::Producer(part) = &mut appender
+                {
+                    part.await_relay();
+                }
+                self.staged = match appender {
+                    Appender::Marker(_) => self.staged.or(Some(Content::Markers)),
+                    _ => Some(Content::Records),
+                };
                 self.wait(PendingAppend { needed, acks, appended, appender });
-                self.staged = true;
                 Staging::Staged
             }
             Err(refusal) => {
@@ -285,13 +300,12 @@ impl HostedReplica {
     /// Writes the staged batches, advances the high watermark, completes waiters, and starts an fsync if one
     /// is due.
     pub(super) fn settle(&mut self, slot: Slot, now: Now, effects: &mut Effects) {
-        if std::mem::take(&mut self.staged) {
+        if let Some(content) = self.staged.take() {
             let before = self.ends().log_end;
             if let Err(error) = self.log.write_staged(now) {
                 return self.fail(&error, effects);
             }
-            self.followers.written(before, now);
-            self.shared.written(before, self.ends().log_end);
+            self.on_written(before, content, now);
         }
         if self.log.is_offline() {
             return self.fail(&Error::Offline(self.log.dir().to_path_buf()), effects);
@@ -359,6 +373,7 @@ impl HostedReplica {
         } else {
             self.maybe_expand_isr();
         }
+        self.update_relay();
         self.shared.wake_all();
     }
 
@@ -383,8 +398,15 @@ impl HostedReplica {
     }
 
     pub(super) fn with_log(&mut self, operation: LogOperation, now: Now, effects: &mut Effects) {
+        let end_before = self.ends().log_end;
         if let Err(error) = self.with_lowered_extent(LOG_END, now, |this| operation(&mut this.log, now)) {
             self.fail(&error, effects);
+        }
+        if self.relayed.is_some() && self.ends().log_end != end_before {
+            // The log was restarted, so the relay's offsets no longer apply.
+            self.close_relay();
+            self.update_relay();
+            self.shared.wake_all();
         }
         self.dir = self.shared.log_dir();
         self.use_journal();
@@ -458,6 +480,7 @@ impl HostedReplica {
 
     /// Hands the log back. Waiters fail with NOT_LEADER_OR_FOLLOWER.
     pub(super) fn release(mut self, effects: &mut Effects) -> Log {
+        self.close_relay();
         self.fail_waiters(effects);
         if let Some((_, mut on_followed)) = self.followed.take() {
             on_followed(Followed::Refused);

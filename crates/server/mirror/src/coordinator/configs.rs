@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::config::schema_validation::{self, KEY_STRATEGY, SubjectNameStrategy, VALUE_STRATEGY, turns_on};
-use base::config::{Properties, TOPIC};
+use base::config::{Properties, TOPIC, replication_mode};
 use metadata::image::{Image, Resource, ResourceType};
 use mirror_api::{TIERED, is_tiering_config};
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -96,6 +96,7 @@ pub(super) async fn wanted(
             }
             notes.extend(review_schema_validation(mirror, topic, &mut configs).map(str::to_owned));
             notes.extend(review_tiering(mirror, topic, &mut configs));
+            notes.extend(review_replication_mode(mirror, &mut configs).map(str::to_owned));
             wanted.insert(topic.to_owned(), configs);
         }
     }
@@ -111,6 +112,15 @@ fn review_tiering(mirror: &Mirror, topic: &str, configs: &mut Properties) -> Opt
     }
     configs.retain(|name, _| !is_tiering_config(name));
     is_tiered.then(|| format!("the topic {topic} is tiered at the source; this cluster has no store, and keeps all of it on local disks"))
+}
+
+/// Leaves out replication through the store where there is none. Returns a note, if it does.
+fn review_replication_mode(mirror: &Mirror, configs: &mut Properties) -> Option<&'static str> {
+    if !replication_mode::asks_for_store(configs) || mirror.local.broker.relay().is_some() {
+        return None;
+    }
+    configs.remove(replication_mode::MODE);
+    Some("ottla.replication.mode=store is not copied: this cluster has no store")
 }
 
 /// Leaves schema validation off where it would refuse every record after a failover. Returns a note, if the source has it on.

@@ -8,23 +8,32 @@ use object_store::ObjectStore;
 use object_store::aws::AmazonS3Builder;
 use service::object_stores::{AccessKey, ConfigError, S3Options, s3_endpoint_variable};
 
-use super::{built, retry};
+use super::{Integrity, built, retry};
 
 /// Object Lock requires a checksum header, and some S3-compatible stores refuse it. So after a write is refused as
-/// invalid, the next ones try the other way. The signature covers the content in both.
+/// invalid, the next ones try the other way.
 pub(super) struct Bucket {
     with_checksum: Arc<dyn ObjectStore>,
     without_checksum: Arc<dyn ObjectStore>,
     omits_checksum: AtomicBool,
+    integrity: Integrity,
 }
 
 impl Bucket {
-    pub(super) fn open(settings: &S3) -> Result<Self, String> {
-        let client = |omits_checksum| built(builder(settings, omits_checksum).map(AmazonS3Builder::build));
+    pub(super) fn open(settings: &S3, integrity: Integrity) -> Result<Self, String> {
+        let skips_hash = integrity == Integrity::CheckedByReader;
+        let client = |omits_checksum| {
+            let mut builder = builder(settings, omits_checksum);
+            if skips_hash && omits_checksum {
+                builder = builder.map(|builder| builder.with_unsigned_payload(true));
+            }
+            built(builder.map(AmazonS3Builder::build))
+        };
         Ok(Self {
             with_checksum: client(false)?,
             without_checksum: client(true)?,
-            omits_checksum: AtomicBool::new(false),
+            omits_checksum: AtomicBool::new(skips_hash),
+            integrity,
         })
     }
 
@@ -39,7 +48,9 @@ impl Bucket {
 
     /// object_store has the status only in the text of its error.
     pub(super) fn on_failed_write(&self, client: &Arc<dyn ObjectStore>, cause: &str) {
-        if cause.contains("400 Bad Request") || cause.contains("501 Not Implemented") {
+        // A bucket policy may forbid unsigned payloads.
+        let may_need_hash = self.integrity == Integrity::CheckedByReader && cause.contains("403 Forbidden");
+        if may_need_hash || cause.contains("400 Bad Request") || cause.contains("501 Not Implemented") {
             self.omits_checksum.store(Arc::ptr_eq(client, &self.with_checksum), Relaxed);
         }
     }

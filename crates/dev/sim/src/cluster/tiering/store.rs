@@ -31,6 +31,7 @@ struct State {
     random: Random,
     /// One request in so many has a fault; `None` after the last fault.
     fault_every: Option<u64>,
+    put_delay_ms: i64,
     latency_ms: i64,
     down_until: MonoTime,
     /// The pending requests, each with its due time; `None` until that is drawn.
@@ -53,14 +54,27 @@ type Responder = oneshot::Sender<Result<Response, StoreError>>;
 impl MemoryStore {
     pub(crate) fn new(mut random: Random) -> Self {
         let (fault_every, latency_ms) = (Some(*random.pick(&[6, 30, 300])), *random.pick(&[1, 20, 200]));
-        let state = State { random, fault_every, latency_ms, down_until: MonoTime(0), requests: Vec::new() };
+        let state = State {
+            random,
+            fault_every,
+            put_delay_ms: 0,
+            latency_ms,
+            down_until: MonoTime(0),
+            requests: Vec::new(),
+        };
         Self { objects: Mutex::default(), writes: AtomicU64::new(0), state: Mutex::new(state) }
     }
 
     /// Returns a store that is only slow.
     pub(crate) fn reliable(random: Random, latency_ms: i64) -> Self {
-        let state =
-            State { random, fault_every: None, latency_ms, down_until: MonoTime(0), requests: Vec::new() };
+        let state = State {
+            random,
+            fault_every: None,
+            put_delay_ms: 0,
+            latency_ms,
+            down_until: MonoTime(0),
+            requests: Vec::new(),
+        };
         Self { objects: Mutex::default(), writes: AtomicU64::new(0), state: Mutex::new(state) }
     }
 
@@ -73,6 +87,11 @@ impl MemoryStore {
         self.writes.load(Ordering::Relaxed)
     }
 
+    /// Makes the next uploads take this much longer.
+    pub(crate) fn delay_puts(&self, delay_ms: i64) {
+        self.state.lock().put_delay_ms = delay_ms;
+    }
+
     pub(crate) fn heal(&self) {
         let mut state = self.state.lock();
         (state.fault_every, state.down_until, state.latency_ms) = (None, MonoTime(0), 1);
@@ -83,14 +102,16 @@ impl MemoryStore {
     }
 
     pub(crate) fn step(&self, transcript: &mut Transcript, now: Now) {
-        let State { random, fault_every, latency_ms, down_until, requests } = &mut *self.state.lock();
-        for (due, ..) in requests.iter_mut().filter(|(due, ..)| due.is_none()) {
+        let State { random, fault_every, put_delay_ms, latency_ms, down_until, requests } =
+            &mut *self.state.lock();
+        for (due, request, _) in requests.iter_mut().filter(|(due, ..)| due.is_none()) {
             let max_ms = if fault_every.is_some_and(|every| random.chance(1, 4 * every)) {
                 5_000
             } else {
                 *latency_ms
             };
-            *due = Some(now.mono.plus_ms(random.range(0, max_ms)));
+            let delay_ms = if matches!(request, Request::Put(..)) { *put_delay_ms } else { 0 };
+            *due = Some(now.mono.plus_ms(delay_ms + random.range(0, max_ms)));
         }
         let Some(index) = requests.iter().position(|(due, ..)| *due <= Some(now.mono)) else { return };
         let (_, request, responder) = requests.remove(index);

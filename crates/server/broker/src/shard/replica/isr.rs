@@ -33,11 +33,12 @@ impl HostedReplica {
     ) {
         let Role::Leader { replicas, .. } = &self.leader_and_isr.role else { return };
         if leader_epoch == self.leader_and_isr.epoch && replicas.contains(&fetched.node) {
-            let log_end = self.ends().log_end;
-            if fetched.offset < log_end && self.followers.fetch_offset(fetched.node) == Some(fetched.offset) {
+            let released = self.released_end();
+            let is_behind = fetched.offset < released;
+            if is_behind && self.followers.fetch_offset(fetched.node) == Some(fetched.offset) {
                 self.on_repeated_fetch(fetched.node, fetched.offset, now);
             }
-            self.followers.fetched(fetched, log_end, now);
+            self.followers.fetched(fetched, released, now);
             self.maybe_expand_isr();
         }
     }
@@ -106,8 +107,8 @@ impl HostedReplica {
         if self.proposed_isr.is_some() {
             return;
         }
-        let log_end = self.ends().log_end;
-        let lags = |node: &NodeId| self.followers.lags(*node, log_end, self.leader_since, lag_ms, now);
+        let released = self.released_end();
+        let lags = |node: &NodeId| self.followers.lags(*node, released, self.leader_since, lag_ms, now);
         let (out, remaining): (Vec<_>, Vec<_>) = in_sync.iter().copied().partition(lags);
         if !out.is_empty() {
             tracing::info!(partition = %self.log.topic_partition(), ?out, "removing lagging followers from the ISR");

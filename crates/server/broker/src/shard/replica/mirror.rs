@@ -14,6 +14,7 @@ use wire::control::{EndTxnMarker, end_txn_batch};
 
 use super::{Followed, HostedReplica};
 use crate::partition::Role;
+use crate::relay::Content;
 use crate::remote::Cut;
 use crate::shard::Effects;
 
@@ -202,7 +203,7 @@ impl HostedReplica {
         batches: Bytes,
         now: Now,
     ) -> Result<(), MirrorError> {
-        self.staged = true;
+        self.staged = Some(Content::Records);
         self.log
             .stage_replicated(now, epoch_max, batches)
             .map(drop)

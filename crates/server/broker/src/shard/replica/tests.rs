@@ -31,6 +31,7 @@ fn leader_and_isr(epoch: i32, role: Role) -> LeaderAndIsr {
         partition_epoch: epoch,
         writer: crate::partition::Writer::Clients,
         min_in_sync: 1,
+        is_relayed: false,
         role,
     }
 }

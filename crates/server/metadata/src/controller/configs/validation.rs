@@ -1,7 +1,7 @@
 //! Validates the configs of a resource, and that the resource exists.
 
 use base::config::client_metrics::{self, ClientMetricsError};
-use base::config::{ConfigError, Layers, Properties, group, schema_validation, topic};
+use base::config::{ConfigError, Layers, Properties, group, replication_mode, schema_validation, topic};
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
 use base::refusal::Refusal;
@@ -46,6 +46,7 @@ pub(super) fn resource(
                 .collect();
             topic::check(all, layers)
                 .and_then(|()| schema_validation::check_topic(name, all))
+                .and_then(|()| replication_mode::check_topic(name, all))
                 .and_then(|()| topic::check_change(&before, all, layers))
                 .map_err(invalid_config)?;
             if image.topic_by_name(name).is_none() {

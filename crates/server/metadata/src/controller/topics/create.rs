@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::config::remote::{RESTORE, Restore};
-use base::config::{Layers, Properties, schema_validation, topic as topic_config};
+use base::config::{Layers, Properties, replication_mode, schema_validation, topic as topic_config};
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, TopicId};
 use base::refusal::Refusal;
@@ -248,6 +248,7 @@ impl CreateTopics<'_> {
         overrides.values().try_for_each(|value| configs::validation::length(value))?;
         topic_config::check(&overrides, &self.layers())
             .and_then(|()| schema_validation::check_topic(&topic.name, &overrides))
+            .and_then(|()| replication_mode::check_topic(&topic.name, &overrides))
             .map_err(|error| invalid(error.to_string()))?;
         Ok(overrides)
     }

@@ -1,0 +1,83 @@
+//! The threads of replication through the store. Producers wait for them, so they share neither the connections nor
+//! the low priority of tiered storage.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+
+use base::config::remote::RemoteSettings;
+use broker::broker::Broker;
+use broker::relay::{BYPASS_MS, Relay, RelaySettings, RelayWorker};
+use net::clock::SystemClock;
+use recovery::ObjectStorage;
+use tokio::runtime::Runtime;
+
+use super::thread_wakers::Parking;
+use crate::error::StartError;
+
+/// A request that the relay has abandoned frees its memory before the store is used again.
+const CALL_TIMEOUT_MS: u64 = BYPASS_MS.unsigned_abs();
+
+/// The relay on this machine.
+pub struct RelayThreads {
+    runtime: Runtime,
+    parking: Parking,
+    is_stopped: Arc<AtomicBool>,
+    worker: Option<JoinHandle<()>>,
+}
+
+impl RelayThreads {
+    /// Opens the store. Nothing uses it before [`RelayThreads::start`].
+    ///
+    /// # Errors
+    /// The store or its runtime cannot be set up.
+    pub fn open(
+        mut store: RemoteSettings,
+        settings: RelaySettings,
+    ) -> Result<(Self, Arc<Relay>), StartError> {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads((cores / 2).clamp(1, 4))
+            .thread_name("relay-io")
+            .on_thread_start(service::panics::unwind_on_this_thread)
+            .enable_all()
+            .build()
+            .map_err(StartError::spawning("the relay threads"))?;
+        store.call_timeout_ms = store.call_timeout_ms.min(CALL_TIMEOUT_MS);
+        let store = ObjectStorage::open_for_transit(&store, runtime.handle().clone())
+            .map_err(|error| StartError::ObjectStore(error.into()))?;
+        let parking = Parking::default();
+        let relay = Relay::new(Arc::new(store), settings, parking.waker());
+        Ok((Self { runtime, parking, is_stopped: Arc::default(), worker: None }, relay))
+    }
+
+    /// Starts the worker.
+    ///
+    /// # Errors
+    /// The thread cannot be created.
+    pub fn start(&mut self, broker: &Arc<Broker>, clock: SystemClock) -> io::Result<()> {
+        let mut worker =
+            RelayWorker::new(broker.clone(), self.parking.waker()).expect("the broker has this relay");
+        let parking = self.parking.clone();
+        let is_stopped = self.is_stopped.clone();
+        let run = move || {
+            parking.take_place();
+            while !is_stopped.load(Ordering::Acquire) {
+                worker.run(clock.now());
+                parking.park(worker.next_timeout().map(|at| at.since(clock.now().mono)));
+            }
+        };
+        self.worker = Some(std::thread::Builder::new().name("relay".to_owned()).spawn(run)?);
+        Ok(())
+    }
+
+    /// Abandons the requests in flight. A later sweep deletes this broker's objects.
+    pub fn stop(self) {
+        self.is_stopped.store(true, Ordering::Release);
+        self.parking.wake();
+        // A thread that panicked has aborted the process already.
+        let _ = self.worker.map(JoinHandle::join);
+        self.runtime.shutdown_background();
+    }
+}

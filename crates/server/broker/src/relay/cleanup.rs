@@ -1,0 +1,64 @@
+//! Deletes the relay's objects. A deletion that comes too early costs a direct fetch, and no record. So unlike tiered
+//! storage, it needs no proof that this cluster owns the store.
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, stream};
+use storage::remote::StoreError;
+
+use super::Relay;
+use super::worker::Context;
+
+const PARALLEL_DELETES: usize = 8;
+
+pub(super) async fn delete_when_expired(context: Context, key: String) {
+    context.clock.sleep_ms(context.relay.settings.object_lifetime_ms).await;
+    delete(&context.relay, key).await;
+}
+
+/// On the unfenced broker with the lowest id, deletes the objects that a stop or a failed deletion has left.
+pub(super) async fn run_sweeps(context: Context) {
+    let settings = &context.relay.settings;
+    context.clock.sleep_ms(settings.object_lifetime_ms).await;
+    loop {
+        let first = context.broker.image().brokers().find(|broker| !broker.fenced).map(|broker| broker.id);
+        if first == Some(context.broker.node())
+            && let Err(error) = sweep(&context).await
+        {
+            tracing::warn!("cannot look for objects that replication has left in the store: {error}");
+        }
+        context.clock.sleep_ms(settings.sweep_interval_ms).await;
+    }
+}
+
+/// Two listings tell an object's age without the store's clock.
+async fn sweep(context: &Context) -> Result<(), StoreError> {
+    let relay = &context.relay;
+    let earlier = list(relay).await?;
+    if earlier.is_empty() {
+        return Ok(());
+    }
+    context.clock.sleep_ms(2 * relay.settings.object_lifetime_ms).await;
+    let expired = &list(relay).await? & &earlier;
+    stream::iter(expired).for_each_concurrent(PARALLEL_DELETES, |key| delete(relay, key)).await;
+    Ok(())
+}
+
+/// Lists only keys of the relay's own form: another cluster's key prefix may begin like the folder.
+async fn list(relay: &Relay) -> Result<BTreeSet<String>, StoreError> {
+    let folder = &relay.settings.folder;
+    let objects = relay.counters.lists.count(0, relay.store.list(folder)).await?;
+    let keys = objects.into_iter().map(|object| object.key);
+    Ok(keys.filter(|key| key.strip_prefix(folder).is_some_and(is_object_name)).collect())
+}
+
+fn is_object_name(name: &str) -> bool {
+    let [broker, run, number] = name.split('/').collect::<Vec<_>>()[..] else { return false };
+    let is_run = run.len() == 32 && u128::from_str_radix(run, 16).is_ok();
+    broker.parse::<i32>().is_ok() && is_run && number.parse::<u64>().is_ok()
+}
+
+async fn delete(relay: &Relay, key: String) {
+    let result = relay.counters.deletes.count(0, relay.store.delete(&key)).await;
+    *relay.delete_failure.lock() = result.err();
+}
