@@ -312,6 +312,10 @@ impl World {
         let mut machines: Vec<_> = (0..count).map(|place| Machine::new(place, &plan, &mut random)).collect();
         let relaying =
             is_relayed.then(|| Relaying::new(MemoryStore::new(random.fork()), &mut machines, random.fork()));
+        if let Some(relaying) = relaying.as_ref().filter(|_| options.seed.is_multiple_of(2)) {
+            // A store that fails often is bypassed for most of a run.
+            relaying.heal();
+        }
         let writers =
             (0..plan.writers).map(|number| Writer::new(number, plan.weak.is_some(), random.fork())).collect();
         let transactors: Vec<_> =

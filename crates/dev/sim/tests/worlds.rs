@@ -93,6 +93,12 @@ fn clusters_keep_their_promises_when_they_replicate_through_the_store() {
 }
 
 #[test]
+fn a_late_fetch_of_another_fetcher_keeps_no_follower_out_of_the_isr() {
+    let options = Options { seed: 15, mode: Some(Mode::Relay), steps: cluster::World::STEPS, trace: false };
+    check(15, run_in::<cluster::queues::World>(&options));
+}
+
+#[test]
 fn a_slow_or_broken_store_only_delays_writes_and_repeats_by_seed() {
     let mut hashes = Vec::new();
     for seed in (0..CLUSTERS).chain([0]) {

@@ -541,7 +541,8 @@ impl PartitionShared {
         });
     }
 
-    fn notify_sessions(&self, is_urgent: bool) {
+    /// Makes the followers' sessions read the partition again, and report their fetch offsets.
+    pub(crate) fn notify_sessions(&self, is_urgent: bool) {
         let mut sessions = self.sessions.lock();
         sessions.retain(|session| {
             session.upgrade().map(|changes| changes.add(self.topic_id, self.index, is_urgent)).is_some()

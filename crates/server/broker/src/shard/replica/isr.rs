@@ -35,8 +35,14 @@ impl HostedReplica {
         if leader_epoch == self.leader_and_isr.epoch && replicas.contains(&fetched.node) {
             let released = self.released_end();
             let is_behind = fetched.offset < released;
-            if is_behind && self.followers.fetch_offset(fetched.node) == Some(fetched.offset) {
+            let previous = self.followers.fetch_offset(fetched.node);
+            if is_behind && previous == Some(fetched.offset) {
                 self.on_repeated_fetch(fetched.node, fetched.offset, now);
+            }
+            if previous.is_some_and(|previous| fetched.offset < previous) {
+                // It may be a late request of another connection. The follower's current session would not report
+                // an idle partition again.
+                self.shared.notify_sessions(false);
             }
             self.followers.fetched(fetched, released, now);
             self.maybe_expand_isr();
