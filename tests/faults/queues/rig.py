@@ -50,12 +50,12 @@ def until(what: str, is_true: Callable[[], bool], seconds: float = 180) -> None:
 
 
 @contextmanager
-def three_nodes(home: Path, settings: Sequence[str] = SETTINGS) -> Iterator[Nodes]:
+def three_nodes(home: Path, settings: Sequence[str] = SETTINGS, own_settings: Callable[[int], list[str]] = lambda _: []) -> Iterator[Nodes]:
     nodes = Nodes(home, program(), "")
     try:
         for node in BROKERS:
             with open(home / f"{node}.properties", "a") as properties:
-                properties.write("\n" + "\n".join(settings))
+                properties.write("\n" + "\n".join([*settings, *own_settings(node)]))
             nodes.start(node)
         yield nodes
     finally:

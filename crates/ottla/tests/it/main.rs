@@ -37,6 +37,7 @@ mod service_tenants;
 mod services;
 mod shared;
 mod signals;
+mod store_replication;
 mod tiering;
 mod tools;
 mod wire;

@@ -1,0 +1,112 @@
+"""Replication through the store while the store is paused and a leader is killed.
+
+With OTHER=apache or OTHER=OLD_BINARY, a fourth broker of that kind has replicas of all partitions, and leads some.
+"""
+import os
+import re
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+
+from cluster import BROKERS, Wrong, run
+from operations import Load, Nodes
+from rig import main, three_nodes, until
+from store import SETTINGS, running_store
+
+PARTITIONS, OTHER_ID, OTHER_PORT, HTTP_PORT = 8, 4, 19094, 9400
+OTHER = os.environ.get("OTHER")
+
+
+def own_settings(node: int) -> list[str]:
+    return [f"broker.rack=zone-{node}", f"ottla.http.address=127.0.0.1:{HTTP_PORT + node}"]
+
+
+def metric(series: str) -> float:
+    """The sum over the three nodes."""
+    total = 0.0
+    for node in BROKERS:
+        connection = HTTPConnection("127.0.0.1", HTTP_PORT + node)
+        connection.request("GET", "/metrics")
+        lines = connection.getresponse().read().decode().splitlines()
+        total += next(float(line.split()[-1]) for line in lines if line.startswith(f"ottla_relay_{series} "))
+    return total
+
+
+def await_store_traffic() -> None:
+    series = 'replicated_bytes_total{path="store"}'
+    before = metric(series)
+    until("records go through the store", lambda: metric(series) > before + 400_000 and not metric("bypassed"))
+
+
+@contextmanager
+def other_broker(home: Path) -> Iterator[None]:
+    folder = home / str(OTHER_ID)
+    voters = re.findall(r"controller.quorum.voters=(.*)", (home / "1.properties").read_text())[0]
+    if not OTHER:
+        yield
+    elif OTHER == "apache":
+        oracle = os.environ["OTTLA_ORACLE"]
+        run(oracle, "node", str(folder), str(OTHER_ID), str(OTHER_PORT), "broker", f"voters:{voters}", "authorizer.class.name=",
+            more={"KAFKA_HEAP": "-Xmx400m -XX:TieredStopAtLevel=1"}, seconds=180)
+        try:
+            yield
+        finally:
+            run(oracle, "kill", str(folder))
+    else:
+        file = folder.with_suffix(".properties")
+        file.write_text("\n".join([
+            "process.roles=broker", f"node.id={OTHER_ID}", f"controller.quorum.voters={voters}", f"log.dirs={folder}/data",
+            f"listeners=PLAINTEXT://127.0.0.1:{OTHER_PORT}", "controller.listener.names=CONTROLLER", *own_settings(OTHER_ID)]))
+        run(OTHER, "storage", "format", "-t", "b3R0bGEtb3JhY2xlLTAwMQ", "-c", str(file))
+        with open(folder.with_suffix(".log"), "ab") as log:
+            process = subprocess.Popen([OTHER, "server", file], stdout=log, stderr=log)
+        try:
+            yield
+        finally:
+            process.kill()
+
+
+def check_identical(nodes: Nodes, replicas: int) -> None:
+    for partition in range(PARTITIONS):
+        folders = list(nodes.home.glob(f"[0-9]/*/t-{partition}"))
+        logs = {b"".join(segment.read_bytes() for segment in sorted(folder.glob("*.log"))) for folder in folders}
+        if len(folders) != replicas or len(logs) != 1:
+            raise Wrong(f"the {len(folders)} replicas of t-{partition} have {len(logs)} contents")
+
+
+def test(home: Path, pause_seconds: int = 60) -> str:
+    replicas = len(BROKERS) + bool(OTHER)
+    # The load is small, and must use the store all the same.
+    settings = [*SETTINGS, "ottla.relay.min.bytes=0"]
+    with running_store(home) as store, three_nodes(home, settings, own_settings) as nodes, other_broker(home):
+        create = f"kafka-topics --create --topic t --partitions {PARTITIONS} --replication-factor {replicas}"
+        nodes.await_tool(f"{create} --config ottla.replication.mode=store", "Created")
+        load = Load(nodes.servers, PARTITIONS)
+        await_store_traffic()
+        store.process.send_signal(signal.SIGSTOP)
+        paused_at = time.time()
+        nodes.await_tool("status", "replicates directly instead of through the store")
+        time.sleep(pause_seconds / 3)
+        nodes.end(1)
+        time.sleep(pause_seconds / 3)
+        nodes.start(1)
+        time.sleep(pause_seconds / 3)
+        store.process.send_signal(signal.SIGCONT)
+        during = [at for at in list(load.acked.values()) if at > paused_at]
+        if not during or max(during) < time.time() - 5:
+            raise Wrong("writes stopped while the store was paused")
+        nodes.await_healthy()
+        await_store_traffic()
+        load.verify()
+        if len(load.acked) != max(map(int, load.acked)) + 1:
+            raise Wrong("a send has failed")
+        check_identical(nodes, replicas)
+    return f"{replicas} identical replicas; {len(during)} records were acknowledged while the store was paused"
+
+
+if __name__ == "__main__":
+    main(test)
