@@ -30,7 +30,7 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: {severity: critical, job: ottla}
-            exp_annotations: {summary: "Tiered storage cannot use its store; ottla status says why."}
+            exp_annotations: {summary: "Brokers cannot use the object store; ottla status says why."}
   - interval: 1m
     input_series:
       - {series: 'ottla_health_problems{job="ottla",instance="a",check="backup"}', values: 0+0x19 1+0x20}

@@ -36,7 +36,7 @@ groups:
         expr: max by (job) (ottla_health_problems{check="store"}) > 0
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "Tiered storage cannot use its store; ottla status says why."}
+        annotations: {summary: "Brokers cannot use the object store; ottla status says why."}
       - alert: OttlaBackupStale
         expr: max by (job) (ottla_health_problems{check="backup"}) > 0
         for: 5m
