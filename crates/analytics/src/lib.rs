@@ -34,6 +34,7 @@ mod stream_operator;
 mod subqueries;
 mod syntax;
 mod text_forms;
+mod time_texts;
 mod times;
 mod types;
 mod values;

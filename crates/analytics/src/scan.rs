@@ -10,7 +10,7 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, Statistics};
 use datafusion::datasource::source::{DataSource, DataSourceExec};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableType};
 use datafusion::physical_expr::projection::ProjectionExprs;
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_plan::stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter};
@@ -42,6 +42,9 @@ pub trait Table: Send + Sync {
     /// Its columns, with those of [`Statement::system_columns`](crate::Statement::system_columns).
     fn columns(&self) -> &[Field];
 
+    /// Whether the text at this path, of a column and then its fields, was inferred to hold ISO 8601 times.
+    fn has_time_texts(&self, path: &[&str]) -> bool;
+
     /// Plans a scan of these columns with at most so many readers. It must not block.
     ///
     /// # Errors
@@ -50,6 +53,12 @@ pub trait Table: Send + Sync {
 }
 
 pub(crate) struct Provider(pub(crate) Arc<dyn Table>);
+
+/// Returns `None` for the catalog and for functions in FROM.
+pub(crate) fn table_of(scan: &TableScan) -> Option<Arc<dyn Table>> {
+    let provider = datafusion::datasource::source_as_provider(&scan.source).ok()?;
+    Some(provider.downcast_ref::<Provider>()?.0.clone())
+}
 
 impl fmt::Debug for Provider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -139,7 +139,8 @@ pub(crate) fn state(
         .build_arc()?;
     runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;
     let mut analyzer = Analyzer::new().rules;
-    analyzer.insert(0, Arc::new(CommonTypes));
+    analyzer.insert(0, Arc::new(crate::time_texts::TimeTexts));
+    analyzer.insert(1, Arc::new(CommonTypes));
     analyzer.extend([
         Arc::new(Subqueries) as _,
         Arc::new(TypeCoercion::new()) as _,

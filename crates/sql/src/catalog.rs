@@ -74,6 +74,8 @@ pub(crate) struct Source {
     pub(crate) is_filled_by_query: bool,
     /// Whether it is a topic that a query names without CREATE STREAM. No user has chosen its columns.
     pub(crate) is_undeclared: bool,
+    /// The inferred text that holds ISO 8601 times, each as the names of a column and its fields.
+    pub(crate) time_texts: Vec<Vec<String>>,
     /// For how many milliseconds of event time a table shows a window.
     pub(crate) retention: Option<i64>,
     /// The partitions that its query writes to. A key that moved to a new one could lose against its old row.
@@ -138,6 +140,7 @@ impl Catalog {
             Some(6) => PlanVersion(2),
             Some(7) => PlanVersion(3),
             Some(8) => PlanVersion(4),
+            Some(9 | 10) => PlanVersion(5),
             _ => PlanVersion::LATEST,
         })
     }
@@ -301,6 +304,7 @@ impl Catalog {
             topic_configs: with.topic_configs(),
             is_filled_by_query: false,
             is_undeclared: false,
+            time_texts: Vec::new(),
             retention: None,
             pinned_partitions: None,
             initial_row: None,

@@ -31,6 +31,10 @@ enum Guess {
     /// An integer beyond BIGINT, which would lose digits in a DOUBLE.
     Huge,
     Number,
+    /// Text with a date and a time of day, as in ISO 8601.
+    Time,
+    /// Empty text, which many producers write for a missing time.
+    Blank,
     /// Also anything that fits no other type.
     Text,
     Array(Box<Guess>),
@@ -39,6 +43,24 @@ enum Guess {
 
 fn is_integer(raw: &str) -> bool {
     raw.parse::<i64>().is_ok()
+}
+
+/// Whether a JSON value is text such as `2025-03-02T05:00:00.5+02:00`. The seconds and the offset are optional.
+fn is_time(raw: &str) -> bool {
+    let shape: String =
+        raw.chars().take(50).map(|letter| if letter.is_ascii_digit() { '9' } else { letter }).collect();
+    let Some(rest) =
+        ["\"9999-99-99T99:99", "\"9999-99-99 99:99"].iter().find_map(|start| shape.strip_prefix(start))
+    else {
+        return false;
+    };
+    let offset = match rest.strip_prefix(":99.9") {
+        Some(fraction) => fraction.trim_start_matches('9'),
+        None => rest.strip_prefix(":99").unwrap_or(rest),
+    };
+    // MySQL's zero date is no time.
+    !raw.starts_with("\"0000")
+        && ["\"", "Z\"", "+99\"", "+9999\"", "+99:99\""].contains(&&*offset.replace('-', "+"))
 }
 
 /// Names in upper case that an object has in several spellings.
@@ -62,9 +84,13 @@ impl Guess {
             Some(b'-' | b'0'..=b'9') if is_integer(raw) => Self::Integer,
             Some(b'-' | b'0'..=b'9') if raw.contains(['.', 'e', 'E']) => Self::Number,
             Some(b'-' | b'0'..=b'9') if raw.len() <= DIGITS_MAX => Self::Huge,
+            _ if is_time(raw) => Self::Time,
+            _ if raw == "\"\"" => Self::Blank,
             _ => Self::Text,
         };
         match (&*self, &own) {
+            (Self::Blank, Self::Time) => *self = own,
+            (Self::Time, Self::Blank) => {}
             (Self::Unknown, _) | (Self::Integer, Self::Huge) | (Self::Integer | Self::Huge, Self::Number) => {
                 *self = own
             }
@@ -98,9 +124,27 @@ impl Guess {
         }
     }
 
+    /// Returns the names of the fields that lead to each time.
+    fn time_paths(&self) -> Vec<Vec<String>> {
+        match self {
+            Self::Time => vec![Vec::new()],
+            Self::Array(item) => item.time_paths(),
+            Self::Object(fields) => {
+                let mut paths = Vec::new();
+                for (name, field) in fields {
+                    paths.extend(
+                        field.time_paths().into_iter().map(|rest| [vec![name.clone()], rest].concat()),
+                    );
+                }
+                paths
+            }
+            _ => Vec::new(),
+        }
+    }
+
     fn kind(self) -> SqlType {
         match self {
-            Self::Unknown | Self::Text => SqlType::String,
+            Self::Unknown | Self::Text | Self::Time | Self::Blank => SqlType::String,
             Self::Boolean => SqlType::Boolean,
             Self::Integer => SqlType::Bigint,
             Self::Huge => SqlType::Decimal { precision: DIGITS_MAX as u32, scale: 0 },
@@ -125,8 +169,15 @@ fn object_text(value: &[u8]) -> Option<&str> {
     members(text).is_ok().then_some(text)
 }
 
+#[derive(Default)]
+pub(crate) struct Inferred {
+    pub(crate) columns: Vec<Field>,
+    /// See [`Source::time_texts`].
+    pub(crate) time_texts: Vec<Vec<String>>,
+}
+
 /// Returns no columns unless at least half of the values are JSON objects.
-pub(crate) fn columns(values: &[&Bytes]) -> Vec<Field> {
+pub(crate) fn infer(values: &[&Bytes]) -> Inferred {
     let objects: Vec<&str> = values.iter().filter_map(|value| object_text(value)).collect();
     let (mut guess, mut twins) = (Guess::Unknown, Twins::new());
     objects.iter().for_each(|text| guess.add(text, 0, &mut twins));
@@ -134,13 +185,14 @@ pub(crate) fn columns(values: &[&Bytes]) -> Vec<Field> {
         guess = Guess::Unknown;
         objects.iter().for_each(|text| guess.add(text, 0, &mut twins));
     }
+    let time_texts = guess.time_paths();
     match guess {
-        Guess::Object(fields) if objects.len() * 2 >= values.len() => fields
-            .into_iter()
-            .take(FIELDS_MAX)
-            .map(|(name, field)| Field { name, kind: field.kind() })
-            .collect(),
-        _ => Vec::new(),
+        Guess::Object(fields) if objects.len() * 2 >= values.len() => {
+            let columns =
+                fields.into_iter().take(FIELDS_MAX).map(|(name, field)| Field { name, kind: field.kind() });
+            Inferred { columns: columns.collect(), time_texts }
+        }
+        _ => Inferred::default(),
     }
 }
 
@@ -208,7 +260,7 @@ mod tests {
 
     fn guessed(values: &[&'static str]) -> String {
         let values: Vec<Bytes> = values.iter().map(|text| Bytes::from_static(text.as_bytes())).collect();
-        let columns = columns(&values.iter().collect::<Vec<_>>());
+        let columns = infer(&values.iter().collect::<Vec<_>>()).columns;
         columns.iter().map(|field| format!("{} {}", field.name, field.kind)).collect::<Vec<_>>().join(", ")
     }
 

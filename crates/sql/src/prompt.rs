@@ -283,6 +283,7 @@ impl Prompt {
 
     /// Prints a message where it cannot end up in an exported file.
     fn say(&self, message: &str) {
+        let message = table::escaped(message);
         if self.output.is_file() { eprintln!("{message}") } else { outln!("{message}") }
     }
 
@@ -407,7 +408,7 @@ impl Prompt {
                 return Err(refused(&json));
             }
             if let Some(warning) = json["warning"].as_str() {
-                eprintln!("{warning}");
+                eprintln!("{}", table::escaped(warning));
                 continue;
             }
             match self.output {
@@ -434,7 +435,7 @@ impl Prompt {
                 _ = &mut interrupted => None,
             };
             let Some(line) = line else { return Ok(()) };
-            outln!("{line}");
+            outln!("{}", table::escaped(&line));
             let _ = std::io::stdout().flush();
         }
     }

@@ -9,6 +9,7 @@
 
 pub(crate) mod aggregate;
 pub(crate) mod aggregate_calls;
+mod distinct_values;
 pub(crate) mod explode;
 mod join;
 mod join_condition;

@@ -9,7 +9,7 @@ pub struct PlanVersion(pub u32);
 
 impl PlanVersion {
     /// The version of new queries.
-    pub const LATEST: Self = Self(5);
+    pub const LATEST: Self = Self(6);
 }
 
 macro_rules! rules {
@@ -73,4 +73,10 @@ rules! {
 
     /// The rows of sessions are numbered from a store, not from the clock.
     stores_sequence_numbers since 5;
+    /// COUNT_DISTINCT has a store with an entry for each value, except in sessions.
+    stores_distinct_values since 6;
+    /// The sides of a join may differ in their partition counts.
+    joins_any_partition_counts since 6;
+    /// A key that the inherited KAFKA format cannot hold is written as JSON.
+    falls_back_to_json_keys since 6;
 }

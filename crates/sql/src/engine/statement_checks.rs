@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::catalog::{Source, Windowing};
 use crate::error::{Error, Result};
-use crate::formats::Format;
+use crate::formats::{Encoding, Format};
 use crate::settings::With;
 use crate::syntax::statement::{Create, Kind, Statement};
 
@@ -31,6 +31,26 @@ _ => None,
             .collect()
     }
 
+    /// Records are written with the schema of the id, whatever the format says.
+    fn check_schema_type(&self, encoding: &Encoding, part: &str) -> Result<()> {
+        let Some(id) = encoding.schema_id.filter(|_| encoding.format.registers().is_some()) else {
+            return Ok(());
+        };
+        let format = match *self.catalog.schemas.0.schema(id)? {
+            registry::Schema::Avro(..) => Format::Avro,
+            registry::Schema::Protobuf(_) => Format::Protobuf,
+            registry::Schema::Json(..) => Format::JsonSr,
+        };
+        if format != encoding.format {
+            return Err(Error::statement(format!(
+                "{part}_SCHEMA_ID {id} is a schema for {}, but {part}_FORMAT is {}.",
+                format.name(),
+                encoding.format.name()
+            )));
+        }
+        Ok(())
+    }
+
     pub(super) fn check_settings(&self, create: &Create, source: &Source) -> Result<()> {
         if self.catalog.is_legacy() {
             return Ok(());
@@ -52,6 +72,10 @@ _ => None,
             && let Some(Windowing::Time { size: ..=0, .. }) = source.windowing
         {
             return Err(Error::statement("Configuration WINDOW_SIZE is invalid: it must be positive"));
+        }
+        if !self.catalog.replays_format_before(11) {
+            self.check_schema_type(&source.key, "KEY")?;
+            self.check_schema_type(&source.value, "VALUE")?;
         }
         let has = |name| with.text(name).is_some();
         let conditions = [

@@ -62,7 +62,7 @@ const LISTS: &[(&str, &str, Columns)] = &[
 
 fn text(value: &Json) -> String {
     match value {
-        Json::String(text) => text.split_whitespace().collect::<Vec<_>>().join(" "),
+        Json::String(text) => table::escaped(&text.split_whitespace().collect::<Vec<_>>().join(" ")),
         Json::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(", "),
         Json::Null => String::new(),
         other => other.to_string(),
@@ -115,9 +115,12 @@ fn query(description: &Json) {
     for error in description["queryErrors"].as_array().into_iter().flatten() {
         outln!("problem: {}", text(&error["errorMessage"]));
     }
+    if let Some(count @ 1..) = description["recordsUnmatched"].as_u64() {
+        outln!("records without a row in the joined table: {count}");
+    }
     let parts =
         ["executionPlan", "topology"].map(|field| description[field].as_str().unwrap_or_default().trim_end());
-    parts.iter().filter(|part| !part.is_empty()).for_each(|part| outln!("\n{part}"));
+    parts.iter().filter(|part| !part.is_empty()).for_each(|part| outln!("\n{}", table::escaped(part)));
 }
 
 fn function(description: &Json) {

@@ -20,10 +20,24 @@ pub(super) fn cells(row: &str) -> serde_json::Result<Vec<String>> {
 
 fn line(cells: &[String], widths: &[usize]) -> String {
     let padded = cells.iter().zip(widths).map(|(cell, width)| {
+        let cell = escaped(cell);
         let missing = width.saturating_sub(cell.chars().count());
         format!("{cell}{}", " ".repeat(missing))
     });
     padded.collect::<Vec<_>>().join(" | ").trim_end().to_owned()
+}
+
+/// Makes the control characters in another user's text visible. A terminal would execute them.
+pub(super) fn escaped(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for letter in text.replace("\r\n", "\n").chars() {
+        if letter.is_control() && !matches!(letter, '\n' | '\t') {
+            shown.extend(letter.escape_default());
+        } else {
+            shown.push(letter);
+        }
+    }
+    shown
 }
 
 fn rule(widths: &[usize]) -> String {
@@ -32,7 +46,7 @@ fn rule(widths: &[usize]) -> String {
 
 fn widths(columns: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
     let width = |place: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(place)).map(|cell| cell.chars().count());
+        let cells = rows.iter().filter_map(|row| row.get(place)).map(|cell| escaped(cell).chars().count());
         cells.max().unwrap_or(0).max(columns[place].chars().count())
     };
     (0..columns.len()).map(width).collect()

@@ -22,8 +22,8 @@ use crate::stored_plan::StoredPlan;
 /// without its length. Format 5 adds the owner, which servers of earlier formats ignore. Format 6 has plans of version 2,
 /// and format 7 those of version 3, with the ids of their input topics. Format 8 has plans of version 4, and entries that add
 /// those ids to older queries. Format 9 has plans of version 5. Format 10 tells whose records a table's topic has, and
-/// generates no query id that is in use.
-pub(super) const FORMAT: u32 = 10;
+/// generates no query id that is in use. Format 11 has plans of version 6.
+pub(super) const FORMAT: u32 = 11;
 
 /// A statement in the command topic, with all inputs needed to replay it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -355,6 +355,53 @@ mod tests {
             }
             let last = driver.read_records("A").pop().unwrap();
             assert_eq!(last.value.unwrap(), r#"{"Z":[2,3,4]}"#);
+        }
+    }
+
+    /// Returns the results of counting these values and timestamps, and the bytes of its changelogs.
+    fn count_distinct(format: u32, window: &str, input: &[(usize, usize)]) -> (Vec<String>, usize) {
+        let query = format!(
+            "CREATE TABLE a AS SELECT k, SUM(x), COUNT_DISTINCT(x), COUNT_DISTINCT(NULLIF(x % 3, 0)) FROM s {window} GROUP BY k;"
+        );
+        let mut state = State::new(SchemasRef::default(), Properties::default());
+        written(format, &[STREAM, &query]).into_iter().for_each(|entry| state.apply(0, "", entry));
+        let topology = &state.engine.queries["CTAS_A_1"].planned.topology;
+        let mut driver = streams::TestDriver::new(topology).unwrap();
+        for (index, (x, time)) in input.iter().enumerate() {
+            let record =
+                client::Record::new("t").key(vec![index as u8 % 2; 4]).value(format!(r#"{{"x":{x}}}"#));
+            driver.pipe_record(record.timestamp(*time as i64)).unwrap();
+        }
+        let results = driver.read_records("A").iter().map(|record| format!("{record:?}")).collect();
+        let changelogs =
+            topology.internal_topics("test").into_iter().filter(|topic| topic.ends_with("changelog"));
+        let logged = changelogs.flat_map(|topic| driver.read_records(&topic));
+        (
+            results,
+            logged
+                .map(|record| crate::throttle::record_size(record.key.as_ref(), record.value.as_ref()))
+                .sum(),
+        )
+    }
+
+    #[test]
+    fn count_distinct_gives_the_results_of_plan_5_with_a_linear_changelog() {
+        let mut random = testkit::Random::seeded();
+        for window in [
+            "",
+            "WINDOW TUMBLING (SIZE 5 SECONDS, GRACE PERIOD 2 SECONDS)",
+            "WINDOW HOPPING (SIZE 6 SECONDS, ADVANCE BY 4 SECONDS, GRACE PERIOD 3 SECONDS)",
+        ] {
+            let disordered =
+                Vec::from_iter((0..600).map(|index| (random.below(12), index * 200 + random.below(12_000))));
+            assert_eq!(
+                count_distinct(FORMAT, window, &disordered).0,
+                count_distinct(10, window, &disordered).0
+            );
+            let bytes =
+                |format, count| count_distinct(format, window, &Vec::from_iter((0..count).map(|x| (x, 0)))).1;
+            assert!(bytes(FORMAT, 1000) <= 10 * bytes(FORMAT, 100), "{window}");
+            assert!(bytes(10, 1000) > 50 * bytes(10, 100), "{window}");
         }
     }
 

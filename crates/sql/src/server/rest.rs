@@ -62,6 +62,12 @@ async fn metrics(
             &[("query", &id)],
             query.planned.problems.count(),
         );
+        page.counter(
+            "ksql_query_unmatched_records",
+            "Records for which an inner join found no row in its table",
+            &[("query", &id)],
+            query.planned.problems.unmatched(),
+        );
         page.gauge(
             "ksql_query_status",
             "The state of a persistent query",

@@ -241,7 +241,8 @@ pub(super) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
             data.iter().all(|bytes| std::str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0')));
         Field { name: name.to_owned(), kind: if is_text { SqlType::String } else { SqlType::Bytes } }
     };
-    let mut inferred = json_column_inference::columns(&values);
+    let json_column_inference::Inferred { columns: mut inferred, time_texts } =
+        json_column_inference::infer(&values);
     inferred.retain(|field| !is_pseudo(&field.name));
     let (value_format, columns) = match registered(false, &values) {
         Some(format) => (format, Vec::new()),
@@ -290,6 +291,7 @@ pub(super) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
         pinned_partitions: None,
         initial_row: None,
         is_undeclared: true,
+        time_texts,
         retention: None,
         ..engine.catalog.declared(&create, &Default::default(), "")?
     })

@@ -12,6 +12,7 @@ use std::time::Duration;
 use streams::{BoxError, EmitStrategy, KGroupedStream, Materialized, SessionWindows, TimeWindows, Windowed};
 
 use super::aggregate_calls::{Input, Totals, Used};
+use super::distinct_values::DistinctValues;
 use super::partitioning::Partitioning;
 use super::plan::{Changes, Route, Time};
 use super::projection::{Item, Projection, assemble, check_not_reserved, items};
@@ -227,6 +228,7 @@ pub(super) struct Aggregation {
     window: Option<WindowClause>,
     emit: Option<Emit>,
     store: String,
+    distinct_values: Option<DistinctValues>,
 }
 
 /// The row rule of a query that holds back its results.
@@ -258,7 +260,7 @@ impl Planner<'_> {
         }
         let items = items(&names, input.new_keys(), &query.select, self.catalog, is_client, free_names)?;
         let rows = if input.is_table() { Input::Updates } else { Input::Appends };
-        let Grouping { groups, totals, having, items, scope, keys } =
+        let Grouping { groups, mut totals, having, items, scope, keys } =
             Grouping::of(&names, items, query, self.catalog, self.properties, is_client, rows)?;
         let mut projection = assemble(items, &keys, &scope.kinds(), &scope, is_client)?;
         if let Some(having) = &having {
@@ -289,17 +291,30 @@ impl Planner<'_> {
         let (by, calls) = shown.split_at(groups.len());
         let name = self.next_name("Aggregate");
         let is_first = name == "Aggregate-1" || !self.catalog.plan_version().numbers_aggregate_stores();
+        let clause = query.window.map(|window| with_delay(window, query.emit, input.delay));
+        let distinct_values = if self.catalog.plan_version().stores_distinct_values() {
+            DistinctValues::plan(&mut totals, clause, format!("{name}-Distinct"))
+        } else {
+            None
+        };
         let operator = Aggregation {
+            distinct_values,
             groups: groups.iter().map(|group| names.compile(group)).collect::<Result<_>>()?,
             totals: Arc::new(totals),
-            window: query.window.map(|window| with_delay(window, query.emit, input.delay)),
+            window: clause,
             emit: query.emit,
             store: format!("{}-Materialize", if is_first { "Aggregate" } else { &name }),
         };
         let keyed = if input.is_table() { relation } else { self.keyed_for_grouping(relation, &groups)? };
         let is_gathered =
             query.emit == Some(Emit::Final) && self.catalog.plan_version().waits_in_one_partition();
-        let keyed = if is_gathered { self.in_partition_of_key(keyed, Route::OnePartition) } else { keyed };
+        let keyed = if is_gathered {
+            self.in_partition_of_key(keyed, Route::OnePartition)
+        } else if operator.distinct_values.is_some() {
+            self.in_partition_of_key(keyed, Route::ByKey)
+        } else {
+            keyed
+        };
         let mut result = keyed.then(|input| Node::Aggregate(input, operator));
         let output = &mut result.output;
         (output.scope, output.keys, output.changes, output.time) =
@@ -394,6 +409,10 @@ impl Aggregation {
         let arguments = match self.totals.needs_sequence_number() {
             true => sequence_numbers::append(builder, stream, &self.store, arguments),
             false => stream.try_map_values(arguments),
+        };
+        let arguments = match self.distinct_values {
+            Some(distinct_values) => distinct_values.build(&arguments, builder),
+            None => arguments,
         };
         let (grouped, store) = (arguments.group_by_key(), Materialized::named(self.store));
         match &self.window {

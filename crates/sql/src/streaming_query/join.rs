@@ -149,7 +149,7 @@ impl Planner<'_> {
             (!is_right_key).then_some(&of_right[..]),
         ];
         if !is_foreign && new_keys == [None; 2] && !is_legacy {
-            placement::check_partition_counts(left, right)?;
+            placement::check_partition_counts(left, right, self.catalog)?;
         }
         if left.windowing.is_some() && new_keys[0].is_some()
             || right.windowing.is_some() && new_keys[1].is_some()
@@ -512,7 +512,14 @@ impl Join {
                 Flow::Stream(streams(&a, &b, within, kind, pair, matches))
             }
             (Flow::Stream(a), Flow::Table(b), _) => Flow::Stream(match kind {
-                JoinKind::Inner => a.join_table(&b, move |l, r| pair.row(Some(l), Some(r))),
+                JoinKind::Inner => {
+                    let problems = builder.guard.problems.clone();
+                    a.join_table_or_else(
+                        &b,
+                        move |l, r| pair.row(Some(l), Some(r)),
+                        move || problems.add_unmatched(),
+                    )
+                }
                 _ => a.left_join_table(&b, keeping_left),
             }),
             (Flow::Table(a), Flow::Table(b), Method::ForeignKey(columns)) => {

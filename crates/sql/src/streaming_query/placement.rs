@@ -153,7 +153,10 @@ impl Processor<Key, Row, Key, Row> for Forward {
 }
 
 /// Rejects a join whose sides have the same key format but different partition counts.
-pub(super) fn check_partition_counts(left: &Output, right: &Output) -> Result<()> {
+pub(super) fn check_partition_counts(left: &Output, right: &Output, catalog: &Catalog) -> Result<()> {
+    if catalog.plan_version().joins_any_partition_counts() {
+        return Ok(());
+    }
     let count =
         |side: &Output| side.placement.as_ref().map_or(side.partitions, |placement| placement.partitions);
     if let (Some(a), Some(b)) = (count(left), count(right))

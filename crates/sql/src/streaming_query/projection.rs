@@ -449,6 +449,7 @@ pub(super) fn as_records(input: Relation, projection: Projection, name: &str) ->
         is_read_only: false,
         is_filled_by_query: false,
         is_undeclared: false,
+        time_texts: Vec::new(),
         retention: None,
         pinned_partitions: None,
         initial_row: None,

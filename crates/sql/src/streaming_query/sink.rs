@@ -159,6 +159,11 @@ impl Planner<'_> {
         })?;
         let named = with.format(true)?;
         let key = if schema.keys().is_empty() && named.is_none() { Encoding::new(Format::None) } else { key };
+        let needs_json = named.is_none()
+            && key.format == Format::Kafka
+            && self.catalog.plan_version().falls_back_to_json_keys()
+            && check(&key, &schema.keys(), true).is_err();
+        let key = if needs_json { Encoding::new(Format::Json) } else { key };
         let value = with.encoding(false, || Ok(relation.value.inherited()))?;
         let value = wrapped_by_default(value, &schema.values(), self.properties);
         let refused = |error: Error| {
@@ -203,6 +208,7 @@ impl Planner<'_> {
             topic_configs: with.topic_configs(),
             is_filled_by_query: true,
             is_undeclared: false,
+            time_texts: Vec::new(),
             retention: create.query.as_ref().and_then(|query| query.window?.retention()),
             pinned_partitions,
             initial_row: projection.initial_row.clone(),

@@ -172,6 +172,9 @@ impl TimeOf {
     }
 }
 
+/// As seconds these are the years 2001 to 2096, and as milliseconds some weeks of 1970.
+const LIKELY_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
+
 /// How a record becomes a row with all columns.
 pub(crate) struct Columns {
     /// The origin of each non-key column: the value or the headers.
@@ -404,8 +407,20 @@ impl Scan {
             .timestamps(TimestampExtractor::LogAndSkip);
         if let Some(column) = &source.timestamp {
             let time = TimeOf::new(column, &source.schema)?;
+            let problems = builder.guard.problems.clone();
+            let warning = format!(
+                "The TIMESTAMP column {} of {} gives times in 1970. It must have milliseconds, not seconds.",
+                column.column, source.name
+            );
+            let warned = std::sync::Once::new();
             consumed = consumed.timestamps_by(move |record: &Untimed<'_, Key, Row>| match record.value {
-                Some(_) => time.find(record.key, record.value),
+                Some(_) => {
+                    let timestamp = time.find(record.key, record.value);
+                    if LIKELY_SECONDS.contains(&timestamp) {
+                        warned.call_once(|| problems.add_many(0, warning.clone()));
+                    }
+                    timestamp
+                }
                 None => record.timestamp,
             });
         }

@@ -19,10 +19,10 @@ const ROWS: &str = "
     INSERT INTO t VALUES (3, NULL, NULL, NULL, NULL, NULL);
     INSERT INTO t VALUES (4, 1, 1, 8, 'B', '2026-06-30T23:59:59');";
 
-struct Connection(Client);
+pub(crate) struct Connection(pub(crate) Client);
 
 impl Connection {
-    async fn open(port: u16, login: &str) -> Result<Self, tokio_postgres::Error> {
+    pub(crate) async fn open(port: u16, login: &str) -> Result<Self, tokio_postgres::Error> {
         let (client, connection) =
             tokio_postgres::connect(&format!("host=127.0.0.1 port={port} {login}"), NoTls).await?;
         tokio::spawn(connection);
@@ -30,7 +30,7 @@ impl Connection {
     }
 
     /// The names and the rows of the last result, or the code and the message of an error.
-    async fn run(&self, sql: &str) -> Result<(String, String), (String, String)> {
+    pub(crate) async fn run(&self, sql: &str) -> Result<(String, String), (String, String)> {
         let messages = tokio::time::timeout(testkit::timeout(), self.0.simple_query(sql))
             .await
             .expect(sql)
@@ -52,20 +52,20 @@ impl Connection {
         Ok((names.join("|"), rows.join("; ")))
     }
 
-    async fn rows(&self, sql: &str) -> String {
+    pub(crate) async fn rows(&self, sql: &str) -> String {
         self.run(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}")).1
     }
 
-    async fn expect(&self, sql: &str, rows: &str) {
+    pub(crate) async fn expect(&self, sql: &str, rows: &str) {
         assert_eq!(self.rows(sql).await, rows, "{sql}");
     }
 
-    async fn expect_plan(&self, sql: &str, part: &str) {
+    pub(crate) async fn expect_plan(&self, sql: &str, part: &str) {
         let plan = self.rows(&format!("EXPLAIN {sql}")).await;
         assert!(plan.contains(part), "{sql}: {plan}");
     }
 
-    async fn expect_error(&self, sql: &str, code: &str, text: &str) {
+    pub(crate) async fn expect_error(&self, sql: &str, code: &str, text: &str) {
         let found = self.run(sql).await;
         assert!(
             found.as_ref().is_err_and(|error| error.0 == code && error.1.contains(text)),
@@ -74,7 +74,7 @@ impl Connection {
     }
 }
 
-async fn start() -> Option<(Node, Server, Connection)> {
+pub(crate) async fn start() -> Option<(Node, Server, Connection)> {
     start_with("").await
 }
 
@@ -544,6 +544,22 @@ async fn logins_acls_and_quotas_apply() {
         "WITH a AS (SELECT * FROM a) SELECT 1 FROM a",
         "COPY a TO STDOUT",
     ];
+    for sql in [
+        "SET ROLE alice",
+        "SET role = 'alice'",
+        "SET SESSION ROLE \"Bob\"",
+        "SET SESSION AUTHORIZATION alice",
+        "SET session_authorization TO alice",
+        "BEGIN; SET LOCAL ROLE alice",
+    ] {
+        bob.expect_error(sql, "42501", "log in as that user").await;
+    }
+    bob.rows("ROLLBACK; SET ROLE Bob; SET ROLE NONE; RESET ROLE; RESET SESSION AUTHORIZATION").await;
+    for option in ["-c role=alice", "--role=alice"] {
+        assert!(
+            Connection::open(port, &format!("user=bob password=secret options='{option}'")).await.is_err()
+        );
+    }
     bob.expect(listing, "b|t|bob").await;
     for sql in readers {
         bob.expect_error(sql, "42P01", "does not exist").await;
@@ -609,4 +625,45 @@ async fn a_client_of_the_port_starts_the_service_of_a_node() {
     let _node = Cluster::combined(1).with_services(&["sql"]).with(&listener).started();
     let query = async || Connection::open(port, "user=me").await.ok()?.run("SELECT current_user").await.ok();
     assert_eq!(testkit::eventually_async("the port responds", query, Option::is_some).await.unwrap().1, "me");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inferred_times_compare_as_instants_and_stay_text() {
+    let Some((node, server, client)) = start().await else { return };
+    let times = ["2025-03-02T05:00:00Z", "2025-03-02T00:30:00+02:00", "2025-03-01T23:00:00.5Z"];
+    let record = |(id, at)| ("k".to_owned(), json!({"id": id, "at": at, "meta": {"seen": at}}).to_string());
+    node.write("e", 2, (1..).zip(times).map(record)).await;
+    server.execute("CREATE STREAM declared (`at` STRING) WITH (KAFKA_TOPIC='e', VALUE_FORMAT='JSON');").await;
+    for (sql, rows) in [
+        ("SELECT count(*) FROM e WHERE at >= '2025-03-02 12:00'", "0"),
+        ("SELECT count(*) FROM e WHERE at BETWEEN '2025-03-01' AND '2025-03-02 23:59:59'", "3"),
+        ("WITH w AS (SELECT id, meta.seen s FROM e) SELECT id FROM w WHERE s >= '2025-03-02'", "1"),
+        ("SELECT id FROM e WHERE at < TIMESTAMP '2025-03-01 23:00'", "2"),
+        ("SELECT id FROM e WHERE at IN ('2025-03-01 22:30')", "2"),
+        ("SELECT id FROM e ORDER BY at", "2; 3; 1"),
+        ("SELECT DISTINCT ON (rowkey) id FROM e ORDER BY rowkey, at", "2"),
+        ("SELECT rank() OVER (ORDER BY at) FROM e ORDER BY id", "3; 1; 2"),
+        ("SELECT min(at), array_agg(id ORDER BY at) FROM e", "2025-03-02T00:30:00+02:00|{2,3,1}"),
+        ("SELECT id FROM e WHERE at > (SELECT min(at) FROM e) ORDER BY 1", "1; 3"),
+        ("SELECT DISTINCT min(at) OVER () FROM e", times[1]),
+        ("SELECT date_trunc('day', at) FROM e WHERE id = 2", "2025-03-01 00:00:00"),
+        ("SELECT extract(hour FROM at), count(*) FROM e GROUP BY 1 ORDER BY 1", "5|1; 22|1; 23|1"),
+        ("SELECT substr(at, 1, 10) FROM e WHERE at LIKE '%+02:00' AND at > '2025-03'", "2025-03-02"),
+        ("SELECT count(*) FROM e WHERE at::text >= '2025-03-02 12:00'", "2"),
+        ("SELECT count(*) FROM declared WHERE at >= '2025-03-02 12:00'", "2"),
+    ] {
+        client.expect(sql, rows).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_prompt_escapes_control_characters() {
+    let Some(node) = Node::start().await else { return };
+    node.write("e", 1, [("k".to_owned(), "\x1b[2J".to_owned())]).await;
+    let mut command = tokio::process::Command::new(&node.program);
+    command.args(["sql", &format!("http://{}", node.beside.sql), "--execute"]);
+    let output = command.arg("SELECT * FROM e; SELECT `\x1b[2J` FROM e;").output().await.unwrap();
+    let shown = String::from_utf8(output.stdout).unwrap();
+    assert!(shown.matches("\\u{1b}[2J").count() >= 2 && !shown.contains('\x1b'), "{shown:?}");
+    node.beside.close().await;
 }

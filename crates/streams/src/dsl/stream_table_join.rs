@@ -27,6 +27,23 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_rows(table, None, false, Arc::new(move |value, row| Some(join(value, row?))))
     }
 
+    /// Like [`join_table`](Self::join_table), and calls `on_miss` for each record whose key is not in the table.
+    #[doc(hidden)]
+    pub fn join_table_or_else<R: DefaultSerde, J: 'static>(
+        &self,
+        table: &KTable<K, R>,
+        join: impl Fn(&V, &R) -> J + Send + Sync + 'static,
+        on_miss: impl Fn() + Send + Sync + 'static,
+    ) -> KStream<K, J> {
+        let join_row = move |value: &V, row: Option<&R>| {
+            if row.is_none() {
+                on_miss();
+            }
+            Some(join(value, row?))
+        };
+        self.join_rows(table, None, false, Arc::new(join_row))
+    }
+
     /// Left join with a table: also emits records whose key is not in the table.
     pub fn left_join_table<R: DefaultSerde, J: 'static>(
         &self,

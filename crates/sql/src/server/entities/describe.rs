@@ -228,6 +228,7 @@ pub(super) fn running(server: &Server, id: &str, session: &Session) -> Result<Js
             "queryType": "PERSISTENT",
             "queryErrors": errors,
             "recordsSetAside": known.planned.problems.count(),
+            "recordsUnmatched": known.planned.problems.unmatched(),
             "tasksMetadata": [],
             "state": health.state,
             "owner": known.owner.as_ref().map(|owner| &owner.principal),

@@ -115,6 +115,15 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
         ["close", "all"] => Command::NoOp("CLOSE CURSOR ALL"),
         ["unlisten", _] => Command::NoOp("UNLISTEN"),
         ["select", "pg_advisory_unlock_all", "", ""] => return parse("SELECT ''", Vec::new()),
+        ["reset", "session", "authorization"] => Command::Set("role".to_owned(), None),
+        ["set", "role", _]
+        | ["set", "session" | "local", "role", _]
+        | ["set", .., "session", "authorization", _] => {
+            let role = all
+                .last()
+                .map(|name| if let Token::Word(_) = name { word(name) } else { text(name).to_owned() });
+            Command::Set("role".to_owned(), role)
+        }
         ["set", ..] if let Some(statement) = property_setting(&all[1..]) => {
             Command::Session(Box::new(statement))
         }

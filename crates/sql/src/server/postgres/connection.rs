@@ -11,7 +11,7 @@ use service::http::Identity;
 use tokio::sync::Notify;
 
 use super::portal::{Portal, Prepared};
-use super::settings::{FIXED, Settings};
+use super::settings::{self, FIXED, Settings};
 use super::startup::{Client, Outgoing};
 use super::{Failure, PROTOCOL_VIOLATION, QUERY_CANCELED, Result, SERVER_VERSION, pg_catalog};
 use crate::data::types::SqlType;
@@ -138,17 +138,21 @@ impl Connection {
         (pid, secret): (i32, i32),
     ) -> Result<()> {
         for (name, value) in parameters {
-            let options = value
-                .split("-c")
-                .filter_map(|option| option.trim().split_once('='))
-                .filter(|_| name == "options");
-            for (name, value) in options.chain(
-                ["statement_timeout", "application_name", "TimeZone", "timezone"]
-                    .contains(&&*name)
-                    .then_some((&*name, &*value)),
-            ) {
-                let warning = self.settings.set(name, Some(value.to_owned()))?;
-                self.warn(warning)?;
+            let is_setting =
+                ["statement_timeout", "application_name", "TimeZone", "timezone"].contains(&&*name);
+            let given = match &*name {
+                "options" => settings::options(&value),
+                _ if is_setting || settings::is_role(&name) => vec![(name, value)],
+                _ => continue,
+            };
+            for (name, value) in given {
+                if settings::is_role(&name) {
+                    self.authenticate().await?;
+                    self.set_role(Some(&value))?;
+                } else {
+                    let warning = self.settings.set(&name, Some(value))?;
+                    self.warn(warning)?;
+                }
             }
         }
         for (name, value) in FIXED {
@@ -157,6 +161,20 @@ impl Connection {
         }
         self.outgoing.push(Backend::BackendKeyData(BackendKeyData::new(pid, SecretKey::I32(secret))))?;
         self.finish(Ok(()), true).await
+    }
+
+    /// Without logins a client may take any name. With them, permissions are those of its login, so no other role can apply.
+    pub(super) fn set_role(&mut self, role: Option<&str>) -> Result<()> {
+        let role = role.filter(|role| !["none", "default"].contains(&&*role.to_lowercase()));
+        if let (Some(role), Some(user)) = (role, &self.session.user)
+            && role != user.name()
+        {
+            return Err(Failure::new(
+                super::INSUFFICIENT_PRIVILEGE,
+                format!("permission denied to set role \"{role}\": log in as that user"),
+            ));
+        }
+        self.settings.set("role", role.map(str::to_owned)).map(drop)
     }
 
     /// Fails if the client cannot be written to.

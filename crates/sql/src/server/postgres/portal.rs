@@ -130,7 +130,7 @@ fn placeholder((index, kind): (usize, &Option<SqlType>)) -> Expression {
 
 impl Connection {
     /// Permissions and passwords can change while a connection is open.
-    async fn authenticate(&mut self) -> Result<()> {
+    pub(super) async fn authenticate(&mut self) -> Result<()> {
         self.session.caller = self.identity.caller().await?;
         Ok(self.session.identify(&self.identity).await?)
     }
@@ -151,7 +151,7 @@ impl Connection {
         StandardRequest {
             sql,
             parameters,
-            user: &self.user,
+            user: self.settings.role().unwrap_or(&self.user),
             settings: self.settings.all(),
             is_run,
             convert: |_, _| (),
@@ -385,6 +385,9 @@ impl Connection {
     fn set(&mut self, command: &Command) -> Result<Option<String>> {
         match command {
             Command::Session(statement) => Ok(self.server.set_property(statement, &mut self.session)?),
+            Command::Set(name, value) if super::settings::is_role(name) => {
+                self.set_role(value.as_deref()).map(|()| None)
+            }
             Command::Set(name, value) => {
                 if name == "all" && value.is_none() {
                     self.session.properties.clear();

@@ -40,7 +40,31 @@ fn constant(name: &str) -> Option<&'static str> {
     FIXED.iter().chain(&IMPLIED).find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| *value)
 }
 
+/// Whether a parameter chooses the user.
+pub(super) fn is_role(name: &str) -> bool {
+    ["role", "session_authorization", "session-authorization"]
+        .iter()
+        .any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// The settings in the startup parameter `options`: `-c name=value` or `--name=value`.
+pub(super) fn options(text: &str) -> Vec<(String, String)> {
+    // A startup parameter has no NUL, so that can stand for an escaped space.
+    let text = text.replace("\\ ", "\0");
+    let words = text
+        .split_whitespace()
+        .map(|word| word.strip_prefix("-c").or(word.strip_prefix("--")).unwrap_or(word));
+    words
+        .filter_map(|word| word.split_once('='))
+        .map(|(name, value)| (name.to_owned(), value.replace('\0', " ")))
+        .collect()
+}
+
 impl Settings {
+    pub(super) fn role(&self) -> Option<&str> {
+        self.given.get("role").map(String::as_str)
+    }
+
     /// Returns a warning if the setting has no effect.
     pub(super) fn set(&mut self, name: &str, value: Option<String>) -> Result<Option<String>> {
         let Some(value) = value.filter(|value| !value.eq_ignore_ascii_case("default")) else {
@@ -53,6 +77,8 @@ impl Settings {
             "statement_timeout" => {
                 self.statement_timeout = Some(duration(&value)?).filter(|timeout| !timeout.is_zero())
             }
+            // The connection has checked it.
+            "role" => {}
             // Doubles always have all their digits.
             "application_name" | "extra_float_digits" => {}
             _ => {

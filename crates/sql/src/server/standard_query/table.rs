@@ -103,6 +103,12 @@ impl analytics::Table for SourceTable {
         &self.columns
     }
 
+    fn has_time_texts(&self, path: &[&str]) -> bool {
+        self.source.time_texts.iter().any(|known| {
+            known.len() == path.len() && known.iter().zip(path).all(|(a, b)| a.eq_ignore_ascii_case(b))
+        })
+    }
+
     fn scan(
         &self,
         columns: &[usize],
