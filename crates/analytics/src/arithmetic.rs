@@ -167,9 +167,36 @@ pub(crate) fn rewrite_expressions(
 
 type Kernel = fn(&dyn Datum, &dyn Datum) -> Result<ArrayRef, ArrowError>;
 
-fn checked(name: &str, kernel: Kernel, operands: [Expr; 2]) -> Expr {
+/// The name of a function, and what computes it.
+type Checked = (&'static str, Kernel);
+
+const ADD: Checked = ("add", numeric::add);
+const SUBTRACT: Checked = ("subtract", numeric::sub);
+const MULTIPLY: Checked = ("multiply", numeric::mul);
+const MULTIPLY_DOUBLES: Checked = ("multiply_doubles", multiply_doubles);
+
+fn checked_function((name, kernel): Checked) -> ScalarUDF {
     columnar(name, 2, |kinds| kinds[0].clone(), move |call| apply(&call.args[0], &call.args[1], kernel))
-        .call(operands.into())
+}
+
+fn checked(operation: Checked, operands: [Expr; 2]) -> Expr {
+    checked_function(operation).call(operands.into())
+}
+
+fn to_significant_digits() -> ScalarUDF {
+    columnar(
+        "significant_digits",
+        1,
+        |_| DataType::Utf8,
+        |call| significant_digits(&call.args[0].to_array(call.number_rows)?).map(Into::into),
+    )
+}
+
+/// Those that only rules call.
+pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
+    let mut all = vec![divide(), round_ties_even(), to_significant_digits()];
+    all.extend([ADD, SUBTRACT, MULTIPLY, MULTIPLY_DOUBLES].map(checked_function));
+    all
 }
 
 /// Multiplies doubles, and fails if finite ones overflow.
@@ -214,9 +241,9 @@ fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             op: op @ (Operator::Plus | Operator::Minus | Operator::Multiply),
             right,
         }) if is_integer(&left) && is_integer(&right) => match op {
-            Operator::Plus => checked("add", numeric::add, [*left, *right]),
-            Operator::Minus => checked("subtract", numeric::sub, [*left, *right]),
-            _ => checked("multiply", numeric::mul, [*left, *right]),
+            Operator::Plus => checked(ADD, [*left, *right]),
+            Operator::Minus => checked(SUBTRACT, [*left, *right]),
+            _ => checked(MULTIPLY, [*left, *right]),
         },
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Divide, right })
             if is_double(&left) && is_double(&right) =>
@@ -226,23 +253,15 @@ fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Multiply, right })
             if is_double(&left) && is_double(&right) =>
         {
-            checked("multiply_doubles", multiply_doubles, [*left, *right])
+            checked(MULTIPLY_DOUBLES, [*left, *right])
         }
-        Expr::Negative(operand) if is_integer(&operand) => checked(
-            "subtract",
-            numeric::sub,
-            [lit(ScalarValue::new_zero(&operand.get_type(schema)?)?), *operand],
-        ),
+        Expr::Negative(operand) if is_integer(&operand) => {
+            checked(SUBTRACT, [lit(ScalarValue::new_zero(&operand.get_type(schema)?)?), *operand])
+        }
         Expr::Cast(mut own)
             if own.field.data_type().is_decimal() && own.expr.get_type(schema)?.is_floating() =>
         {
-            let digits = columnar(
-                "significant_digits",
-                1,
-                |_| DataType::Utf8,
-                |call| significant_digits(&call.args[0].to_array(call.number_rows)?).map(Into::into),
-            );
-            *own.expr = digits.call(vec![*own.expr]);
+            *own.expr = to_significant_digits().call(vec![*own.expr]);
             Expr::Cast(own)
         }
         // A cast to an integer rounds.

@@ -216,7 +216,13 @@ impl BatchBuilder {
     /// Whether it is time to call [`Self::finish`].
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.rows >= self.rows_max || self.bytes >= self.rows_max * Self::ROW_BYTES
+        self.is_filled_by(self.rows, self.bytes)
+    }
+
+    /// Whether so many rows, from records of so many bytes, make a full batch.
+    #[inline]
+    pub fn is_filled_by(&self, rows: usize, bytes: usize) -> bool {
+        rows >= self.rows_max || bytes >= self.rows_max * Self::ROW_BYTES
     }
 
     /// Takes the rows so far.

@@ -13,17 +13,19 @@ use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch, new_null_array};
 use datafusion::arrow::datatypes::{DataType, Field as ArrowField};
 use datafusion::catalog::{MemTable, TableProvider};
 use datafusion::common::ScalarValue;
-use formats::data::types::Field;
 
 use crate::error::Result;
+use crate::relation::Name;
 use crate::session::Environment;
+use crate::views::TypedColumn;
 pub(crate) use functions::functions;
 pub(crate) use layouts::{has_table, is_null_array};
 
 pub(crate) const DATABASE: &str = "ottla";
 pub(crate) const PUBLIC: &str = "public";
 pub(crate) const PG_CATALOG: &str = "pg_catalog";
-const INFORMATION_SCHEMA: &str = "information_schema";
+pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
+pub(crate) const VIEW_STATUS: &str = "ottla_views";
 pub(crate) const KEYWORDS: &str = "pg_get_keywords";
 
 const PUBLIC_OID: i32 = 2200;
@@ -32,23 +34,84 @@ const PG_CLASS_OID: i32 = 1259;
 const OWNER_OID: i32 = 10;
 const FIRST_USER_OID: i32 = 16_384;
 
-/// A table that the user may know of.
+/// Whether a listing is a view.
+#[derive(Clone, Copy, PartialEq)]
+pub enum ListingKind {
+    /// A stream, table or topic.
+    Table,
+    /// A plain view.
+    View,
+    /// A materialized view.
+    MaterializedView,
+}
+
+/// How a materialized view is doing.
+#[derive(Clone, Default)]
+pub struct ViewStatus {
+    /// One word.
+    pub state: &'static str,
+    /// Where its changes are.
+    pub topic: String,
+    /// The offsets of its inputs that it has not read.
+    pub lag: Option<i64>,
+    /// The size of its state file.
+    pub state_bytes: Option<i64>,
+    /// The rows that it has left out.
+    pub errors: Option<i64>,
+    /// Why it does not run, or one of the errors.
+    pub message: Option<String>,
+}
+
+/// A table or view that the user may know of.
 #[derive(Clone)]
 pub struct Listing {
-    /// Its name in the schema `public`.
-    pub name: String,
+    /// Its name.
+    pub name: Name,
+    /// What it is.
+    pub kind: ListingKind,
     /// Its comment.
-    pub description: String,
+    pub description: Option<String>,
+    /// The comments of its columns, by name.
+    pub column_descriptions: BTreeMap<String, String>,
+    /// The query of a view.
+    pub definition: Option<String>,
+    /// What cannot be dropped without it.
+    pub depends_on: Vec<Name>,
+    /// That of a materialized view, if the statement reads it.
+    pub status: Option<ViewStatus>,
     /// Empty if they are unknown or not needed.
-    pub columns: Vec<Field>,
+    pub columns: Vec<TypedColumn>,
     /// Whether the user may read it.
     pub is_readable: bool,
 }
 
+impl Listing {
+    /// A stream, table or topic.
+    pub fn table(
+        name: &str,
+        description: String,
+        columns: &[formats::data::types::Field],
+        is_readable: bool,
+    ) -> Self {
+        Self {
+            name: Name::public(name),
+            kind: ListingKind::Table,
+            description: Some(description),
+            column_descriptions: BTreeMap::new(),
+            definition: None,
+            depends_on: Vec::new(),
+            status: None,
+            columns: TypedColumn::of_source(columns),
+            is_readable,
+        }
+    }
+}
+
 /// What a statement needs to know of all tables.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum CatalogUse {
     /// Nothing.
+    #[default]
     None,
     /// All but their columns.
     Names,
@@ -65,6 +128,7 @@ impl CatalogUse {
 pub(crate) struct Catalog {
     /// By their ids.
     tables: BTreeMap<i32, Listing>,
+    schemas: BTreeMap<i32, String>,
     user: String,
     settings: BTreeMap<String, String>,
 }
@@ -98,22 +162,38 @@ pub(crate) fn quote_identifier(name: &str) -> String {
     }
 }
 
+/// An id is a hash of the name, so that it is the same in the next statement and on other servers.
+fn insert_by_name<T>(all: &mut BTreeMap<i32, T>, name: &str, item: T) {
+    let hash =
+        name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let mut oid = FIRST_USER_OID + (hash >> 2) as i32;
+    while all.contains_key(&oid) {
+        oid += 1;
+    }
+    all.insert(oid, item);
+}
+
 impl Catalog {
-    /// The id of a table is a hash of its name, so that it is the same in the next statement and on other servers.
+    fn schema_oid(&self, name: &str) -> Option<i32> {
+        self.schemas.iter().find(|(_, known)| *known == name).map(|(oid, _)| *oid)
+    }
+
+    fn table_oid(&self, name: &Name) -> Option<i32> {
+        self.tables.iter().find(|(_, table)| table.name == *name).map(|(oid, _)| *oid)
+    }
+
     pub(crate) fn new(environment: &Environment) -> Self {
         let mut tables = BTreeMap::new();
         for listing in &environment.listings {
-            let hash = listing
-                .name
-                .bytes()
-                .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-            let mut oid = FIRST_USER_OID + (hash >> 2) as i32;
-            while tables.contains_key(&oid) {
-                oid += 1;
-            }
-            tables.insert(oid, listing.clone());
+            let name =
+                if listing.name.is_public() { listing.name.name.clone() } else { listing.name.to_string() };
+            insert_by_name(&mut tables, &name, listing.clone());
         }
-        Self { tables, user: environment.user.clone(), settings: environment.settings.clone() }
+        let mut schemas = BTreeMap::from(SCHEMAS.map(|(oid, name)| (oid, name.to_owned())));
+        for schema in &environment.schemas {
+            insert_by_name(&mut schemas, &format!("{schema}."), schema.clone());
+        }
+        Self { tables, schemas, user: environment.user.clone(), settings: environment.settings.clone() }
     }
 
     pub(crate) fn table(&self, schema: &str, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {

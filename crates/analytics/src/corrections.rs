@@ -288,3 +288,8 @@ impl AnalyzerRule for Corrections {
         "corrections"
     }
 }
+
+/// Those that only this rule calls.
+pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
+    [opaque, positive, finite, to_text, unsigned_zero].map(crate::functions::called_by).into()
+}

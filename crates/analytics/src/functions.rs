@@ -8,7 +8,7 @@ use datafusion::arrow::array::{AsArray, Float64Array};
 use datafusion::arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::Result;
 use datafusion::logical_expr::{
-    ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use datafusion_pg_catalog::pg_catalog::{array_bounds_udf, quote_ident_udf};
 use formats::data::cast::display;
@@ -113,6 +113,12 @@ pub(crate) fn by_row(
             })
         },
     )
+}
+
+/// The function that a rule puts around an expression.
+pub(crate) fn called_by(wrap: fn(Expr) -> Expr) -> ScalarUDF {
+    let Expr::ScalarFunction(call) = wrap(Expr::default()) else { unreachable!("it returns a call") };
+    Arc::unwrap_or_clone(call.func)
 }
 
 fn any_arguments(volatility: Volatility) -> Signature {

@@ -36,14 +36,18 @@ struct Execution {
     has_returned_rows: bool,
 }
 
-fn logical_plan(
+pub(crate) fn logical_plan(
     statement: &mut Statement,
     environment: &Environment,
     state: &SessionState,
 ) -> Result<LogicalPlan> {
     let query = statement.rewrite(environment)?;
     let tree = parser::Statement::Statement(Box::new(ast::Statement::Query(query)));
-    Ok(state.statement_to_plan(tree).now_or_never().expect("all tables are in memory")?)
+    let plan = state.statement_to_plan(tree).now_or_never().expect("all tables are in memory")?;
+    if environment.tables.values().any(|table| matches!(table, crate::Relation::View(_))) {
+        crate::size_limits::check_operators(&plan)?;
+    }
+    Ok(plan)
 }
 
 impl Query {

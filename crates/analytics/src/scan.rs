@@ -22,6 +22,7 @@ use crate::batch::{Batch, BatchBuilder};
 use crate::bounds::Bounds;
 use crate::memory::RowWidth;
 use crate::types::arrow_schema;
+use crate::views::{Changes, TypedColumn};
 
 /// Fills the builder with a part of a table, and passes each full batch on until the function returns false. The rows that it
 /// leaves in the builder are the last batch. It may be called again.
@@ -44,6 +45,14 @@ pub trait Table: Send + Sync {
 
     /// Whether the text at this path, of a column and then its fields, was inferred to hold ISO 8601 times.
     fn has_time_texts(&self, path: &[&str]) -> bool;
+
+    /// The exact columns of a materialized view. Its readers pass on [their own batches](Batch::of_view).
+    fn view_columns(&self) -> Option<&[TypedColumn]> {
+        None
+    }
+
+    /// For the plan of a materialized view: the number by which the caller knows it, and how its rows change.
+    fn input(&self) -> (usize, Changes);
 
     /// Plans a scan of these columns with at most so many readers. It must not block.
     ///
@@ -69,7 +78,7 @@ impl fmt::Debug for Provider {
 #[async_trait::async_trait]
 impl TableProvider for Provider {
     fn schema(&self) -> SchemaRef {
-        arrow_schema(self.0.columns())
+        self.0.view_columns().map_or_else(|| arrow_schema(self.0.columns()), TypedColumn::schema)
     }
 
     fn table_type(&self) -> TableType {
@@ -94,7 +103,7 @@ impl TableProvider for Provider {
         let scan = self.0.scan(&used, &Bounds(filters), readers)?;
         let columns: Vec<Field> = used.iter().map(|index| all[*index].clone()).collect();
         Ok(DataSourceExec::from_data_source(Source {
-            schema: arrow_schema(&columns),
+            schema: Arc::new(self.schema().project(&used)?),
             columns,
             scan,
             batch_rows,
@@ -130,7 +139,10 @@ impl DataSource for Source {
                     sender.blocking_send(width.check(&batch).map(|()| batch).map_err(Into::into)).is_ok()
                 };
                 reader(&mut rows, &send)?;
-                send(rows.finish()?);
+                let last = rows.finish()?;
+                if last.0.num_rows() > 0 {
+                    send(last);
+                }
                 Ok(())
             });
             batches.build()

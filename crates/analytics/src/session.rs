@@ -24,7 +24,7 @@ use crate::error::{Error, Result};
 use crate::functions::Function;
 use crate::joins::SpillingJoins;
 use crate::memory::{Pool, RowWidth};
-use crate::scan::{Provider, Table};
+use crate::relation::{Name, Relation};
 use crate::size_limits::{self, BoundedConcatenation};
 use crate::subqueries::Subqueries;
 use crate::syntax::Statement;
@@ -32,6 +32,7 @@ use crate::times::TypedOperators;
 use crate::types::{TypeNames, UTC};
 
 /// What a query may use.
+#[derive(Clone)]
 pub struct Limits {
     /// In bytes, for all operators together.
     pub memory: usize,
@@ -50,13 +51,16 @@ pub struct Limits {
 }
 
 /// All that a statement can see.
+#[derive(Clone)]
 pub struct Environment {
     /// Those of [`Statement::tables`].
-    pub tables: BTreeMap<String, Arc<dyn Table>>,
+    pub tables: BTreeMap<Name, Relation>,
     /// Some of [`Statement::functions`]. A built-in function of the same name takes precedence.
     pub functions: BTreeMap<String, Function>,
     /// What the catalog lists, as far as [`Statement::catalog_use`] asks for it.
     pub listings: Vec<Listing>,
+    /// The schemas that users have created.
+    pub schemas: Vec<String>,
     /// The value of `current_user`.
     pub user: String,
     /// The rows of `pg_settings`.
@@ -81,11 +85,10 @@ const THREAD_BYTES_MIN: usize = 16 << 20;
 impl Environment {
     /// The columns that `*` has for a table.
     pub(crate) fn column_names(&self, schema: &str, table: &str) -> Option<Vec<String>> {
-        if schema != PUBLIC {
-            return catalog::column_names(schema, table);
+        match self.tables.get(&Name { schema: schema.to_owned(), name: table.to_owned() }) {
+            Some(relation) => Some(relation.column_names()),
+            None => catalog::column_names(schema, table),
         }
-        let names = self.tables.get(table)?.columns().iter().map(|column| column.name.clone());
-        Some(names.filter(|name| !Statement::SYSTEM_COLUMNS.contains(&&**name)).collect())
     }
 }
 
@@ -192,10 +195,10 @@ pub(crate) fn state(
         }
     }
     let (database, mut schemas) = (MemoryCatalogProvider::new(), BTreeMap::<_, MemorySchemaProvider>::new());
-    for (schema, name) in &statement.relations {
-        let table: Option<Arc<dyn TableProvider>> = match &**schema {
-            PUBLIC => environment.tables.get(name).map(|table| Arc::new(Provider(table.clone())) as _),
-            _ => catalog.table(schema, name)?,
+    for full_name @ Name { schema, name } in &statement.relations {
+        let table: Option<Arc<dyn TableProvider>> = match environment.tables.get(full_name) {
+            Some(relation) => Some(relation.provider(environment)?),
+            None => catalog.table(schema, name)?,
         };
         let table = table.ok_or_else(|| Error::undefined_table(&format!("{schema}.{name}")))?;
         schemas.entry(schema).or_default().register_table(name.clone(), table)?;

@@ -107,26 +107,30 @@ pub(crate) fn bounded(mut functions: Vec<Arc<ScalarUDF>>, bytes_max: usize) -> V
     functions
 }
 
+/// Returns its argument, unless that is too large.
+pub(crate) fn bounded_value(bytes_max: usize) -> ScalarUDF {
+    columnar(
+        "bounded",
+        1,
+        |kinds| kinds[0].clone(),
+        move |mut call| {
+            let bytes = match &call.args[0] {
+                ColumnarValue::Array(array) => array.get_buffer_memory_size(),
+                ColumnarValue::Scalar(value) => value.size().saturating_mul(call.number_rows),
+            };
+            check("a concatenation", bytes, bytes_max)?;
+            Ok(call.args.swap_remove(0))
+        },
+    )
+}
+
 /// Checks the result of each concatenation and constructor, which can double a value in each of many subqueries.
 #[derive(Debug)]
 pub(crate) struct BoundedConcatenation(pub(crate) usize);
 
 impl AnalyzerRule for BoundedConcatenation {
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        let bytes_max = self.0;
-        let checked = columnar(
-            "bounded",
-            1,
-            |kinds| kinds[0].clone(),
-            move |mut call| {
-                let bytes = match &call.args[0] {
-                    ColumnarValue::Array(array) => array.get_buffer_memory_size(),
-                    ColumnarValue::Scalar(value) => value.size().saturating_mul(call.number_rows),
-                };
-                check("a concatenation", bytes, bytes_max)?;
-                Ok(call.args.swap_remove(0))
-            },
-        );
+        let checked = bounded_value(self.0);
         rewrite_expressions(plan, &|expression, _| {
             let grows = match &expression {
                 Expr::BinaryExpr(BinaryExpr { op, .. }) => *op == Operator::StringConcat,
@@ -173,4 +177,18 @@ pub(crate) fn inlined_sizes(plan: &LogicalPlan) -> Result<BTreeMap<String, usize
         sizes.insert(field.name().clone(), size);
     }
     Ok(sizes)
+}
+
+/// Each use of a view is a copy of its plan, so views on views can double it many times.
+pub(crate) fn check_operators(plan: &LogicalPlan) -> Result<()> {
+    const OPERATORS_MAX: usize = 5000;
+    let mut count = 0;
+    plan.apply_with_subqueries(|_| {
+        count += 1;
+        if count > OPERATORS_MAX {
+            return Err(Error::too_complex(OPERATORS_MAX, "operators").into());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(())
 }

@@ -23,6 +23,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 
 use crate::error::Error;
+pub(crate) use dependent_join::inserted_functions;
 
 /// The rewrites copy parts of the plan, so nested subqueries multiply its size.
 const OPERATORS_MAX: usize = 5000;

@@ -23,8 +23,9 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::catalog::{CatalogUse, PG_CATALOG, PUBLIC};
+use crate::catalog::{CatalogUse, PG_CATALOG};
 use crate::error::{Error, Result};
+use crate::relation::Name;
 use crate::session::Environment;
 pub(crate) use column_names::shown_name;
 pub use parameters::Parameter;
@@ -34,12 +35,13 @@ const TOKENS_MAX: usize = 100_000;
 const NESTING_MAX: usize = 100;
 
 /// A query, or EXPLAIN of one.
+#[derive(Clone)]
 pub struct Statement {
     query: Box<Query>,
     parameters: Vec<Parameter>,
     pub(crate) is_explain: bool,
-    /// Each with its schema.
-    pub(crate) relations: BTreeSet<(String, String)>,
+    pub(crate) relations: BTreeSet<Name>,
+
     pub(crate) hints: parameters::Hints,
     system_columns: Vec<&'static str>,
     names_tables: bool,
@@ -96,8 +98,8 @@ impl Statement {
     }
 
     /// The names of the tables that it reads, other than those of the catalog.
-    pub fn tables(&self) -> impl Iterator<Item = &str> {
-        self.relations.iter().filter(|(schema, _)| schema == PUBLIC).map(|(_, name)| &**name)
+    pub fn tables(&self) -> impl Iterator<Item = &Name> {
+        self.relations.iter().filter(|name| !name.is_system())
     }
 
     /// Those of [`Self::SYSTEM_COLUMNS`] that it names. Each table must have exactly these.
@@ -110,13 +112,15 @@ impl Statement {
         self.functions.iter().map(|name| &**name)
     }
 
+    /// Whether it needs the [`ViewStatus`](crate::ViewStatus) of materialized views.
+    pub fn reads_view_status(&self) -> bool {
+        self.relations.iter().any(|table| table.is_system() && table.name == crate::catalog::VIEW_STATUS)
+    }
+
     /// What it needs to know of all tables.
     pub fn catalog_use(&self) -> CatalogUse {
-        let uses = self
-            .relations
-            .iter()
-            .filter(|(schema, _)| schema != PUBLIC)
-            .map(|(_, name)| CatalogUse::of(name));
+        let uses =
+            self.relations.iter().filter(|table| table.is_system()).map(|table| CatalogUse::of(&table.name));
         uses.fold(if self.names_tables { CatalogUse::Names } else { CatalogUse::None }, Ord::max)
     }
 }

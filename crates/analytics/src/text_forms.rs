@@ -109,3 +109,10 @@ pub(crate) fn array_to_text(array: Expr) -> Expr {
     by_row("array_out", 1, SqlType::String, write)
         .call(vec![cast(array, DataType::new_list(DataType::Utf8, true))])
 }
+
+/// Those that only rules call.
+pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
+    [text_to_bytes, bytes_to_text, byte_count, without_offset, with_units, array_to_text]
+        .map(crate::functions::called_by)
+        .into()
+}

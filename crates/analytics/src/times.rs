@@ -20,7 +20,7 @@ use crate::types::{TIMESTAMP, UTC};
 use crate::values::cast;
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
-const DAY_MICROS: i64 = 86_400_000_000;
+pub(crate) const DAY_MICROS: i64 = 86_400_000_000;
 const MONTH_DAYS: i32 = 30;
 /// `to_timestamp` of a double.
 pub(crate) const FROM_EPOCH: &str = "from_epoch";
@@ -121,6 +121,26 @@ fn scale_interval(name: &str, scale: fn(f64, f64) -> f64) -> ScalarUDF {
             Ok((Arc::new(all) as ArrayRef).into())
         },
     )
+}
+
+fn multiply_interval() -> ScalarUDF {
+    scale_interval("multiply_interval", |a, b| a * b)
+}
+
+fn divide_interval() -> ScalarUDF {
+    scale_interval("divide_interval", |a, b| a / b)
+}
+
+/// Those that only rules call.
+pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
+    vec![
+        to_interval(),
+        interval_length(),
+        to_duration(),
+        interval_epoch(),
+        multiply_interval(),
+        divide_interval(),
+    ]
 }
 
 /// The inverse of `local`. A repeated time has the offset after the change, and a skipped one the offset before it.
@@ -257,7 +277,7 @@ impl ExprPlanner for TypedOperators {
         }
         let [a, b] =
             [&raw.left, &raw.right].map(|operand| operand.get_type(schema).unwrap_or(DataType::Null));
-        let multiply = || scale_interval("multiply_interval", |a, b| a * b);
+        let multiply = multiply_interval;
         Ok(PlannerResult::Planned(match raw.op {
             // A date plus an interval is a timestamp.
             Plus if a == DataType::Date32 && is_interval(&b) => {
@@ -280,9 +300,7 @@ impl ExprPlanner for TypedOperators {
             Divide if a.is_numeric() && b.is_numeric() => {
                 crate::arithmetic::divide().call(vec![raw.left, raw.right])
             }
-            Divide if is_interval(&a) && b.is_numeric() => {
-                scale_interval("divide_interval", |a, b| a / b).call(vec![raw.left, raw.right])
-            }
+            Divide if is_interval(&a) && b.is_numeric() => divide_interval().call(vec![raw.left, raw.right]),
             _ => return Ok(PlannerResult::Original(raw)),
         }))
     }

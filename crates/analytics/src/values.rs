@@ -20,6 +20,8 @@ use crate::types::source_type;
 pub(crate) enum Times {
     /// As in [`Batch::rows`].
     Exact,
+    /// In a view: like `Exact`, at every depth.
+    Stored,
     /// As in sources. An interval is text.
     Millis,
     /// Inside `json`: like `Millis`, but a time with microseconds is text.
@@ -42,13 +44,13 @@ fn primitives<T: ArrowPrimitiveType>(
     Ok(collect(cast(array, &T::DATA_TYPE)?.as_primitive::<T>(), value))
 }
 
-fn interval(months: i32, days: i32, micros: i64) -> Value {
+pub(crate) fn interval(months: i32, days: i32, micros: i64) -> Value {
     Value::Struct([Value::Integer(months), Value::Integer(days), Value::Bigint(micros)].into())
 }
 
 pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
-    let is_exact = times == Times::Exact;
-    let nested = if is_exact { Times::Nested } else { times };
+    let is_exact = matches!(times, Times::Exact | Times::Stored);
+    let nested = if times == Times::Exact { Times::Nested } else { times };
     let is_text = |micros: i64| times == Times::Nested && micros % 1000 != 0;
     let text =
         |micros: i64| format!("{}{:03}", show_timestamp(micros.div_euclid(1000)), micros.rem_euclid(1000));

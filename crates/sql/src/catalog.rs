@@ -20,7 +20,7 @@ use crate::syntax::print::quoted;
 use crate::syntax::statement::{Constraint, Create, Element, Kind};
 
 /// The window type of a source's keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Windowing {
     Session,
     Time { size: i64, hops: bool },
@@ -46,7 +46,7 @@ impl Windowing {
 }
 
 /// The column that supplies record timestamps.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct TimestampColumn {
     pub(crate) column: String,
     pub(crate) format: Option<String>,

@@ -102,6 +102,8 @@ pub(crate) struct Engine {
     pub(crate) variables: BTreeMap<String, String>,
     pub(crate) queries: BTreeMap<String, Persistent>,
     pub(crate) next_query: usize,
+    /// Those of standard SQL.
+    pub(crate) views: Arc<crate::views::Views>,
     /// The principal that created each source, if that is known.
     pub(crate) source_owners: BTreeMap<String, Owner>,
     /// The owner of what the current statement creates or assigns.

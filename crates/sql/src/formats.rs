@@ -26,7 +26,7 @@ use crate::data::value::Value;
 use crate::error::{Error, Result};
 
 /// The formats by name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Format {
     /// No columns at all.
     None,
@@ -112,8 +112,16 @@ impl Format {
     }
 }
 
-/// A format with its options.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(remote = "Nulls")]
+enum StoredNulls {
+    Empty,
+    Optional,
+    Wrapped,
+}
+
+/// A format with its options. Views store it in the command topic.
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Encoding {
     pub(crate) format: Format,
     /// The delimiter of DELIMITED.
@@ -127,6 +135,7 @@ pub(crate) struct Encoding {
     /// The name of the schema's record or message.
     pub(crate) full_name: Option<String>,
     /// The representation of nulls in Protobuf.
+    #[serde(with = "StoredNulls")]
     pub(crate) nulls: Nulls,
     /// Whether an Avro value that is only `bytes` starts with its length. Confluent's serializers omit it, and so do sources
     /// created since format 4 of the command topic.

@@ -38,12 +38,19 @@ mod schema_inference;
 mod server;
 mod settings;
 mod sorted_runs;
+#[cfg(feature = "analytics")]
+mod standard_names;
 mod state_dir;
 mod stored_plan;
 mod streaming_query;
 mod table_store;
 mod throttle;
 mod user_functions;
+#[cfg(feature = "analytics")]
+mod views;
+#[cfg(not(feature = "analytics"))]
+#[path = "without_views.rs"]
+mod views;
 
 use sql_core::{
     aggregates, budget, clock_and_random, error, expression, functions, plan_size, plan_version, syntax,

@@ -297,7 +297,8 @@ impl Prompt {
         // A query in standard SQL is parsed by the server.
         let mut all = Vec::new();
         for piece in pieces {
-            if self.dialect == Dialect::Standard && standard::is_query(&piece) {
+            let is_about_views = standard::is_definition(&piece) || standard::lists_views(&piece);
+            if is_about_views || self.dialect == Dialect::Standard && standard::is_query(&piece) {
                 all.push((None, piece));
                 continue;
             }
@@ -311,6 +312,7 @@ impl Prompt {
         for (statement, text) in all {
             match statement {
                 Some(statement) => self.one(&statement, &text).await?,
+                None if standard::is_definition(&text) => self.define(&text).await?,
                 None => {
                     self.rows("/standard-query", json!({"sql": text, "properties": self.properties}), false)
                         .await?
@@ -370,6 +372,28 @@ impl Prompt {
                 } else {
                     answer.as_array().into_iter().flatten().for_each(entities::print);
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a statement that defines a view or a schema. Ctrl-C ends only the wait for a view.
+    async fn define(&self, text: &str) -> Result<()> {
+        let request = json!({"sql": text, "properties": self.properties});
+        let mut answer = tokio::select! {
+            answer = self.server.stream("/standard-query", &request) => answer?,
+            _ = tokio::signal::ctrl_c(), if self.is_interactive => return Err(Error::statement("No longer waiting.")),
+        };
+        while let Some(line) = answer.line().await? {
+            let json: Json = serde_json::from_str(&line).map_err(|error| Error::server(error.to_string()))?;
+            if json["error_code"].is_number() {
+                return Err(refused(&json));
+            } else if let Some(warning) = json["warning"].as_str() {
+                eprintln!("{}", table::escaped(warning));
+            } else if self.output == Output::Json {
+                outln!("{line}");
+            } else if let Some(tag) = json[0].as_str() {
+                self.say(tag);
             }
         }
         Ok(())

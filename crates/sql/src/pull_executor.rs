@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use decode::Decoder;
+pub(crate) use decode::Decoder;
 #[cfg(feature = "analytics")]
 pub(crate) use decode_columns::ColumnDecoder;
 pub(crate) use row_operators::RowByRow;

@@ -73,6 +73,15 @@ pub(crate) struct Scan {
     pub(crate) timestamps: RangeInclusive<i64>,
 }
 
+impl Scan {
+    /// Reads these slots of all rows.
+    pub(crate) fn of_slots(source: Arc<Source>, slots: &[usize]) -> Self {
+        let mut used = vec![false; crate::streaming_query::Columns::of(&source, &source.name).1.0.len()];
+        slots.iter().for_each(|slot| used[*slot] = true);
+        Self { source, used, keys: None, partitions: UNBOUNDED, offsets: UNBOUNDED, timestamps: UNBOUNDED }
+    }
+}
+
 pub(crate) const UNBOUNDED: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
 /// Returns the results of the aggregates, the window's bounds if any, and the groups.

@@ -6,7 +6,7 @@ use crate::data::types::{Field, SqlType};
 use crate::syntax::print::quoted;
 
 /// The part of a record that a column comes from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Role {
     Key,
     Value,

@@ -4,6 +4,7 @@
 //! rest, postgres ──► session ──► command_topic ──► command_replay (the engine) ──► persistent_queries
 //!                      ├──► pull_query ──► topic_scan, table_shards (on disk, here or on peers)
 //!                      ├──► standard_query ──► the crate `analytics`, over the same scans
+//!                      ├──► views ──► a task for each materialized view
 //!                      └──► push_query
 //! ```
 //! Invariant: a server starts whatever the command topic contains. A statement that fails on replay is
@@ -46,6 +47,8 @@ mod topic_ids;
 mod topic_scan;
 mod topics;
 mod undeclared_topics;
+#[cfg(feature = "analytics")]
+mod views;
 #[cfg(not(feature = "analytics"))]
 mod without_analytics;
 
@@ -171,6 +174,8 @@ struct Inner {
     recent_topics: undeclared_topics::RecentTopics,
     #[cfg(feature = "analytics")]
     sampled_columns: standard_query::SampledColumns,
+    #[cfg(feature = "analytics")]
+    views: views::ViewRuntime,
     /// One for each pull query that has a thread.
     pull_permits: Arc<Semaphore>,
     pull_permits_max: usize,
@@ -279,6 +284,8 @@ impl Server {
             recent_topics: Default::default(),
             #[cfg(feature = "analytics")]
             sampled_columns: Default::default(),
+            #[cfg(feature = "analytics")]
+            views: Default::default(),
             pull_permits: Arc::new(Semaphore::new(pull_permits_max)),
             pull_permits_max,
             spilled_bytes: AtomicU64::new(0),
@@ -292,6 +299,8 @@ impl Server {
         server.spawn(server.0.tables.halts.clone().maintain(server.0.state.clone(), server.0.owners.clone()));
         server.spawn(server.0.tenants.clone().maintain());
         server.spawn(topic_ids::maintain(Arc::downgrade(&server.0)));
+        #[cfg(feature = "analytics")]
+        server.start_views();
         server.clear_abandoned_queries();
         if let Err(error) = server.create_processing_log().await {
             tracing::warn!(%error, "cannot create the processing log");
@@ -321,6 +330,8 @@ impl Server {
     pub async fn close(&self) {
         let mut tasks = std::mem::take(&mut *self.0.tasks.lock());
         tasks.shutdown().await;
+        #[cfg(feature = "analytics")]
+        self.close_views().await;
         tokio::join!(self.0.queries.close(), self.0.tables.close());
     }
 

@@ -17,6 +17,8 @@ use crate::error::{Error, Result};
 use crate::functions::signature::{Signature, parse, resolve};
 use crate::plan_version::PlanVersion;
 
+pub use exact::Exact;
+
 /// An instantiated aggregate function. `arguments` are the column values, without the trailing literals.
 pub trait Aggregate: Send + Sync {
     fn initial(&self) -> Value {

@@ -5,7 +5,7 @@ use crate::syntax::parser::{Parsed, statements};
 use crate::syntax::standard;
 use crate::syntax::statement::Statement;
 
-/// The language of queries. Other statements are always ksqlDB's.
+/// The language of queries and views. Other statements are always ksqlDB's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Dialect {
@@ -44,6 +44,10 @@ pub enum Effect {
     Change,
     /// It drops or terminates something.
     Destroy,
+    /// It creates or changes a view or a schema, and returns its status as a row.
+    StandardChange,
+    /// It drops a view or a schema, and returns its status as a row.
+    StandardDestroy,
 }
 
 /// Splits a script into its statements, each with its semicolon.
@@ -82,8 +86,11 @@ pub fn split_standard(script: &str) -> Result<Vec<(String, Effect)>> {
     let mut all = Vec::new();
     for piece in standard::split(script) {
         let text = format!("{};", &script[piece.clone()]);
-        if standard::is_query(&text) {
+        if standard::is_query(&text) || standard::lists_views(&text) {
             all.push((text, Effect::StandardQuery));
+        } else if standard::is_definition(&text) {
+            let drops = text.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case("drop"));
+            all.push((text, if drops { Effect::StandardDestroy } else { Effect::StandardChange }));
         } else {
             all.extend(
                 split(&text)

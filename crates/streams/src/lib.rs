@@ -48,6 +48,8 @@ mod window_definitions;
 pub use file_lock::FileLock;
 #[doc(hidden)]
 pub use runtime::history;
+#[doc(hidden)]
+pub use store::standalone::StandaloneStore;
 
 pub use bytes::Bytes;
 pub use client;

@@ -12,6 +12,7 @@ pub(crate) mod engine;
 pub(crate) mod key_value;
 mod segments;
 pub(crate) mod session;
+pub(crate) mod standalone;
 mod stream_time;
 pub(crate) mod time_ordered_buffer;
 pub(crate) mod versioned;

@@ -11,23 +11,21 @@ use formats::data::cast::display;
 use formats::data::types::SqlType;
 use formats::data::value::Value;
 
-use super::{
-    Catalog, DATABASE, Listing, PG_CATALOG, PG_CLASS_OID, PUBLIC, SCHEMAS, layouts, quote_identifier,
-};
+use super::{Catalog, DATABASE, Listing, PG_CATALOG, PG_CLASS_OID, PUBLIC, layouts};
 use crate::error::{Error, Result};
 use crate::functions::by_row;
+use crate::relation::Name;
 use crate::types::{PG_TYPES, PgType};
 
 /// These describe what no table here has, so they return null.
-const DEFINITIONS: [&str; 10] = [
-    "col_description",
+const DEFINITIONS: [&str; 9] = [
     "pg_get_constraintdef",
     "pg_get_expr",
     "pg_get_indexdef",
     "pg_get_partkeydef",
     "pg_get_serial_sequence",
     "pg_get_triggerdef",
-    "pg_get_viewdef",
+    "pg_get_ruledef",
     "pg_tablespace_location",
     "shobj_description",
 ];
@@ -52,11 +50,19 @@ fn as_oid(value: &Value) -> Option<i32> {
 }
 
 /// Reads a name that may have quotes and a schema.
-fn unqualified(text: &str) -> String {
-    let qualifiers = SCHEMAS.iter().flat_map(|(_, schema)| [format!("{schema}."), format!("\"{schema}\".")]);
-    let name = qualifiers.into_iter().find_map(|qualifier| text.strip_prefix(&qualifier)).unwrap_or(text);
-    let quoted = name.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    quoted.map_or_else(|| name.to_ascii_lowercase(), |name| name.replace("\"\"", "\""))
+fn parse_name(text: &str) -> Name {
+    let mut is_quoted = false;
+    let parts = text.split(|letter| {
+        is_quoted ^= letter == '"';
+        letter == '.' && !is_quoted
+    });
+    let unquoted = |part: &str| {
+        let quoted = part.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        quoted.map_or_else(|| part.to_ascii_lowercase(), |name| name.replace("\"\"", "\""))
+    };
+    let mut parts: Vec<String> = parts.map(unquoted).collect();
+    let name = parts.pop().unwrap_or_default();
+    Name { schema: parts.pop().unwrap_or_else(|| PUBLIC.to_owned()), name }
 }
 
 fn format_type(oid: i32, modifier: Option<i64>) -> Option<String> {
@@ -78,22 +84,27 @@ fn system_tables() -> impl Iterator<Item = (i32, &'static str)> {
     std::iter::once((PG_CLASS_OID, "pg_class")).chain((12_000..).zip(PG_CATALOG_TABLES.iter().copied()))
 }
 
+pub(super) fn system_table_oid(name: &str) -> Option<i32> {
+    system_tables().find(|(_, known)| *known == name).map(|(oid, _)| oid)
+}
+
 static REGCLASS: Reference = Reference {
     name: "regclass",
-    oid_of: |own, name| {
-        let mut all = system_tables()
-            .map(|(oid, name)| (oid, name as &str))
-            .chain(own.tables.iter().map(|(oid, table)| (*oid, &*table.name)));
-        all.find(|(_, known)| *known == name).map(|(oid, _)| oid)
+    oid_of: |own, text| {
+        let name = parse_name(text);
+        // Tools leave out the quotes around a topic's name with dots.
+        let topic = || Name::public(&text.strip_prefix("public.").unwrap_or(text).to_ascii_lowercase());
+        system_table_oid(&name.name).or_else(|| own.table_oid(&name)).or_else(|| own.table_oid(&topic()))
     },
     name_of: |own, oid| {
         let system = || system_tables().find(|(known, _)| *known == oid).map(|(_, name)| name.to_owned());
-        own.tables.get(&oid).map(|table| quote_identifier(&table.name)).or_else(system)
+        own.tables.get(&oid).map(|table| table.name.to_string()).or_else(system)
     },
 };
 static REGTYPE: Reference = Reference {
     name: "regtype",
-    oid_of: |_, name| {
+    oid_of: |_, text| {
+        let name = &*parse_name(text).name;
         let name = PG_TYPES.iter().find(|one| one.sql == name).map_or(name, |one| one.name);
         TYPE_NAMES.iter().find(|(_, known)| *known == name).map(|(oid, _)| *oid)
     },
@@ -101,13 +112,13 @@ static REGTYPE: Reference = Reference {
 };
 static REGNAMESPACE: Reference = Reference {
     name: "regnamespace",
-    oid_of: |_, name| SCHEMAS.iter().find(|(_, known)| *known == name).map(|(oid, _)| *oid),
-    name_of: |_, oid| SCHEMAS.iter().find(|(known, _)| *known == oid).map(|(_, name)| (*name).to_owned()),
+    oid_of: |own, text| own.schema_oid(&parse_name(text).name),
+    name_of: |own, oid| own.schemas.get(&oid).cloned(),
 };
 
 impl Reference {
     fn resolve(&self, catalog: &Catalog, value: &Value) -> Option<i32> {
-        as_oid(value).or_else(|| (self.oid_of)(catalog, &unqualified(value.as_str()?)))
+        as_oid(value).or_else(|| (self.oid_of)(catalog, value.as_str()?))
     }
 
     fn functions(&'static self, catalog: &Arc<Catalog>) -> [ScalarUDF; 3] {
@@ -144,6 +155,12 @@ impl Catalog {
 
     fn listing(&self, table: &Value) -> Option<&Listing> {
         self.tables.get(&REGCLASS.resolve(self, table)?)
+    }
+
+    fn column_description(&self, row: &[Value]) -> Option<String> {
+        let table = self.listing(&row[0])?;
+        let index = usize::try_from(row[1].as_i64()?).ok()?.checked_sub(1)?;
+        table.column_descriptions.get(&table.columns.get(index)?.name).cloned()
     }
 
     fn setting(&self, row: &[Value]) -> Result<Value> {
@@ -183,11 +200,7 @@ pub(crate) fn functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
             Value::text(&catalog.user),
         ),
         (&["pg_encoding_to_char", "getdatabaseencoding"], SqlType::String, Value::text("UTF8")),
-        (
-            &["pg_table_is_visible", "pg_type_is_visible", "pg_collation_is_visible"],
-            SqlType::Boolean,
-            Value::Boolean(true),
-        ),
+        (&["pg_type_is_visible", "pg_collation_is_visible"], SqlType::Boolean, Value::Boolean(true)),
         (&["pg_is_in_recovery", "pg_is_other_temp_schema"], SqlType::Boolean, Value::Boolean(false)),
         (&DEFINITIONS, SqlType::String, Value::Null),
         (&STATISTICS, SqlType::Bigint, Value::Null),
@@ -196,7 +209,16 @@ pub(crate) fn functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
     let mut all = vec![
         catalog.function("current_setting", 1, SqlType::String, Catalog::setting),
         catalog.function("obj_description", 1, SqlType::String, move |own, row| {
-            text(own.listing(&row[0]).map(|table| table.description.clone()))
+            text(own.listing(&row[0]).and_then(|table| table.description.clone()))
+        }),
+        catalog.function("col_description", 2, SqlType::String, move |own, row| {
+            text(own.column_description(row))
+        }),
+        catalog.function("pg_get_viewdef", 1, SqlType::String, move |own, row| {
+            text(own.listing(&row[0]).and_then(|view| view.definition.clone()))
+        }),
+        catalog.function("pg_table_is_visible", 1, SqlType::Boolean, |own, row| {
+            Ok(Value::Boolean(own.listing(&row[0]).is_none_or(|table| table.name.is_public())))
         }),
         by_row("current_schemas", 1, SqlType::array(SqlType::String), |row| {
             let skipped = usize::from(row[0] != Value::Boolean(true));
@@ -209,7 +231,7 @@ pub(crate) fn functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
             Ok(Value::text(if as_oid(&row[0]) == Some(0) {
                 "-".to_owned()
             } else {
-                unqualified(&display(&row[0]))
+                parse_name(&display(&row[0])).name
             }))
         }),
         by_row("pg_size_pretty", 1, SqlType::String, move |row| text(row[0].as_i64().map(size_pretty))),

@@ -16,8 +16,9 @@ use super::{INFORMATION_SCHEMA, KEYWORDS, PG_CATALOG};
 /// Types from this id on belong to PostgreSQL's own tables and views.
 const FIRST_GENERATED_OID: i32 = 10_000;
 
-/// Tables and columns that the library lacks. A column is text, an integer with `#`, or a flag with `?`.
-const ADDED: [(&str, &str, &str); 17] = [
+/// Tables and columns that the library lacks. A column is text, an integer with `#`, a bigint with `+`, or a flag with `?`.
+const ADDED: [(&str, &str, &str); 18] = [
+    (PG_CATALOG, super::VIEW_STATUS, "schema name kind state +lag +state_bytes +errors topic message"),
     (PG_CATALOG, "pg_class", "relacl reloptions"),
     (PG_CATALOG, "pg_tables", "?hasindexes"),
     (PG_CATALOG, "pg_collation", "colliculocale"),
@@ -133,6 +134,7 @@ pub(super) fn table(schema: &str, name: &str) -> Option<RecordBatch> {
     let own =
         added(schema, name).unwrap_or_default().split_whitespace().map(|column| match column.split_at(1) {
             ("#", name) => (name, nulls(DataType::Int32)),
+            ("+", name) => (name, nulls(DataType::Int64)),
             ("?", name) => (name, nulls(DataType::Boolean)),
             _ => (column, nulls(DataType::Utf8)),
         });

@@ -3,8 +3,9 @@
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 
-use super::{Catalog, DATABASE, Listing, OWNER_OID, PG_CATALOG, PG_CLASS_OID, PUBLIC, PUBLIC_OID, SCHEMAS};
-use crate::types::{PgType, arrow_type, oid_of};
+use super::{Catalog, DATABASE, Listing, ListingKind, OWNER_OID, PG_CATALOG, PG_CLASS_OID, VIEW_STATUS};
+use crate::relation::Name;
+use crate::types::{PgType, oid_of};
 
 /// All rows of a table name the same columns.
 pub(super) type Row = Vec<(&'static str, ScalarValue)>;
@@ -18,7 +19,7 @@ const DEFAULT_TABLESPACE_OID: i32 = 1663;
 
 struct Attribute<'a> {
     table_oid: i32,
-    table: &'a str,
+    table: &'a Name,
     number: i32,
     name: &'a str,
     kind: DataType,
@@ -49,7 +50,7 @@ impl Attribute<'_> {
     fn information_schema(&self) -> Row {
         let ((own, is_array), (precision, scale)) = (PgType::of(&self.kind), self.digits().unzip());
         row! {
-            table_catalog: DATABASE, table_schema: PUBLIC, table_name: self.table, column_name: self.name,
+            table_catalog: DATABASE, table_schema: &*self.table.schema, table_name: &*self.table.name, column_name: self.name,
             ordinal_position: self.number, is_nullable: "YES", data_type: if is_array { "ARRAY" } else { own.sql },
             character_maximum_length: None::<i32>, numeric_precision: precision, numeric_scale: scale,
             datetime_precision: own.name.starts_with("time").then_some(6),
@@ -60,8 +61,40 @@ impl Attribute<'_> {
 }
 
 impl Catalog {
-    fn each_table(&self, row: impl Fn(i32, &Listing) -> Row) -> Vec<Row> {
-        self.tables.iter().map(|(oid, table)| row(*oid, table)).collect()
+    fn each(&self, kinds: &[ListingKind], row: impl Fn(i32, &Listing) -> Row) -> Vec<Row> {
+        self.tables
+            .iter()
+            .filter(|(_, table)| kinds.contains(&table.kind))
+            .map(|(oid, table)| row(*oid, table))
+            .collect()
+    }
+
+    fn descriptions(&self) -> Vec<Row> {
+        let mut rows = Vec::new();
+        for (oid, table) in &self.tables {
+            let of_columns = table.columns.iter().map(|column| table.column_descriptions.get(&column.name));
+            for (number, text) in (0..).zip([table.description.as_ref()].into_iter().chain(of_columns)) {
+                let Some(text) = text else { continue };
+                rows.push(
+                    row! { objoid: *oid, classoid: PG_CLASS_OID, objsubid: number, description: &**text },
+                );
+            }
+        }
+        rows
+    }
+
+    /// In PostgreSQL, it is the rule of a view that depends on a table. Here that has the id of its view.
+    fn dependencies(&self) -> Vec<Row> {
+        let rules = super::functions::system_table_oid("pg_rewrite");
+        let mut rows = Vec::new();
+        for (oid, view) in &self.tables {
+            let own = (view.kind != ListingKind::Table).then_some((*oid, "i"));
+            let inputs = view.depends_on.iter().filter_map(|name| Some((self.table_oid(name)?, "n")));
+            for (table, kind) in own.into_iter().chain(inputs) {
+                rows.push(row! { classid: rules, objid: *oid, refclassid: PG_CLASS_OID, refobjid: table, deptype: kind });
+            }
+        }
+        rows
     }
 
     fn attributes(&self) -> impl Iterator<Item = Attribute<'_>> {
@@ -71,51 +104,121 @@ impl Catalog {
                 table: &table.name,
                 number,
                 name: &column.name,
-                kind: arrow_type(&column.kind),
+                kind: column.kind.arrow(),
             })
         })
     }
 }
 
+fn view_status(view: &Listing) -> Row {
+    let status = view.status.as_ref();
+    row! {
+        schema: &*view.name.schema,
+        name: &*view.name.name,
+        kind: if view.kind == ListingKind::View { "view" } else { "materialized" },
+        state: status.map(|status| status.state),
+        lag: status.and_then(|status| status.lag),
+        state_bytes: status.and_then(|status| status.state_bytes),
+        errors: status.and_then(|status| status.errors),
+        topic: status.map(|status| &*status.topic),
+        message: status.and_then(|status| status.message.as_deref()),
+    }
+}
+
 pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
+    use ListingKind::{MaterializedView, Table, View};
     Some(match table {
         "pg_class" => |own| {
-            own.each_table(|oid, table| {
+            own.each(&[Table, View, MaterializedView], |oid, table| {
+                let kind = match table.kind {
+                    Table => "r",
+                    View => "v",
+                    MaterializedView => "m",
+                };
                 row! {
-                    oid: oid, relname: &*table.name, relnamespace: PUBLIC_OID, relowner: OWNER_OID, reltuples: -1,
-                    relpersistence: "p", relkind: "r", relnatts: table.columns.len() as i32, relispopulated: true,
+                    oid: oid,
+                    relname: &*table.name.name,
+                    relnamespace: own.schema_oid(&table.name.schema),
+                    relowner: OWNER_OID,
+                    reltuples: -1,
+                    relpersistence: "p",
+                    relkind: kind,
+                    relnatts: table.columns.len() as i32,
+                    relispopulated: true,
                     relreplident: "d",
                 }
             })
         },
-        "pg_description" => {
-            |own| {
-                own.each_table(|oid, table| row! { objoid: oid, classoid: PG_CLASS_OID, description: &*table.description })
-            }
-        }
-        "pg_tables" => |own| {
-            own.each_table(
-                |_, table| row! { schemaname: PUBLIC, tablename: &*table.name, tableowner: &*own.user },
-            )
+        "pg_description" => Catalog::descriptions,
+        "pg_depend" => Catalog::dependencies,
+        "pg_rewrite" => |own| {
+            own.each(&[View, MaterializedView], |oid, _| {
+                row! { oid: oid, rulename: "_RETURN", ev_class: oid, ev_type: "1", is_instead: true }
+            })
         },
-        "tables" => |own| {
-            own.each_table(|_, table| {
+        "pg_tables" => |own| {
+            own.each(&[Table], |_, Listing { name, .. }| {
+                row! { schemaname: &*name.schema, tablename: &*name.name, tableowner: &*own.user }
+            })
+        },
+        "pg_views" => |own| {
+            own.each(&[View], |_, view| {
                 row! {
-                    table_catalog: DATABASE, table_schema: PUBLIC, table_name: &*table.name, table_type: "BASE TABLE",
-                    is_insertable_into: "NO", is_typed: "NO",
+                    schemaname: &*view.name.schema,
+                    viewname: &*view.name.name,
+                    viewowner: &*own.user,
+                    definition: view.definition.as_deref(),
+                }
+            })
+        },
+        "pg_matviews" => |own| {
+            own.each(&[MaterializedView], |_, view| {
+                row! {
+                    schemaname: &*view.name.schema,
+                    matviewname: &*view.name.name,
+                    matviewowner: &*own.user,
+                    ispopulated: true,
+                    definition: view.definition.as_deref(),
+                }
+            })
+        },
+        VIEW_STATUS => |own| own.each(&[View, MaterializedView], |_, view| view_status(view)),
+        "views" => |own| {
+            own.each(&[View], |_, view| {
+                row! {
+                    table_catalog: DATABASE,
+                    table_schema: &*view.name.schema,
+                    table_name: &*view.name.name,
+                    view_definition: view.definition.as_deref(),
+                }
+            })
+        },
+        // PostgreSQL leaves out materialized views, but tools that look only here should find them.
+        "tables" => |own| {
+            own.each(&[Table, View, MaterializedView], |_, table| {
+                row! {
+                    table_catalog: DATABASE,
+                    table_schema: &*table.name.schema,
+                    table_name: &*table.name.name,
+                    table_type: if table.kind == Table { "BASE TABLE" } else { "VIEW" },
+                    is_insertable_into: "NO",
+                    is_typed: "NO",
                 }
             })
         },
         "pg_attribute" => |own| own.attributes().map(|one| one.pg_attribute()).collect(),
         "columns" => |own| own.attributes().map(|one| one.information_schema()).collect(),
-        "pg_namespace" => {
-            |_| SCHEMAS.map(|(oid, name)| row! { oid: oid, nspname: name, nspowner: OWNER_OID }).into()
-        }
-        "schemata" => {
-            |own| {
-                SCHEMAS.map(|(_, name)| row! { catalog_name: DATABASE, schema_name: name, schema_owner: &*own.user }).into()
-            }
-        }
+        "pg_namespace" => |own| {
+            own.schemas
+                .iter()
+                .map(|(oid, name)| row! { oid: *oid, nspname: &**name, nspowner: OWNER_OID })
+                .collect()
+        },
+        "schemata" => |own| {
+            let row =
+                |name: &str| row! { catalog_name: DATABASE, schema_name: name, schema_owner: &*own.user };
+            own.schemas.values().map(|name| row(name)).collect()
+        },
         "pg_database" => |_| {
             vec![row! {
                 oid: 5, datname: DATABASE, datdba: OWNER_OID, encoding: UTF8_ENCODING, datlocprovider: "c", datcollate: "C",

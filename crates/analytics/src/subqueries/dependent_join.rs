@@ -50,6 +50,19 @@ fn checked_result(name: &str, rows_max: i64) -> ScalarUDF {
     )
 }
 
+fn checked_exists() -> ScalarUDF {
+    checked_result("subquery_exists", i64::MAX)
+}
+
+fn checked_value() -> ScalarUDF {
+    checked_result("subquery_value", 1)
+}
+
+/// Those that only this rule calls.
+pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
+    vec![checked_exists(), checked_value()]
+}
+
 fn aggregate(input: LogicalPlan, groups: Vec<Expr>, calls: Vec<Expr>) -> Result<LogicalPlan> {
     Aggregate::try_new(Arc::new(input), groups, calls).map(LogicalPlan::Aggregate)
 }
@@ -90,10 +103,10 @@ impl Rewriter {
                 )?;
                 return Ok(test(datafusion::logical_expr::scalar_subquery(Arc::new(inner))));
             }
-            checked_result("subquery_exists", i64::MAX).call(vec![ident(&rows), test(ident(&rows))])
+            checked_exists().call(vec![ident(&rows), test(ident(&rows))])
         } else {
             calls.push(first_value(only_column(&inner)?, Vec::new()).alias(&value));
-            checked_result("subquery_value", 1).call(vec![ident(rows), ident(value)])
+            checked_value().call(vec![ident(rows), ident(value)])
         };
         let own: Vec<Column> = outer.iter().map(|_| Column::from_name(self.unique_name())).collect();
         let distinct =

@@ -50,7 +50,7 @@ fn is_empty_join(from: &TableWithJoins) -> bool {
 }
 
 fn is_empty_select(select: &Select) -> bool {
-    let has_groups = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(|key| column_name(key).is_some()));
+    let has_groups = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(|key| column_name(key).is_some() || matches!(key, Expr::Value(_))));
     (select.from.iter().any(is_empty_join) || select.selection == Some(Expr::value(Value::Boolean(false))))
         && (has_groups || select.having.is_none() && !has_aggregates(select))
 }

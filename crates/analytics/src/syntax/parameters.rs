@@ -25,7 +25,7 @@ pub enum Parameter {
 }
 
 /// What the syntax says about the types of unknown parameters.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Hints {
     casts: BTreeMap<String, u32>,
     /// The arguments of ANY and ALL. They are planned as one of their elements.

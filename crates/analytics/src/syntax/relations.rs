@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::ast::{Expr, ObjectName, Query, Select, Statement
 use super::{Flow, normalized, quoted};
 use crate::catalog::{self, DATABASE, PG_CATALOG, PUBLIC};
 use crate::error::Error;
+use crate::relation::Name;
 
 /// Each use of a query of WITH counts with all its parts, because it is planned and run again.
 const RELATIONS_MAX: usize = 500;
@@ -23,7 +24,7 @@ struct Scope {
 
 #[derive(Default)]
 pub(super) struct Resolver {
-    pub(super) found: BTreeSet<(String, String)>,
+    pub(super) found: BTreeSet<Name>,
     scopes: Vec<Scope>,
     pub(super) functions: BTreeSet<String>,
     /// Whether a query of WITH calls `random` or `uuid`.
@@ -103,7 +104,7 @@ impl VisitorMut for Resolver {
             _ => return Flow::Break(Error::undefined_table(&parts.join("."))),
         };
         *name = ObjectName::from(vec![quoted(schema), quoted(table)]);
-        self.found.insert((schema.to_owned(), table.clone()));
+        self.found.insert(Name { schema: schema.to_owned(), name: table.clone() });
         self.grow(1)
     }
 

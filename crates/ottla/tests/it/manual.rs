@@ -206,6 +206,20 @@ fn http() {
 }
 
 #[test]
+fn views() {
+    // PostgreSQL refuses to run as root, which the script is in its namespace.
+    const START_POSTGRES: &str = "PATH=$PATH:$(printf '%s:' /usr/lib/postgresql/*/bin)
+        unshare --map-user=1000 --map-group=1000 sh -c 'initdb --no-sync -E UTF8 -A trust -U postgres database &&
+            pg_ctl start -D database -l database.log -o \"-c wal_level=logical -c unix_socket_directories= -c fsync=off\"'\n";
+    if testkit::servers::postgres().is_none() {
+        return;
+    }
+    for script in testkit::in_each_manual("docs/views.md", script_of) {
+        check_script(&format!("{START_POSTGRES}{script}"));
+    }
+}
+
+#[test]
 fn readme() {
     check_page("README.md");
 }

@@ -39,7 +39,9 @@ pub fn split_in(dialect: Option<&str>, script: &str) -> Result<Vec<(String, Effe
 pub async fn run(session: &Session, statement: &str, effect: &Effect, properties: &Json) -> Result<Response> {
     let (path, body) = match effect {
         Effect::Query => ("/query-stream", json!({"sql": statement, "properties": properties})),
-        Effect::StandardQuery => ("/standard-query", json!({"sql": statement, "properties": properties})),
+        Effect::StandardQuery | Effect::StandardChange | Effect::StandardDestroy => {
+            ("/standard-query", json!({"sql": statement, "properties": properties}))
+        }
         _ => ("/ksql", json!({"ksql": statement, "streamsProperties": properties})),
     };
     session.send(Sql, Method::POST, path, Some(&body)).await

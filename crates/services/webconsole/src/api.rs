@@ -266,7 +266,11 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
                 queries::Effect::Set(name, value) => json!({"text": text, "property": name, "value": value}),
                 effect => {
                     let is_query = matches!(effect, queries::Effect::Query | queries::Effect::StandardQuery);
-                    json!({"text": text, "destroys": effect == queries::Effect::Destroy, "is_query": is_query})
+                    let destroys =
+                        matches!(effect, queries::Effect::Destroy | queries::Effect::StandardDestroy);
+                    let has_status_row =
+                        matches!(effect, queries::Effect::StandardChange | queries::Effect::StandardDestroy);
+                    json!({"text": text, "destroys": destroys, "is_query": is_query, "has_rows": is_query || has_status_row})
                 }
             };
             statements.map(statement).collect()

@@ -153,6 +153,21 @@ pub(crate) fn take(bytes: &mut impl Buf) -> Result<Value, BoxError> {
     })
 }
 
+/// Encodes a row.
+pub(crate) fn encode(values: &[Value]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(12 * values.len());
+    values.iter().for_each(|value| put(&mut out, value));
+    out
+}
+
+pub(crate) fn decode(mut bytes: &[u8]) -> Result<Vec<Value>, BoxError> {
+    let mut values = Vec::new();
+    while !bytes.is_empty() {
+        values.push(take(&mut bytes)?);
+    }
+    Ok(values)
+}
+
 struct Binary;
 
 impl Serde<Row> for Binary {

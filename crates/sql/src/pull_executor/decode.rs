@@ -22,7 +22,7 @@ use crate::streaming_query::{Columns, Part, Place, TimeOf, key_serde};
 /// A codec, the columns to build, and the buffer for them.
 struct Half(Box<dyn Codec>, Vec<bool>, Vec<Value>);
 
-pub(super) struct Decoder {
+pub(crate) struct Decoder {
     source: Arc<Source>,
     columns: Columns,
     key: Half,
@@ -36,7 +36,7 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub(super) fn new(scan: &Scan) -> Result<Self> {
+    pub(crate) fn new(scan: &Scan) -> Result<Self> {
         let source = scan.source.clone();
         let (columns, scope, _) = Columns::of(&source, &source.name);
         let half = |is_key: bool| -> Result<Half> {
@@ -80,7 +80,7 @@ impl Decoder {
 
     /// Returns the row, or where and why the record is unreadable.
     #[inline]
-    pub(super) fn try_decode(&mut self, record: &RawRecord<'_>) -> Result<Result<&[Value], String>> {
+    pub(crate) fn try_decode(&mut self, record: &RawRecord<'_>) -> Result<Result<&[Value], String>> {
         let (read, loss) = Loss::during(|| self.read(record));
         self.report_losses(loss, record);
         let Place { partition, offset, .. } = record.place;
@@ -118,7 +118,7 @@ impl Decoder {
     }
 
     /// See [`Source::initial_row`].
-    pub(super) fn initial_row(&self) -> Option<Vec<Value>> {
+    pub(crate) fn initial_row(&self) -> Option<Vec<Value>> {
         let (key, Row(mut values)) = self.source.initial_row.clone()?;
         self.columns.complete(
             &mut values,

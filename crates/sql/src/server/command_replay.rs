@@ -22,7 +22,7 @@ use crate::stored_plan::StoredPlan;
 /// without its length. Format 5 adds the owner, which servers of earlier formats ignore. Format 6 has plans of version 2,
 /// and format 7 those of version 3, with the ids of their input topics. Format 8 has plans of version 4, and entries that add
 /// those ids to older queries. Format 9 has plans of version 5. Format 10 tells whose records a table's topic has, and
-/// generates no query id that is in use. Format 11 has plans of version 6.
+/// generates no query id that is in use. Format 11 has plans of version 6, and views.
 pub(super) const FORMAT: u32 = 11;
 
 /// A statement in the command topic, with all inputs needed to replay it.
@@ -56,6 +56,9 @@ pub(super) struct Entry {
     /// The end offsets of a dropped table's partitions, by topic. Such an entry has no statement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) dropped_table_ends: BTreeMap<String, Vec<i64>>,
+    /// One transaction of standard SQL. Such an entry has no statement, so servers of earlier formats ignore it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) views: Vec<crate::views::Change>,
 }
 
 /// A statement that failed on replay.
@@ -164,6 +167,7 @@ impl State {
         }
         engine.catalog.schemas = self.schemas.clone();
         engine.catalog.replayed_format = None;
+        engine.views = engine.views.changed(&entry.views)?;
         entry.subjects = facts.subjects();
         Ok((engine, effects))
     }
@@ -171,6 +175,10 @@ impl State {
     /// Like [`Self::attempt`], for a statement that is not stored yet.
     pub(super) fn attempt_new(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
         let (engine, effects) = self.attempt(entry)?;
+        let known = self.engine.views.conflicts(&self.engine.catalog);
+        if let Some(conflict) = engine.views.conflicts(&engine.catalog).difference(&known).next() {
+            return Err(Error::statement(conflict));
+        }
         for effect in &effects {
             if let Effect::Started(id) = effect
                 && !self.engine.queries.contains_key(id)

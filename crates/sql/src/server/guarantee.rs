@@ -26,7 +26,8 @@ impl Server {
         if let Some(replaced) = replaced {
             return Ok((replaced.properties.get(PROPERTY).unwrap_or(AT_LEAST_ONCE).to_owned(), None));
         }
-        let Some(refusal) = self.refusal_of_transactions(query).await? else {
+        let application = internal_topics::application(&self.0.options.service_id, &query.id);
+        let Some(refusal) = self.refusal_of_transactions(&application).await? else {
             return Ok((EXACTLY_ONCE.to_owned(), None));
         };
         let warning = format!(
@@ -36,12 +37,12 @@ impl Server {
         Ok((AT_LEAST_ONCE.to_owned(), Some(warning)))
     }
 
-    async fn refusal_of_transactions(&self, query: &Persistent) -> Result<Option<String>> {
+    pub(super) async fn refusal_of_transactions(&self, application: &str) -> Result<Option<String>> {
         if self.0.has_transactions.load(Ordering::Relaxed) {
             return Ok(None);
         }
         // ACLs may name a prefix of the query's own transactional ids.
-        let id = format!("{}-probe", internal_topics::application(&self.0.options.service_id, &query.id));
+        let id = format!("{application}-probe");
         let mut options = self.0.client.producer();
         options.transaction_timeout = Duration::from_secs(10);
         let error = match tokio::time::timeout(COORDINATOR_TIMEOUT, options.transactional(id)).await {

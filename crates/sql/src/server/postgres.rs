@@ -8,6 +8,7 @@
 mod command;
 mod connection;
 mod copy;
+mod definitions;
 mod pg_catalog;
 mod portal;
 mod rows;

@@ -47,7 +47,7 @@ fn lookup_request(source: &Source, key: &[Value]) -> PageRequest {
     let from = key_prefix(key);
     // A window takes 16 bytes.
     let to = Some([&from[..], &[0xff; 17]].concat());
-    PageRequest { table: source.id, shard: shard_of(&from), from, to, budget: PAGE_BYTES.1 }
+    PageRequest { table: source.id, shard: shard_of(&from), from, to, budget: PAGE_BYTES.1, offset_min: 0 }
 }
 
 fn visit_rows<C: Cursor>(
@@ -293,6 +293,8 @@ pub(super) struct Cluster {
     quotas: Arc<Quotas>,
     /// Those that the topics had when the query started.
     topic_ids: Mutex<BTreeMap<String, String>>,
+    /// See [`PageRequest::offset_min`], by table.
+    offsets_min: Mutex<BTreeMap<i64, i64>>,
 }
 
 impl Cluster {
@@ -303,6 +305,7 @@ impl Cluster {
             sender,
             quotas,
             topic_ids: Mutex::default(),
+            offsets_min: Mutex::default(),
         }
     }
 
@@ -314,6 +317,11 @@ impl Cluster {
             return Err(deleted(format_args!("the topic '{}' was created again", source.topic)));
         }
         Ok(())
+    }
+
+    /// Makes the reads of a table wait for replicas that have reached an offset.
+    pub(super) fn require_offset(&self, table: &Source, offset: i64) {
+        self.offsets_min.lock().insert(table.id, offset);
     }
 
     /// Completes when the client is gone.
@@ -349,7 +357,8 @@ impl Cluster {
     }
 
     pub(super) fn read_table(&self, scan: &Scan, visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome) -> Outcome {
-        let pages = |request| Pages::open(self, &scan.source, request);
+        let offset_min = self.offsets_min.lock().get(&scan.source.id).copied().unwrap_or(0);
+        let pages = |request| Pages::open(self, &scan.source, PageRequest { offset_min, ..request });
         if let Some(keys) = &scan.keys {
             return keys.iter().try_for_each(|key| {
                 visit_rows(pages(lookup_request(&scan.source, key))?, |pages| pages.block.bytes(), visit)
@@ -362,6 +371,7 @@ impl Cluster {
                 from: Vec::new(),
                 to: None,
                 budget: PAGE_BYTES.0,
+                offset_min,
             })
         };
         let merged = Merge::new((0..SHARDS).map(whole).collect::<io::Result<_>>()?);

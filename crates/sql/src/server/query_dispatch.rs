@@ -32,6 +32,20 @@ pub(super) struct StandardRequest<'a> {
     pub(super) convert: fn(&mut crate::Value, u32),
 }
 
+impl<'a> StandardRequest<'a> {
+    /// A query without a PostgreSQL session, whose results are for JSON.
+    pub(super) fn new(sql: &'a str) -> Self {
+        Self {
+            sql,
+            parameters: &[],
+            user: "anonymous",
+            settings: super::postgres::Settings::default().all(),
+            is_run: true,
+            convert: super::postgres::make_readable,
+        }
+    }
+}
+
 /// What a query would do.
 pub(super) struct Explained {
     pub(super) schema: Schema,

@@ -43,6 +43,18 @@ pub(super) struct Session {
     pub(super) is_startup: bool,
     /// The query of another user that the current statement may terminate. See [`Server::revoked_reader`].
     pub(super) revoked_reader: Option<String>,
+    /// Those of its open transaction.
+    pub(super) definitions: Vec<Definition>,
+}
+
+/// A statement that changes views or schemas when its transaction commits.
+#[derive(Clone, Debug)]
+pub(super) struct Definition {
+    /// For the audit log.
+    pub(super) summary: String,
+    pub(super) changes: Vec<crate::views::Change>,
+    /// Whether the commit waits until the view that it creates is current.
+    pub(super) waits: bool,
 }
 
 impl Session {

@@ -3,11 +3,11 @@
 //! Invariant: a query gets only the tables that its caller may read, and its catalog lists only those that the caller may describe.
 
 mod functions;
-mod names;
+mod relations;
 mod sources;
 mod table;
+mod view_table;
 
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -26,8 +26,20 @@ use crate::error::Result;
 use crate::processing_errors::Problems;
 use crate::pull_executor::Stop;
 use crate::schema::{Column, Role, Schema};
+use crate::views::statement::{Create, Noun};
+use relations::{Expansion, Needs, References};
 pub(super) use sources::SampledColumns;
-use table::{Reading, SourceTable};
+use table::Reading;
+
+const SHOW_VIEWS: &str = "SELECT * FROM ottla_views ORDER BY 1, 2";
+
+/// The query of a new view.
+pub(super) struct PlannedView {
+    pub(super) columns: Vec<analytics::views::TypedColumn>,
+    /// That of a materialized one.
+    pub(super) plan: Option<analytics::views::Plan>,
+    pub(super) references: References,
+}
 
 impl From<analytics::Error> for Rejection {
     fn from(error: analytics::Error) -> Self {
@@ -40,6 +52,7 @@ struct Admitted {
     statement: Statement,
     environment: Environment,
     admission: Admission,
+    needs: Needs,
     problems: Arc<Problems>,
     /// The readers of its tables stop waiting when this is dropped.
     readers: mpsc::Receiver<Result<Found>>,
@@ -58,11 +71,30 @@ impl Server {
             _ => Parameter::Typed(*oid, text.clone()),
         };
         let parameters: Vec<_> = request.parameters.iter().map(parameter).collect();
-        let statement = tenant.evaluate(false, || Statement::parse(request.sql, parameters)).await?;
-        let listings = self.listings(statement.catalog_use(), &engine, session).await?;
-        let sources = self.resolve_tables(statement.tables().collect(), &mut engine, session).await?;
+        let sql = if crate::syntax::standard::lists_views(request.sql) { SHOW_VIEWS } else { request.sql };
+        let statement = tenant.evaluate(false, || Statement::parse(sql, parameters)).await?;
+        let views = session.views(&engine.views)?;
+        let declared = engine.clone();
+        let named = self.resolve_tables(statement.tables().collect(), &views, &mut engine, session).await?;
+        let (sender, readers) = mpsc::channel(1);
+        let problems = Arc::<Problems>::default();
+        let cluster = Cluster::new(self, sender, tenant.quotas.clone());
+        let reading =
+            Arc::new(Reading { cluster, problems: problems.clone(), properties: engine.properties.clone() });
+        let mut expansion = Expansion {
+            server: self,
+            session,
+            tenant: &tenant,
+            views: &views,
+            reading,
+            is_run: request.is_run,
+            needs: Needs::default(),
+        };
+        let tables = expansion.tables(&statement, named.clone()).await?;
+        let mut needs = expansion.needs;
+        needs.references.named = named;
+        let listings = self.listings(&needs, &views, &declared, session).await?;
         let admission = self.admit(&tenant, &engine.properties).await?;
-        let ((sender, readers), problems) = (mpsc::channel(1), Arc::<Problems>::default());
         let limits = Limits {
             memory: admission.memory,
             value_bytes: engine.properties.row_budget().bytes(),
@@ -72,27 +104,38 @@ impl Server {
             stack_bytes: crate::STACK_BYTES,
             on_thread_start: service::panics::unwind_on_this_thread,
         };
-        let functions = functions::named(statement.functions(), &engine);
-        let cluster = Cluster::new(self, sender, tenant.quotas.clone());
-        let reading =
-            Arc::new(Reading { cluster, problems: problems.clone(), properties: engine.properties });
-        let mut tables = BTreeMap::new();
-        for (name, source) in sources {
-            let ranges = if request.is_run {
-                reading.cluster.check_topic(&source).await?;
-                self.current_ranges(&source, &tenant).await?
-            } else {
-                Default::default()
-            };
-            tables.insert(
-                name,
-                Arc::new(SourceTable::new(source, ranges, statement.system_columns(), &reading)) as _,
-            );
-        }
+        let functions = functions::named(needs.functions.iter().map(String::as_str), &engine);
+        let schemas = views.schemas.into_keys().collect();
         let user = session.user.as_ref().map_or(request.user, |user| user.name()).to_owned();
         let environment =
-            Environment { tables, functions, listings, user, settings: request.settings, limits };
-        Ok(Admitted { statement, environment, admission, problems, readers })
+            Environment { tables, functions, listings, schemas, user, settings: request.settings, limits };
+        Ok(Admitted { statement, environment, admission, needs, problems, readers })
+    }
+
+    /// Authorizes and plans the query of a new view.
+    pub(super) async fn plan_view(
+        &self,
+        create: &Create,
+        session: &Session,
+    ) -> Result<PlannedView, Rejection> {
+        let Admitted { statement, environment, admission, needs, .. } = self
+            .admit_standard(StandardRequest { is_run: false, ..StandardRequest::new(&create.query) }, session)
+            .await?;
+        let names = create.columns.clone();
+        let is_materialized = create.noun == Noun::MaterializedView;
+        let (sender, planned) = oneshot::channel();
+        spawn_query_thread(move || {
+            let planned = if is_materialized {
+                analytics::views::plan(statement, &environment, &names)
+                    .map(|(columns, plan)| (columns, Some(plan)))
+            } else {
+                analytics::views::describe(statement, &environment, &names).map(|columns| (columns, None))
+            };
+            drop(admission);
+            let _ = sender.send(planned);
+        })?;
+        let (columns, plan) = planned.await.map_err(|_| internal_error())??;
+        Ok(PlannedView { columns, plan, references: needs.references })
     }
 
     /// Returns the type that the use of each parameter implies.
@@ -117,7 +160,7 @@ impl Server {
         session: &Session,
     ) -> Result<Results, Rejection> {
         let (is_run, convert) = (request.is_run, request.convert);
-        let Admitted { statement, environment, admission, problems, readers } =
+        let Admitted { statement, environment, admission, problems, needs, readers } =
             self.admit_standard(request, session).await?;
         let ((sender, rows), (planned, columns)) = (mpsc::channel(WAITING), oneshot::channel());
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
@@ -148,6 +191,7 @@ impl Server {
         let mut results =
             Results::new(self, Schema(columns.into_iter().map(column).collect()), rows, problems);
         (results.type_ids, results.sqlstate) = (type_ids, sqlstate);
+        results.notes = needs.warnings;
         Ok(results)
     }
 }

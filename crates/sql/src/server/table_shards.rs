@@ -54,6 +54,8 @@ pub(super) struct PageRequest {
     pub(super) from: Vec<u8>,
     pub(super) to: Option<Vec<u8>>,
     pub(super) budget: usize,
+    /// A replica that has not reached this offset of the first partition counts as loading.
+    pub(super) offset_min: i64,
 }
 
 /// Why a server returns no page.
@@ -140,6 +142,11 @@ impl Tables {
         }))
     }
 
+    /// No other server uses it.
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// Where queries spill.
     pub(super) fn spill_directory(&self) -> PathBuf {
         let path = self.directory.join(SPILL_DIRECTORY);
@@ -172,8 +179,9 @@ impl Tables {
         let read = || state.read();
         let mut changes = read().changes();
         loop {
-            let (sources, tables): (Vec<_>, _) =
-                (read().engine.catalog.sources.values().cloned().collect(), self.clone());
+            let mut sources = read().engine.views.sources();
+            sources.extend(read().engine.catalog.sources.values().cloned());
+            let tables = self.clone();
             let _ = tokio::task::spawn_blocking(move || tables.reconcile(&sources)).await;
             tokio::select! {
                 _ = changes.changed() => {}
@@ -243,7 +251,7 @@ impl Tables {
         if let Some(reason) = replica.halt() {
             return Err(Miss::Halted(reason));
         }
-        if !replica.is_ready() {
+        if !replica.is_ready() || replica.offset() < request.offset_min {
             return Err(Miss::Loading(replica.problem()));
         }
         replica.store.page(&request.from, request.to.as_deref(), request.budget).map_err(|error| {

@@ -87,7 +87,11 @@ impl Server {
         self.check_sources(self.read(|state| foreign_sources(names, &state.engine, session)), session).await
     }
 
-    async fn check_sources(&self, foreign: Vec<(Arc<Source>, Owner)>, session: &Session) -> Result<()> {
+    pub(super) async fn check_sources(
+        &self,
+        foreign: Vec<(Arc<Source>, Owner)>,
+        session: &Session,
+    ) -> Result<()> {
         for (source, owner) in foreign {
             let (name, topics) = (&source.name, self.recent_topics().await?);
             for topic in topics.iter().filter(|topic| names_topic(name, topic) && ***topic != *source.topic) {

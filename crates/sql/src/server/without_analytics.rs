@@ -12,6 +12,14 @@ fn refused<T>() -> Result<T, Rejection> {
 }
 
 impl Server {
+    pub(super) async fn define(&self, _: &str, _: &mut Session) -> Result<(String, Vec<String>), Rejection> {
+        refused()
+    }
+
+    pub(super) async fn commit_definitions(&self, _: &mut Session) -> Result<Vec<String>, Rejection> {
+        Ok(Vec::new())
+    }
+
     pub(super) async fn standard_query(
         &self,
         _: StandardRequest<'_>,

@@ -15,3 +15,4 @@ mod secured_node;
 mod servers;
 mod standard;
 mod tenants;
+mod views;

@@ -41,7 +41,7 @@ impl Server {
     }
 
     /// Sends SIGKILL, without restarting the server.
-    fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.process.kill();
     }
 

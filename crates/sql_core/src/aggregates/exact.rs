@@ -48,7 +48,7 @@ impl Number {
     }
 
     /// Adds `other` times `sign`.
-    fn plus(&self, other: &Self, sign: i8) -> Self {
+    fn plus(&self, other: &Self, sign: i64) -> Self {
         let exponent = self.exponent.min(other.exponent);
         let [a, b] = [self, other].map(|number| &number.mantissa << (number.exponent - exponent));
         Self::new(a + b * sign, exponent)
@@ -78,7 +78,7 @@ fn scaled(number: f64, exponent: i32) -> f64 {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Exact {
+pub enum Exact {
     Sum,
     Average,
     Deviation,
@@ -91,7 +91,7 @@ fn numbers(state: &Value) -> [Number; 9] {
 }
 
 impl Exact {
-    fn combined(self, state: &Value, terms: impl IntoIterator<Item = Number>, sign: i8) -> Value {
+    fn combined(self, state: &Value, terms: impl IntoIterator<Item = Number>, sign: i64) -> Value {
         let count = match self {
             Self::Sum | Self::Average => 5,
             Self::Deviation => 6,
@@ -107,7 +107,8 @@ impl Exact {
         )
     }
 
-    fn changed(self, state: Value, arguments: &[Value], sign: i8) -> Value {
+    /// Adds a row `sign` times, which retracts it if that is negative.
+    pub fn changed(self, state: Value, arguments: &[Value], sign: i64) -> Value {
         if let Value::Array(items) = &arguments[0] {
             return items.chunks(1).fold(state, |state, item| self.changed(state, item, sign));
         }

@@ -84,6 +84,27 @@ pub fn is_query(sql: &str) -> bool {
     matches!(first.as_deref(), Some("select" | "with" | "values" | "("))
 }
 
+/// The first words of a statement, in lower case.
+fn first_words(sql: &str) -> Vec<String> {
+    tokens(sql).take(5).map(|token| sql[token].to_lowercase()).collect()
+}
+
+/// Whether a statement is SHOW VIEWS.
+pub fn lists_views(sql: &str) -> bool {
+    first_words(sql).iter().filter(|word| *word != ";").eq(["show", "views"])
+}
+
+/// Whether a statement creates, changes, refreshes or drops a view or a schema.
+pub fn is_definition(sql: &str) -> bool {
+    let words = first_words(sql);
+    matches!(
+        words.iter().map(String::as_str).collect::<Vec<_>>()[..],
+        ["create" | "alter" | "drop" | "refresh", "view" | "materialized" | "schema", ..]
+            | ["create", "or", "replace", "view" | "materialized", ..]
+            | ["comment", "on", ..]
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

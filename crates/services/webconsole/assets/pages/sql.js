@@ -134,14 +134,14 @@ export function sql({ text, dialect: chosen }) {
     ];
   };
   const loadCatalog = () => fill(sidebar, panel((signal) => call("sql.catalog", {}, signal), drawCatalog));
-  const execute = async ({ text: statement, is_query, property, value }, signal, into) => {
+  const execute = async ({ text: statement, has_rows, property, value }, signal, into) => {
     if (property) {
       if (value === null) delete properties[property];
       else properties[property] = value;
       return into.append(notice("good", `${property} is ${value ?? "unset"} for the following statements.`));
     }
     const batches = lines("sql.run", { statement, properties, dialect: dialect.value }, signal);
-    if (is_query) return showRows(batches, /\bemit\s+(changes|final)\b|^\s*print\b/i.test(statement), into);
+    if (has_rows) return showRows(batches, /\bemit\s+(changes|final)\b|^\s*print\b/i.test(statement), into);
     let body = "";
     for await (const batch of batches) body += batch.join("");
     const entities = parse(body, true);

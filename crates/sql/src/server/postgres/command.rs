@@ -1,5 +1,6 @@
 //! What a statement from a PostgreSQL client asks for. Pure.
 
+use super::definitions::Savepoint;
 use super::standard_command::Destination;
 use super::{Failure, NOT_SUPPORTED, Result, pg_catalog};
 use crate::syntax::expression::Expression;
@@ -14,6 +15,9 @@ pub(super) enum Command {
     Empty,
     /// A query in standard SQL.
     Standard(String, Destination),
+    /// A statement of standard SQL that defines a view or a schema.
+    Define(String),
+    Savepoint(Savepoint),
     Fetch {
         cursor: String,
         count: usize,
@@ -30,7 +34,7 @@ pub(super) enum Command {
     Show(String),
     /// `SET 'name' = 'value'`, UNSET and the like.
     Session(Box<Statement>),
-    /// Transactions only keep portals open: every query sees the latest data.
+    /// Transactions keep portals open and collect definitions: every query sees the latest data.
     Begin {
         needs_snapshot: bool,
     },
@@ -104,26 +108,25 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
     let words: Vec<String> = all.iter().take(8).map(word).collect();
     let joined = |tokens: &[Token]| tokens.iter().map(text).collect::<String>();
     let needs_snapshot = || all.iter().any(|token| ["serializable", "repeatable"].contains(&&*word(token)));
+    let last_name = || match all.last() {
+        Some(Token::Word(word)) => word.to_lowercase(),
+        other => other.map(text).unwrap_or_default().to_owned(),
+    };
     let command = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => Command::Empty,
         ["begin", ..] | ["start", "transaction", ..] => Command::Begin { needs_snapshot: needs_snapshot() },
         ["commit" | "end", ..] => Command::End("COMMIT"),
         ["rollback" | "abort"] | ["rollback" | "abort", "work" | "transaction"] => Command::End("ROLLBACK"),
-        ["savepoint", _] => Command::NoOp("SAVEPOINT"),
-        ["release", _, ..] => Command::NoOp("RELEASE"),
-        ["rollback", "to", _, ..] => Command::NoOp("ROLLBACK"),
+        ["savepoint", _] => Command::Savepoint(Savepoint::Set(last_name())),
+        ["release", _, ..] => Command::Savepoint(Savepoint::Release(last_name())),
+        ["rollback", "to", _, ..] => Command::Savepoint(Savepoint::RollBack(last_name())),
         ["close", "all"] => Command::NoOp("CLOSE CURSOR ALL"),
         ["unlisten", _] => Command::NoOp("UNLISTEN"),
         ["select", "pg_advisory_unlock_all", "", ""] => return parse("SELECT ''", Vec::new()),
         ["reset", "session", "authorization"] => Command::Set("role".to_owned(), None),
         ["set", "role", _]
         | ["set", "session" | "local", "role", _]
-        | ["set", .., "session", "authorization", _] => {
-            let role = all
-                .last()
-                .map(|name| if let Token::Word(_) = name { word(name) } else { text(name).to_owned() });
-            Command::Set("role".to_owned(), role)
-        }
+        | ["set", .., "session", "authorization", _] => Command::Set("role".to_owned(), Some(last_name())),
         ["set", ..] if let Some(statement) = property_setting(&all[1..]) => {
             Command::Session(Box::new(statement))
         }

@@ -38,6 +38,7 @@ pub(super) struct Connection {
     pub(super) statements: HashMap<String, Prepared>,
     pub(super) portals: HashMap<String, Portal>,
     pub(super) is_in_transaction: bool,
+    pub(super) transaction: super::definitions::Transaction,
     /// The settings and query properties without the changes of SET LOCAL, if there are any.
     pub(super) lasting: Option<(Settings, std::collections::BTreeMap<String, String>)>,
     /// The statement that an error's position refers to.
@@ -75,6 +76,7 @@ pub(super) async fn run(
         statements,
         portals,
         is_in_transaction: false,
+        transaction: Default::default(),
         lasting: None,
         sql,
     };
@@ -180,6 +182,7 @@ impl Connection {
     /// Fails if the client cannot be written to.
     async fn finish(&mut self, outcome: Result<()>, ends_cycle: bool) -> Result<()> {
         if let Err(failure) = &outcome {
+            self.fail_definitions();
             self.outgoing.push(failure.response("ERROR", &self.sql))?;
         }
         if ends_cycle {
@@ -269,7 +272,12 @@ impl Connection {
         if pieces.len() < 2 {
             pieces = std::iter::once(0..sql.len()).collect();
         }
-        for piece in pieces {
+        let mut pieces = pieces.into_iter().peekable();
+        while let Some(piece) = pieces.next() {
+            self.transaction.is_continued = self.dialect == Dialect::Standard
+                && pieces
+                    .peek()
+                    .is_some_and(|next| super::standard_command::changes_views(&sql[next.clone()]));
             let start = piece.start;
             let outcome = async {
                 let mut portal = Portal::simple(&sql[piece], self.dialect)?;

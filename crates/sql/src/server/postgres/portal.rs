@@ -344,6 +344,13 @@ impl Connection {
                 let sent = self.send(running, is_resumed, rows, limit).await?;
                 (sent < limit).then(|| format!("SELECT {sent}"))
             }
+            (Command::Define(sql), None) => Some(self.define(sql).await?),
+            (Command::End(tag), None) => {
+                self.swap_lasting();
+                (self.is_in_transaction, self.lasting) = (false, None);
+                self.end_portals();
+                Some(self.end_definitions(tag).await?.to_owned())
+            }
             (command, None) => return self.change_session(command),
         };
         self.outgoing.push(match tag {
@@ -450,12 +457,7 @@ impl Connection {
                 self.is_in_transaction = true;
                 "BEGIN"
             }
-            Command::End(tag) => {
-                self.swap_lasting();
-                (self.is_in_transaction, self.lasting) = (false, None);
-                self.end_portals();
-                tag
-            }
+            Command::Savepoint(command) => self.savepoint(command)?,
             Command::NoOp(tag) => tag,
             Command::Deallocate(name, tag) => {
                 self.statements.retain(|known, _| name.as_ref().is_some_and(|name| name != known));

@@ -3,7 +3,10 @@
 use super::command::{self, Command};
 use super::copy::CopyFormat;
 use super::{Failure, NOT_SUPPORTED, Result};
-use crate::syntax::standard::{is_query, split, tokens};
+use crate::syntax::standard::{is_definition, is_query, lists_views, split, tokens};
+
+const ONLY_QUERIES_AND_VIEWS: &str = "The PostgreSQL port is for queries and views. To keep the result of a query, create a \
+    materialized view. For streams, tables and INSERT, use `ottla sql` or the REST API.";
 
 /// Where the rows of a query go.
 #[derive(Clone)]
@@ -124,7 +127,13 @@ pub(super) fn parse(text: &str) -> Result<Command> {
         (Words(sql), |sql: &str| Ok(Command::Standard(sql.to_owned(), Destination::Client)));
     match &*words.next().unwrap_or_default() {
         "select" if words.take("pg_advisory_unlock_all") => command::parse(sql, Vec::new()),
-        _ if is_query(sql) => query(sql),
+        _ if is_query(sql) || lists_views(sql) => query(sql),
+        _ if is_definition(sql) => Ok(Command::Define(sql.to_owned())),
+        "alter" if words.take("table") => Ok(Command::Define(sql.to_owned())),
+        "create" if words.take_any(&["index", "unique"]) => {
+            unsupported("There are no indexes. A materialized view is looked up by its key.")
+        }
+        "grant" | "revoke" => unsupported("GRANT and REVOKE are not supported: the ACLs of topics apply."),
         "explain" => unsupported("EXPLAIN takes a query, and has no options."),
         "table" => query(&format!("SELECT * FROM {}", words.0)),
         "show" if words.take_any(&["tables", "streams"]) => {
@@ -135,9 +144,14 @@ pub(super) fn parse(text: &str) -> Result<Command> {
         verb @ ("fetch" | "move") => words.fetch(verb == "move"),
         "close" if words.take("all") => Ok(Command::Close(None)),
         "close" => Ok(Command::Close(Some(words.last_name()?))),
-        "alter" | "create" | "delete" | "drop" | "grant" | "insert" | "merge" | "truncate" | "update" => {
-            Err(Failure::new("25006", command::ONLY_QUERIES))
+        "alter" | "create" | "delete" | "drop" | "insert" | "merge" | "truncate" | "update" => {
+            Err(Failure::new("25006", ONLY_QUERIES_AND_VIEWS))
         }
         _ => command::parse_uncataloged(sql, Vec::new()),
     }
+}
+
+/// Whether it is a definition other than REFRESH, which needs those before it committed.
+pub(super) fn changes_views(sql: &str) -> bool {
+    matches!(parse(sql), Ok(Command::Define(_))) && !Words(sql).take("refresh")
 }

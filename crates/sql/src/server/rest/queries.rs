@@ -11,15 +11,16 @@ use serde_json::{Map, Value as Json, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::super::permissions::Rejection;
 use super::super::query_dispatch::StandardRequest;
 use super::super::results::{Found, Results};
 use super::super::session::Session;
-use super::super::{Server, bounded_queue, postgres};
+use super::super::{Server, bounded_queue};
 use super::responses::{Answer, Failure, JSON, json, read, streamed, texts};
 use super::statements::Request;
 use crate::error::Error;
 use crate::formats::json::write_value;
-use crate::schema::Schema;
+use crate::schema::{Column, Role, Schema};
 use crate::syntax::statement::Statement;
 
 /// The values as an array. Numbers keep all their digits.
@@ -202,17 +203,26 @@ pub(super) async fn standard_query(State(server): State<Server>, session: Sessio
     if !session_variables.is_empty() {
         return Err(Failure::generic(400, "Standard SQL has no sessionVariables."));
     }
-    let request = StandardRequest {
-        sql: &sql,
-        parameters: &[],
-        user: "anonymous",
-        settings: postgres::Settings::default().all(),
-        is_run: true,
-        convert: postgres::make_readable,
+    let mut session = Session { properties: texts(properties), ..session };
+    let results = if crate::syntax::standard::is_definition(&sql) {
+        define(&server, &sql, &mut session).await
+    } else {
+        server.standard_query(StandardRequest::new(&sql), &session).await
     };
-    let results = server.standard_query(request, &Session { properties: texts(properties), ..session }).await;
     Ok(arrays(results.map_err(|rejection| Failure::rejected(rejection, &sql, Vec::new()))?, false, true)
         .await)
+}
+
+/// Runs a statement that defines a view or a schema. Its result is one row, with its command tag.
+async fn define(server: &Server, sql: &str, session: &mut Session) -> Result<Results, Rejection> {
+    let (tag, mut notes) = server.define(sql, session).await?;
+    notes.extend(server.commit_definitions(session).await?);
+    let (sender, rows) = mpsc::channel(1);
+    let _ = sender.try_send(Ok(Found { values: vec![crate::Value::text(tag)], is_gone: false }));
+    let column = Column { name: "status".to_owned(), kind: crate::SqlType::String, role: Role::Value };
+    let mut results = Results::new(server, Schema(vec![column]), rows, Default::default());
+    results.notes = notes;
+    Ok(results)
 }
 
 /// Responds with a header and an array for each row: in one array, or on a line each.

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use analytics::{BoundFunction, Function};
 
-use super::{names, to_analytics};
+use super::to_analytics;
 use crate::data::types::SqlType;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::processing_errors::Problems;
+use crate::standard_names as names;
 use crate::streaming_query::{Part, Scope, Slot};
 use crate::syntax::expression::Expression;
 

@@ -1,14 +1,14 @@
-//! Finds the streams, tables and topics that a statement names, and those that the catalog lists.
+//! Finds the streams, tables, topics and views that a statement names, and those that the catalog lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use analytics::{CatalogUse, Listing};
+use analytics::{CatalogUse, Listing, ListingKind, Name};
 use base::sync::Mutex;
 use service::http::{Operation, ResourceType};
 
-use super::names;
+use super::relations::Needs;
 use crate::catalog::Source;
 use crate::data::types::Field;
 use crate::engine::Engine;
@@ -18,6 +18,8 @@ use crate::server::permissions::Rejection;
 use crate::server::session::Session;
 use crate::server::tenants::Tenant;
 use crate::server::topic_scan::{Ranges, TopicScan};
+use crate::standard_names as names;
+use crate::views::{Input, StoredSource, View, Views};
 
 /// A tool asks for the columns of all tables many times in a row.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
@@ -37,26 +39,101 @@ fn visible_sources(engine: &Engine, session: &Session) -> BTreeMap<String, Arc<S
 }
 
 impl Server {
-    /// Authorizes reading these tables. A name that no source has is that of a topic.
+    /// Finds what the caller sees under these names: a view, or else a source, or else a topic.
     pub(super) async fn resolve_tables(
         &self,
-        names: Vec<&str>,
+        names: Vec<&Name>,
+        views: &Views,
         engine: &mut Engine,
         session: &Session,
-    ) -> Result<Vec<(String, Arc<Source>)>, Rejection> {
+    ) -> Result<Vec<(Name, Input)>, Rejection> {
         let visible = visible_sources(engine, session);
-        let own_names: Vec<&str> =
-            names.iter().map(|name| visible.get(*name).map_or(*name, |source| &source.name)).collect();
-        self.declare_topics(own_names.clone(), engine, session).await?;
-        let resolve = |(name, own): (&str, &str)| {
+        let mut resolved = Vec::new();
+        let mut others = Vec::new();
+        for name in names {
+            match views.named(name).filter(|view| session.sees_view(view, views)) {
+                Some(view) => {
+                    self.check_view_not_shadowing(view, session).await?;
+                    resolved.push((name.clone(), Input::View { id: view.id, columns: view.columns.len() }));
+                }
+                None if name.is_public() => {
+                    others.push((name, visible.get(&name.name).map_or(&*name.name, |source| &source.name)))
+                }
+                None => {
+                    return Err(
+                        analytics::Error::undefined_table(&format!("{}.{}", name.schema, name.name)).into()
+                    );
+                }
+            }
+        }
+        self.declare_topics(others.iter().map(|(_, own)| *own).collect(), engine, session).await?;
+        for (name, own) in others {
             let source =
                 engine.catalog.sources.get(own).filter(|source| session.caller.sees_topic(&source.topic));
-            let source = source.ok_or_else(|| analytics::Error::undefined_table(name))?;
-            session.caller.topic(Operation::Read, &source.topic)?;
-            self.check_current(source)?;
-            Ok((name.to_owned(), source.clone()))
+            let source = source.ok_or_else(|| analytics::Error::undefined_table(&name.name))?;
+            let owner =
+                if source.is_undeclared { session.user.as_ref() } else { engine.source_owners.get(own) };
+            resolved.push((name.clone(), Input::Source(Box::new(StoredSource::of(source, owner.cloned())))));
+        }
+        Ok(resolved)
+    }
+
+    /// Like [`Self::check_not_shadowing`], for a view.
+    async fn check_view_not_shadowing(&self, view: &View, session: &Session) -> Result<()> {
+        let Some(owner) = view.owner.clone().filter(|_| self.0.owners.has_acls()) else { return Ok(()) };
+        if !view.name.is_public() || session.owns_view(view) {
+            return Ok(());
+        }
+        let source = Source { name: view.name.name.clone(), ..Source::raw(&view.topic()) };
+        self.check_sources(vec![(Arc::new(source), owner)], session).await
+    }
+
+    /// Whether a view of this name would hide a source or a topic.
+    pub(in crate::server) async fn has_table(&self, name: &str, session: &Session) -> Result<bool> {
+        if self.read(|state| visible_sources(&state.engine, session).contains_key(name)) {
+            return Ok(true);
+        }
+        let is_candidate =
+            session.caller.sees_topic(name) && !self.read(|state| state.engine.views.writes(name));
+        Ok(is_candidate && crate::server::topics::describe(&self.0.admin, name).await?.is_some())
+    }
+
+    async fn view_listings(
+        &self,
+        needs: &Needs,
+        views: &Views,
+        engine: &Engine,
+        session: &Session,
+    ) -> Result<Vec<Listing>> {
+        let mut statuses =
+            if needs.view_status { self.view_statuses(session).await? } else { BTreeMap::new() };
+        let name_of = |input: &Input| match input {
+            Input::View { id, .. } => views.get(*id).ok().map(|view| view.name.clone()),
+            Input::Source(source) => Some(Name::public(&names::folded(&source.name, |name| {
+                engine.catalog.sources.contains_key(name)
+            }))),
         };
-        names.into_iter().zip(own_names).map(resolve).collect()
+        let listing = |view: &Arc<View>| {
+            let is_materialized = view.materialized().is_some();
+            let sees_input = !is_materialized
+                || session.owns_view(view)
+                || views.input_topics(view).iter().all(|topic| session.caller.sees_topic(topic));
+            Listing {
+                name: view.name.clone(),
+                kind: if is_materialized { ListingKind::MaterializedView } else { ListingKind::View },
+                description: view.comment.clone(),
+                column_descriptions: view.column_comments.clone(),
+                definition: sees_input.then(|| view.sql.clone()),
+                depends_on: view.inputs.iter().filter_map(name_of).collect(),
+                status: statuses.remove(&view.id),
+                columns: view.columns.clone(),
+                is_readable: views
+                    .read_topics(view)
+                    .iter()
+                    .all(|topic| session.caller.allows(Operation::Read, ResourceType::Topic, topic)),
+            }
+        };
+        Ok(views.iter().filter(|view| session.sees_view(view, views)).map(listing).collect())
     }
 
     /// The committed offsets of a source's topic.
@@ -64,43 +141,46 @@ impl Server {
         TopicScan::connect(self, &tenant.quotas).await?.ranges(&source.topic, &(0..=i64::MAX), 0).await
     }
 
-    /// The caller's sources, and the other topics whose names do not start with `_`.
+    /// The caller's sources and views, and the other topics whose names do not start with `_`.
     pub(super) async fn listings(
         &self,
-        needed: CatalogUse,
+        needs: &Needs,
+        views: &Views,
         engine: &Engine,
         session: &Session,
     ) -> Result<Vec<Listing>, Rejection> {
-        if needed == CatalogUse::None {
+        if needs.catalog == CatalogUse::None {
             return Ok(Vec::new());
         }
         let (sources, caller) = (visible_sources(engine, session), &session.caller);
         let may_read = |topic: &str| caller.allows(Operation::Read, ResourceType::Topic, topic);
-        let listing = |(name, source): (&String, &Arc<Source>)| Listing {
-            name: name.clone(),
-            description: format!("{} over the topic {}", source.kind.word().to_lowercase(), source.topic),
-            columns: names::columns(source, &[]).0,
-            is_readable: may_read(&source.topic),
+        let listing = |(name, source): (&String, &Arc<Source>)| {
+            let description =
+                format!("{} over the topic {}", source.kind.word().to_lowercase(), source.topic);
+            Listing::table(name, description, &names::columns(source, &[]).0, may_read(&source.topic))
         };
         let mut listings: Vec<Listing> = sources.iter().map(listing).collect();
-        let taken: BTreeSet<&str> =
-            sources.iter().flat_map(|(name, source)| [&**name, &source.name, &source.topic]).collect();
+        listings.extend(self.view_listings(needs, views, engine, session).await?);
+        let mut taken: BTreeSet<String> =
+            sources.values().flat_map(|source| [source.name.clone(), source.topic.clone()]).collect();
+        taken.extend(
+            listings
+                .iter()
+                .filter(|listing| listing.name.is_public())
+                .map(|listing| listing.name.name.clone()),
+        );
+        taken.extend(engine.views.materialized().map(|(_, body)| body.topic.clone()));
         self.0.sampled_columns.lock().retain(|_, (at, _)| at.elapsed() < SAMPLE_AGE_MAX);
         for topic in self.0.admin.list_topics(false).await.map_err(crate::server::unreachable)? {
             if topic.starts_with('_') || taken.contains(&*topic) || !caller.sees_topic(&topic) {
                 continue;
             }
             let is_readable = may_read(&topic);
-            let columns = match needed {
+            let columns = match needs.catalog {
                 CatalogUse::Columns if is_readable => self.sampled_columns(&topic, engine, session).await?,
                 _ => Vec::new(),
             };
-            listings.push(Listing {
-                name: topic.to_string(),
-                description: "topic".to_owned(),
-                columns,
-                is_readable,
-            });
+            listings.push(Listing::table(&topic, "topic".to_owned(), &columns, is_readable));
         }
         Ok(listings)
     }

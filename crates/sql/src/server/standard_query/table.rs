@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use analytics::views::Changes;
 use analytics::{Batch, BatchBuilder, Bounds, Reader};
 
-use super::{names, to_analytics};
+use super::to_analytics;
 use crate::catalog::Source;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
@@ -16,7 +17,6 @@ use crate::server::pull_query::{Cluster, shares};
 use crate::server::topic_scan::Ranges;
 use crate::settings::Properties;
 use crate::settings::property_validation::SKIP_UNDECODABLE;
-use crate::streaming_query::Columns;
 use crate::syntax::statement::Kind;
 
 /// With more combinations of key values, the table is scanned.
@@ -30,75 +30,65 @@ pub(super) struct Reading {
 }
 
 pub(super) struct SourceTable {
-    source: Arc<Source>,
+    pub(super) source: Arc<Source>,
+    /// See [`analytics::Table::input`].
+    pub(super) number: usize,
+    /// Whether a view has stored its columns.
+    pub(super) is_in_view: bool,
     /// What its topic held when the query started.
-    ranges: Ranges,
-    columns: Vec<Field>,
-    slots: Vec<usize>,
-    reading: Arc<Reading>,
+    pub(super) ranges: Ranges,
+    pub(super) columns: Vec<Field>,
+    pub(super) slots: Vec<usize>,
+    pub(super) reading: Arc<Reading>,
+}
+
+/// The only values of these key columns that can match.
+pub(super) fn matching_keys(columns: &[Field], bounds: &Bounds<'_>) -> Option<Vec<Vec<Value>>> {
+    columns.iter().try_fold(vec![Vec::new()], |keys, column| {
+        // Equal values of the other types can differ in their bytes.
+        let is_exact = matches!(
+            column.kind,
+            SqlType::String | SqlType::Integer | SqlType::Bigint | SqlType::Bytes | SqlType::Date
+        );
+        let values =
+            bounds.values(&column.name).filter(|values| is_exact && values.len() * keys.len() <= KEYS_MAX)?;
+        Some(
+            keys.iter()
+                .flat_map(|key| values.iter().map(|value| [&key[..], std::slice::from_ref(value)].concat()))
+                .collect(),
+        )
+    })
 }
 
 impl SourceTable {
-    pub(super) fn new(
-        source: Arc<Source>,
-        ranges: Ranges,
-        system_columns: &[&str],
-        reading: &Arc<Reading>,
-    ) -> Self {
-        let (columns, slots) = names::columns(&source, system_columns);
-        Self { source, ranges, columns, slots, reading: reading.clone() }
-    }
-
-    /// The only keys that can match.
-    fn keys(&self, bounds: &Bounds<'_>) -> Option<Vec<Vec<Value>>> {
-        let columns =
-            Some(&self.columns[..self.source.schema.keys().len()]).filter(|keys| !keys.is_empty())?;
-        columns.iter().try_fold(vec![Vec::new()], |keys, column| {
-            // Equal values of the other types can differ in their bytes.
-            let is_exact = matches!(
-                column.kind,
-                SqlType::String | SqlType::Integer | SqlType::Bigint | SqlType::Bytes | SqlType::Date
-            );
-            let values = bounds
-                .values(&column.name)
-                .filter(|values| is_exact && values.len() * keys.len() <= KEYS_MAX)?;
-            Some(
-                keys.iter()
-                    .flat_map(|key| {
-                        values.iter().map(|value| [&key[..], std::slice::from_ref(value)].concat())
-                    })
-                    .collect(),
-            )
-        })
-    }
-
     fn plan(&self, slots: &[usize], bounds: &Bounds<'_>) -> Result<Scan> {
-        let (source, is_table) = (self.source.clone(), self.source.kind == Kind::Table);
-        let mut used = vec![false; Columns::of(&source, &source.name).1.0.len()];
-        slots.iter().for_each(|slot| used[*slot] = true);
-        let keys = is_table.then(|| self.keys(bounds)).flatten();
-        let switch =
-            if is_table { "ksql.query.pull.table.scan.enabled" } else { "ksql.query.pull.stream.enabled" };
-        if keys.is_none() && !self.reading.properties.is(switch, true) {
-            return Err(Error::statement(format!(
-                "The query needs a scan of {}, but {switch} is false.",
-                source.name
-            )));
+        let source = &self.source;
+        let mut scan = Scan::of_slots(source.clone(), slots);
+        if self.is_in_view {
+            scan.source = Arc::new(source.tolerating_unused(&scan.used));
         }
-        let range = |name| if is_table { UNBOUNDED } else { bounds.range(name) };
-        let timestamps = if source.timestamp.is_some() { UNBOUNDED } else { range("rowtime") };
-        Ok(Scan {
-            source,
-            used,
-            keys,
-            partitions: range("rowpartition"),
-            offsets: range("rowoffset"),
-            timestamps,
-        })
+        if source.kind == Kind::Stream {
+            scan.partitions = bounds.range("rowpartition");
+            scan.offsets = bounds.range("rowoffset");
+            if source.timestamp.is_none() {
+                scan.timestamps = bounds.range("rowtime");
+            }
+        } else if let count @ 1.. = source.schema.keys().len() {
+            scan.keys = matching_keys(&self.columns[..count], bounds);
+        }
+        self.reading.check_scan(&scan).map(|()| scan)
     }
 }
 
 impl analytics::Table for SourceTable {
+    fn input(&self) -> (usize, Changes) {
+        let changes = match self.source.kind {
+            Kind::Stream => Changes::Appends,
+            Kind::Table => Changes::Updates { key: Some((0..self.source.schema.keys().len()).collect()) },
+        };
+        (self.number, changes)
+    }
+
     fn columns(&self) -> &[Field] {
         &self.columns
     }
@@ -142,6 +132,20 @@ impl analytics::Table for SourceTable {
 }
 
 impl Reading {
+    pub(super) fn check_scan(&self, Scan { source, keys, .. }: &Scan) -> Result<()> {
+        let switch = match source.kind {
+            Kind::Table => "ksql.query.pull.table.scan.enabled",
+            Kind::Stream => "ksql.query.pull.stream.enabled",
+        };
+        if keys.is_none() && !self.properties.is(switch, true) {
+            return Err(Error::statement(format!(
+                "The query needs a scan of {}, but {switch} is false.",
+                source.name
+            )));
+        }
+        Ok(())
+    }
+
     fn read(
         &self,
         scan: &Scan,

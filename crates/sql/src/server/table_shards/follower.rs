@@ -403,7 +403,10 @@ impl Follower {
             loaded.extend(table.shards.extract_if(.., is_loaded).map(|(_, held)| held));
         }
         if let Some(live) = self.live.as_ref().filter(|_| !loaded.is_empty()) {
-            loaded.iter().for_each(|held| held.replica.set_loaded());
+            for held in &loaded {
+                held.replica.set_offset(held.checkpoint.offsets[0]);
+                held.replica.set_loaded();
+            }
             let _ = live.send(loaded);
             self.wake.notify_one();
             self.refresh().await?;
@@ -462,6 +465,7 @@ impl Table {
                 held.replica.store.apply(entries[*shard].drain(..))
             };
             held.memtable_bytes += growth;
+            held.replica.set_offset(held.checkpoint.offsets[0]);
             growth
         };
         self.shards.iter_mut().map(apply).sum()

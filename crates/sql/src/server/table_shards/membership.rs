@@ -57,13 +57,22 @@ pub(crate) struct PageParameters {
     from: String,
     to: Option<String>,
     budget: usize,
+    #[serde(default)]
+    offset_min: i64,
 }
 
 impl PageParameters {
     pub(crate) fn request(self) -> Option<PageRequest> {
         let (from, to) =
             (BASE64.decode(self.from).ok()?, self.to.map(|to| BASE64.decode(to)).transpose().ok()?);
-        Some(PageRequest { table: self.table, shard: self.shard, from, to, budget: self.budget.min(1 << 20) })
+        Some(PageRequest {
+            table: self.table,
+            shard: self.shard,
+            from,
+            to,
+            budget: self.budget.min(1 << 20),
+            offset_min: self.offset_min,
+        })
     }
 }
 
@@ -204,10 +213,10 @@ impl Peers {
     }
 
     pub(super) async fn page(&self, peer: &Announcement, request: &PageRequest) -> Result<Page, Miss> {
-        let PageRequest { table, shard, from, to, budget } = request;
+        let PageRequest { table, shard, from, to, budget, offset_min } = request;
         let to = to.as_ref().map(|to| format!("&to={}", BASE64.encode(to))).unwrap_or_default();
         let path = format!(
-            "{PAGE_PATH}?table={table}&shard={shard}&budget={budget}&from={}{to}",
+            "{PAGE_PATH}?table={table}&shard={shard}&budget={budget}&offset_min={offset_min}&from={}{to}",
             BASE64.encode(from)
         );
         match self.get(peer, &path).await {

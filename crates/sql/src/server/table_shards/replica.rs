@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use base::sync::Mutex;
 
@@ -15,6 +15,8 @@ pub(super) struct Replica {
     pub(super) store: TableStore,
     is_loaded: AtomicBool,
     is_closed: AtomicBool,
+    /// Its store has all records of the first partition below this offset. The topic of a view has no other.
+    offset: AtomicI64,
     /// What keeps it from loading.
     problem: Mutex<Option<String>>,
     /// Why its topic is not followed.
@@ -30,6 +32,7 @@ impl Replica {
             store,
             is_loaded: false.into(),
             is_closed: false.into(),
+            offset: 0.into(),
             problem: Mutex::default(),
             halt: Mutex::default(),
         }
@@ -37,6 +40,14 @@ impl Replica {
 
     pub(super) fn is_ready(&self) -> bool {
         self.is_loaded.load(Ordering::Acquire) && !self.is_closed()
+    }
+
+    pub(super) fn offset(&self) -> i64 {
+        self.offset.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_offset(&self, offset: i64) {
+        self.offset.store(offset, Ordering::Release);
     }
 
     pub(super) fn set_loaded(&self) {

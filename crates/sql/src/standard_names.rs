@@ -10,7 +10,7 @@ use crate::schema::is_window_bound;
 use crate::streaming_query::{Columns, Part};
 
 /// A name in upper case becomes lower case, unless that one is taken. Other names were quoted, and stay as they are.
-pub(super) fn folded(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
+pub(crate) fn folded(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     Some(name.to_lowercase())
         .filter(|lower| lower.to_uppercase() == name && !is_taken(lower))
         .unwrap_or_else(|| name.to_owned())
@@ -25,7 +25,7 @@ fn folded_fields(fields: &[Field]) -> Vec<Field> {
     fields.iter().map(fold).collect()
 }
 
-pub(super) fn folded_type(kind: &SqlType) -> SqlType {
+pub(crate) fn folded_type(kind: &SqlType) -> SqlType {
     match kind {
         SqlType::Array(item) => SqlType::array(folded_type(item)),
         SqlType::Map(key, value) => SqlType::map(folded_type(key), folded_type(value)),
@@ -35,7 +35,7 @@ pub(super) fn folded_type(kind: &SqlType) -> SqlType {
 }
 
 /// The columns of a source, keys first, and the slot of each in the rows of a scan.
-pub(super) fn columns(source: &Source, system: &[&str]) -> (Vec<Field>, Vec<usize>) {
+pub(crate) fn columns(source: &Source, system: &[&str]) -> (Vec<Field>, Vec<usize>) {
     let scope = Columns::of(source, &source.name).1.0;
     let rank = |slot: &usize| match (scope[*slot].part, &*scope[*slot].name) {
         (Part::Key, _) => Some(0),

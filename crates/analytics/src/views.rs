@@ -1,0 +1,97 @@
+//! Plans materialized views, and evaluates their expressions. The caller runs the operators and keeps their state.
+//!
+//! ```text
+//! DataFusion's plan ──► checks ──► its optimizer ──► lowering ──► plan (stored) ──► expression (on batches of rows)
+//! ```
+//! Invariant: a [`Plan`] has nothing of DataFusion's or Arrow's, and is never optimized again. It must give a row the same values in
+//! every later version, or that row could not be retracted.
+
+mod checks;
+mod expression;
+mod functions;
+pub mod json;
+mod lowering;
+mod plan;
+mod properties;
+mod types;
+
+use std::collections::BTreeSet;
+
+use datafusion::execution::SessionStateBuilder;
+use datafusion::logical_expr::LogicalPlan;
+pub use expression::{Evaluator, Expression};
+pub use plan::{Aggregate, Call, Changes, Join, JoinKind, Operator, Plan, SortKey, Step, TopN};
+pub use types::{Type, TypedColumn, Unit};
+
+use crate::error::{Error, Result};
+use crate::memory::RowWidth;
+use crate::query::logical_plan;
+use crate::session::{self, Environment, Goal};
+use crate::syntax::{Statement, shown_name};
+
+/// The first would double the state of an aggregate, and the second would hide the conditions that the lowering looks for.
+const SKIPPED_RULES: [&str; 2] =
+    ["single_distinct_aggregation_to_group_by", "common_sub_expression_eliminate"];
+
+fn refused(construct: impl std::fmt::Display) -> Error {
+    Error::new("0A000", format!("a materialized view cannot maintain {construct}: use a plain view"))
+}
+
+/// `names` replace the first names of the query.
+fn columns(written: &LogicalPlan, optimized: &LogicalPlan, names: &[String]) -> Result<Vec<TypedColumn>> {
+    let fields = optimized.schema().fields();
+    if names.len() > fields.len() {
+        return Err(Error::new("42601", "the view has more column names than columns"));
+    }
+    let mut taken = BTreeSet::new();
+    let mut columns = Vec::new();
+    for (index, field) in fields.iter().enumerate() {
+        let name = names.get(index).map_or(shown_name(field.name()), String::as_str);
+        if !taken.insert(name) {
+            return Err(Error::new("42701", format!("column \"{name}\" specified more than once")));
+        }
+        let has_time_texts = crate::time_texts::has_times(written, index, &[]);
+        columns.push(TypedColumn {
+            name: name.to_owned(),
+            kind: Type::of(field.data_type())?,
+            has_time_texts,
+        });
+    }
+    Ok(columns)
+}
+
+/// Returns the columns of a plain view.
+///
+/// # Errors
+/// An invalid query, or two columns of one name.
+pub fn describe(
+    mut statement: Statement,
+    environment: &Environment,
+    names: &[String],
+) -> Result<Vec<TypedColumn>> {
+    let mut state = session::state(&statement, environment, Goal::Speed, RowWidth::DEFAULT)?;
+    state.mark_start_execution();
+    let written = logical_plan(&mut statement, environment, &state)?;
+    crate::size_limits::inlined_sizes(&written)?;
+    columns(&written, &state.optimize(&written)?, names)
+}
+
+/// Returns the columns and the plan of a materialized view.
+///
+/// # Errors
+/// Those of [`describe`], and a construct that cannot be maintained.
+pub fn plan(
+    mut statement: Statement,
+    environment: &Environment,
+    names: &[String],
+) -> Result<(Vec<TypedColumn>, Plan)> {
+    let mut state = session::state(&statement, environment, Goal::Speed, RowWidth::DEFAULT)?;
+    let written = logical_plan(&mut statement, environment, &state)?;
+    crate::size_limits::inlined_sizes(&written)?;
+    state.config_mut().options_mut().optimizer.enable_physical_uncorrelated_scalar_subquery = false;
+    let mut rules = crate::dependencies::optimizer_rules();
+    rules.retain(|rule| !SKIPPED_RULES.contains(&rule.name()));
+    let state = SessionStateBuilder::new_from_existing(state).with_optimizer_rules(rules).build();
+    let optimized = state.optimize(&checks::prepare(written.clone())?)?;
+    Ok((columns(&written, &optimized, names)?, lowering::lower(&optimized)?))
+}

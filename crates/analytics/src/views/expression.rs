@@ -1,0 +1,310 @@
+//! The expressions of a stored plan, with all their casts, and their evaluation.
+//!
+//! Invariant: the outcome for a row does not depend on the other rows of its batch.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::datatypes::{Field, Fields, Schema, SchemaRef};
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, ScalarValue};
+use datafusion::logical_expr::execution_props::ExecutionProps;
+use datafusion::logical_expr::{Case, Expr, Like, Operator, binary_expr, cast, ident, lit, try_cast};
+use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
+use formats::data::value::Value;
+use serde::{Deserialize, Serialize};
+
+use super::{Type, functions, json, refused};
+use crate::error::{Error, Result};
+use crate::values::{self, Times};
+
+#[rustfmt::skip]
+const OPERATORS: [(&str, Operator); 25] = [
+    ("=", Operator::Eq), ("<>", Operator::NotEq), ("<", Operator::Lt), ("<=", Operator::LtEq), (">", Operator::Gt),
+    (">=", Operator::GtEq), ("+", Operator::Plus), ("-", Operator::Minus), ("*", Operator::Multiply),
+    ("/", Operator::Divide), ("%", Operator::Modulo), ("and", Operator::And), ("or", Operator::Or),
+    ("distinct", Operator::IsDistinctFrom), ("not distinct", Operator::IsNotDistinctFrom),
+    ("~", Operator::RegexMatch), ("~*", Operator::RegexIMatch), ("!~", Operator::RegexNotMatch),
+    ("!~*", Operator::RegexNotIMatch), ("&", Operator::BitwiseAnd), ("|", Operator::BitwiseOr),
+    ("#", Operator::BitwiseXor), (">>", Operator::BitwiseShiftRight), ("<<", Operator::BitwiseShiftLeft),
+    ("||", Operator::StringConcat),
+];
+
+/// Terms in postfix order, each with the number of its operands. A tree could be deeper than a JSON parser allows.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Expression(Vec<(Term, usize)>);
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+enum Term {
+    Column(usize),
+    /// With its JSON.
+    Literal(Type, String),
+    Binary(String),
+    Function(String),
+    Cast(Type),
+    TryCast(Type),
+    Not,
+    Negative,
+    IsNull,
+    IsTrue,
+    IsFalse,
+    Between,
+    In,
+    Like {
+        ignores_case: bool,
+    },
+    Case {
+        has_operand: bool,
+        has_else: bool,
+    },
+}
+
+fn is_negated(expression: &Expr) -> bool {
+    match expression {
+        Expr::IsNotNull(_) | Expr::IsNotUnknown(_) | Expr::IsNotTrue(_) | Expr::IsNotFalse(_) => true,
+        Expr::Like(like) => like.negated,
+        Expr::Between(between) => between.negated,
+        Expr::InList(list) => list.negated,
+        _ => false,
+    }
+}
+
+impl Term {
+    /// Leaves out the NOT of [`is_negated`].
+    fn of(expression: &Expr, schema: &DFSchema) -> Result<Self> {
+        Ok(match expression {
+            Expr::Column(column) => Self::Column(schema.index_of_column(column)?),
+            Expr::Literal(value, _) => {
+                let kind = Type::of(&value.data_type())?;
+                let mut text = String::new();
+                json::write(&mut text, &kind, &values::values(&value.to_array()?, Times::Stored)?[0]);
+                Self::Literal(kind, text)
+            }
+            Expr::BinaryExpr(binary) => match OPERATORS.iter().find(|(_, operator)| *operator == binary.op) {
+                Some((name, _)) => Self::Binary((*name).to_owned()),
+                None => return Err(refused(format_args!("the operator {}", binary.op))),
+            },
+            Expr::ScalarFunction(call) => {
+                super::checks::check_function(&call.func)?;
+                Self::Function(call.name().to_owned())
+            }
+            Expr::Cast(cast) => Self::Cast(Type::of(cast.field.data_type())?),
+            Expr::TryCast(cast) => Self::TryCast(Type::of(cast.field.data_type())?),
+            Expr::Not(_) => Self::Not,
+            Expr::Negative(_) => Self::Negative,
+            Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::IsUnknown(_) | Expr::IsNotUnknown(_) => Self::IsNull,
+            Expr::IsTrue(_) | Expr::IsNotTrue(_) => Self::IsTrue,
+            Expr::IsFalse(_) | Expr::IsNotFalse(_) => Self::IsFalse,
+            Expr::Between(_) => Self::Between,
+            Expr::InList(_) => Self::In,
+            Expr::Like(like) if matches!(like.escape_char, None | Some('\\')) => {
+                Self::Like { ignores_case: like.case_insensitive }
+            }
+            Expr::Case(case) => {
+                Self::Case { has_operand: case.expr.is_some(), has_else: case.else_expr.is_some() }
+            }
+            Expr::GroupingSet(_) => return Err(refused("ROLLUP, CUBE or GROUPING SETS")),
+            Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) => {
+                return Err(refused("a subquery in this place"));
+            }
+            other => return Err(refused(other)),
+        })
+    }
+
+    fn build(&self, operands: Vec<Expr>) -> Option<Expr> {
+        let mut operands = operands.into_iter();
+        let mut next = || operands.next();
+        Some(match self {
+            Self::Column(index) => ident(index.to_string()),
+            Self::Literal(kind, text) => {
+                let array = kind.array(vec![&json::read(text, kind)?]).ok()?;
+                lit(ScalarValue::try_from_array(&array, 0).ok()?)
+            }
+            Self::Binary(name) => {
+                binary_expr(next()?, OPERATORS.iter().find(|(known, _)| known == name)?.1, next()?)
+            }
+            Self::Function(name) => functions::find(name)?.call(operands.collect()),
+            Self::Cast(kind) => cast(next()?, kind.arrow()),
+            Self::TryCast(kind) => try_cast(next()?, kind.arrow()),
+            Self::Not => Expr::Not(next()?.into()),
+            Self::Negative => Expr::Negative(next()?.into()),
+            Self::IsNull => next()?.is_null(),
+            Self::IsTrue => next()?.is_true(),
+            Self::IsFalse => next()?.is_false(),
+            Self::Between => next()?.between(next()?, next()?),
+            Self::In => next()?.in_list(operands.collect(), false),
+            Self::Like { ignores_case } => {
+                Expr::Like(Like::new(false, next()?.into(), next()?.into(), None, *ignores_case))
+            }
+            Self::Case { has_operand, has_else } => {
+                let mut operands = operands.map(Box::new);
+                let operand = if *has_operand { operands.next() } else { None };
+                let otherwise = if *has_else { operands.next_back() } else { None };
+                let branches = std::iter::from_fn(|| operands.next().zip(operands.next())).collect();
+                Expr::Case(Case::new(operand, branches, otherwise))
+            }
+        })
+    }
+}
+
+impl Expression {
+    pub(super) fn column(index: usize) -> Self {
+        Self(vec![(Term::Column(index), 0)])
+    }
+
+    pub(super) fn as_column(&self) -> Option<usize> {
+        if let [(Term::Column(index), _)] = self.0[..] { Some(index) } else { None }
+    }
+
+    pub(super) fn of(expression: &Expr, schema: &DFSchema) -> Result<Self> {
+        let mut lowered = Self(Vec::new());
+        lowered.append(expression, schema)?;
+        Ok(lowered)
+    }
+
+    fn append(&mut self, expression: &Expr, schema: &DFSchema) -> Result<()> {
+        if let Expr::Alias(alias) = expression {
+            return self.append(&alias.expr, schema);
+        }
+        let mut operands = 0;
+        expression.apply_children(|operand| {
+            operands += 1;
+            self.append(operand, schema)?;
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        self.0.push((Term::of(expression, schema)?, operands));
+        if is_negated(expression) {
+            self.0.push((Term::Not, 1));
+        }
+        Ok(())
+    }
+
+    /// Makes room for `count` more columns before the column `first`.
+    pub(super) fn shift_columns(&mut self, first: usize, count: usize) {
+        for (term, _) in &mut self.0 {
+            if let Term::Column(index) = term
+                && *index >= first
+            {
+                *index += count;
+            }
+        }
+    }
+
+    fn columns(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().filter_map(|(term, _)| if let Term::Column(index) = term { Some(*index) } else { None })
+    }
+
+    fn build(&self) -> Result<Expr> {
+        let mut stack = Vec::new();
+        for (term, count) in &self.0 {
+            let operands = stack.split_off(stack.len().saturating_sub(*count));
+            stack.push(
+                term.build(operands)
+                    .ok_or_else(|| Error::unsupported(format!("{term:?} in a stored plan")))?,
+            );
+        }
+        Ok(stack.pop().unwrap_or_default())
+    }
+}
+
+enum Output {
+    Copied(usize),
+    Computed(Arc<dyn PhysicalExpr>, Type),
+}
+
+/// Computes some expressions for batches of rows.
+pub struct Evaluator {
+    outputs: Vec<Output>,
+    /// The columns that the computed outputs read.
+    used: Vec<(usize, Type)>,
+    schema: SchemaRef,
+}
+
+impl Evaluator {
+    /// Compiles expressions of the types `results`, over rows of the types `input`.
+    ///
+    /// # Errors
+    /// An expression that this version cannot evaluate.
+    pub fn new(expressions: &[Expression], input: &[Type], results: &[Type]) -> Result<Self> {
+        let copied = |expression: &Expression, kind: &Type| {
+            expression.as_column().filter(|index| input[*index] == *kind)
+        };
+        let computed =
+            expressions.iter().zip(results).filter(|(expression, kind)| copied(expression, kind).is_none());
+        let used: BTreeSet<usize> = computed.flat_map(|(expression, _)| expression.columns()).collect();
+        let fields: Fields =
+            used.iter().map(|index| Field::new(index.to_string(), input[*index].arrow(), true)).collect();
+        let schema = Arc::new(Schema::new(fields));
+        let names = DFSchema::try_from(schema.clone())?;
+        let mut options = ConfigOptions::default();
+        options.execution.time_zone = Some(crate::types::UTC.to_owned());
+        let properties = ExecutionProps { config_options: Some(Arc::new(options)), ..ExecutionProps::new() };
+        let mut outputs = Vec::new();
+        for (expression, kind) in expressions.iter().zip(results) {
+            outputs.push(match copied(expression, kind) {
+                Some(index) => Output::Copied(index),
+                None => Output::Computed(
+                    create_physical_expr(&expression.build()?, &names, &properties, &Default::default())?,
+                    kind.clone(),
+                ),
+            });
+        }
+        Ok(Self {
+            outputs,
+            used: used.into_iter().map(|index| (index, input[index].clone())).collect(),
+            schema,
+        })
+    }
+
+    /// Returns the values or the error of each row.
+    pub fn evaluate(&self, rows: &[&[Value]]) -> Vec<Result<Vec<Value>>> {
+        if rows.is_empty() {
+            return Vec::new();
+        }
+        match self.evaluate_all(rows) {
+            Ok(results) => results.into_iter().map(Ok).collect(),
+            Err(error) if rows.len() == 1 => vec![Err(error)],
+            // One row fails its whole batch.
+            Err(_) => rows.chunks(rows.len().div_ceil(2)).flat_map(|half| self.evaluate(half)).collect(),
+        }
+    }
+
+    fn evaluate_all(&self, rows: &[&[Value]]) -> Result<Vec<Vec<Value>>> {
+        let arrays =
+            self.used.iter().map(|(index, kind)| kind.array(rows.iter().map(|row| &row[*index]).collect()));
+        let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
+        let batch =
+            RecordBatch::try_new_with_options(self.schema.clone(), arrays.collect::<Result<_>>()?, &options)?;
+        let mut results: Vec<_> = rows.iter().map(|_| Vec::with_capacity(self.outputs.len())).collect();
+        for output in &self.outputs {
+            let column = match output {
+                Output::Copied(index) => rows.iter().map(|row| row[*index].clone()).collect(),
+                Output::Computed(expression, kind) => {
+                    let array =
+                        values::cast(&expression.evaluate(&batch)?.into_array(rows.len())?, &kind.arrow())?;
+                    check_digits(&array)?;
+                    values::values(&array, Times::Stored)?
+                }
+            };
+            for (result, value) in results.iter_mut().zip(column) {
+                result.push(value);
+            }
+        }
+        Ok(results)
+    }
+}
+
+/// Arithmetic can leave a decimal with more digits than its type has, which could not be read back.
+fn check_digits(array: &dyn datafusion::arrow::array::Array) -> Result<()> {
+    use datafusion::arrow::array::AsArray;
+    use datafusion::arrow::datatypes::{Decimal128Type, Decimal256Type};
+    if let Some(numbers) = array.as_primitive_opt::<Decimal128Type>() {
+        numbers.validate_decimal_precision(numbers.precision())?;
+    }
+    if let Some(numbers) = array.as_primitive_opt::<Decimal256Type>() {
+        numbers.validate_decimal_precision(numbers.precision())?;
+    }
+    Ok(())
+}

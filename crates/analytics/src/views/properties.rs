@@ -1,0 +1,93 @@
+//! Derives what is known about the rows of an operator. DataFusion's keys are wrong above joins.
+
+use super::{Join, JoinKind, Step};
+
+/// Joins multiply the keys of their inputs.
+const KEYS_MAX: usize = 16;
+
+#[derive(Clone, Default)]
+pub(super) struct Properties {
+    pub(super) width: usize,
+    /// Sets of columns in which no two rows are equal, also if nulls count as equal. An empty set means at most one row.
+    pub(super) keys: Vec<Vec<usize>>,
+    pub(super) only_appends: bool,
+    /// Whether it reads no topic.
+    pub(super) is_constant: bool,
+}
+
+impl Properties {
+    pub(super) fn is_unique_in(&self, columns: &[usize]) -> bool {
+        self.keys.iter().any(|key| key.iter().all(|column| columns.contains(column)))
+    }
+
+    /// For any step but a scan.
+    pub(super) fn derive(step: &Step, inputs: &[&Self], width: usize) -> Self {
+        let mut keys = match step {
+            Step::Scan { .. } | Step::Union | Step::Unnest(_) => Vec::new(),
+            Step::OneRow => vec![Vec::new()],
+            Step::Filter(_) | Step::Recent { .. } => inputs[0].keys.clone(),
+            Step::Project(expressions) => {
+                // A column can be selected twice, as by DISTINCT ON, and either copy be dropped later.
+                let copies = |column: usize| {
+                    (0..width).filter(move |index| expressions[*index].as_column() == Some(column))
+                };
+                let mut keys = Vec::new();
+                for key in &inputs[0].keys {
+                    keys.extend(key.iter().map(|column| copies(*column).next()).collect::<Option<Vec<_>>>());
+                    keys.extend(
+                        key.iter().map(|column| copies(*column).next_back()).collect::<Option<Vec<_>>>(),
+                    );
+                }
+                keys.dedup();
+                keys
+            }
+            Step::Aggregate(calls) => vec![(0..width - calls.len()).collect()],
+            Step::TopN(top) if top.limit == 1 => {
+                [vec![top.partition.clone()], inputs[0].keys.clone()].concat()
+            }
+            Step::TopN(top) if top.is_numbered => {
+                [vec![[&top.partition[..], &[width - 1]].concat()], inputs[0].keys.clone()].concat()
+            }
+            Step::TopN(_) => inputs[0].keys.clone(),
+            Step::Join(join) => join_keys(join, inputs[0], inputs[1]),
+        };
+        keys.truncate(KEYS_MAX);
+        for key in &mut keys {
+            key.sort_unstable();
+            key.dedup();
+        }
+        let retracts = match step {
+            Step::Aggregate(calls) => !calls.is_empty(),
+            Step::Join(join) => !matches!(join.kind, JoinKind::Inner | JoinKind::Semi),
+            Step::TopN(_) | Step::Recent { .. } => true,
+            _ => false,
+        };
+        Self {
+            width,
+            keys,
+            only_appends: !retracts && inputs.iter().all(|input| input.only_appends),
+            is_constant: inputs.iter().all(|input| input.is_constant),
+        }
+    }
+}
+
+fn join_keys(join: &Join, left: &Properties, right: &Properties) -> Vec<Vec<usize>> {
+    match join.kind {
+        JoinKind::Semi | JoinKind::Anti | JoinKind::Mark => return left.keys.clone(),
+        // An unmatched row of each side can have nulls in both keys.
+        JoinKind::Full => return Vec::new(),
+        JoinKind::Inner | JoinKind::Left | JoinKind::Right => {}
+    }
+    let shifted = |key: &Vec<usize>| Vec::from_iter(key.iter().map(|column| column + left.width));
+    let mut keys = Vec::new();
+    if join.kind != JoinKind::Right && right.is_unique_in(&join.keys[1]) {
+        keys.extend(left.keys.clone());
+    }
+    if join.kind != JoinKind::Left && left.is_unique_in(&join.keys[0]) {
+        keys.extend(right.keys.iter().map(shifted));
+    }
+    for left_key in &left.keys {
+        keys.extend(right.keys.iter().map(|right_key| [left_key.clone(), shifted(right_key)].concat()));
+    }
+    keys
+}

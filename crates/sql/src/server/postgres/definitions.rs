@@ -1,0 +1,95 @@
+//! The transactions of a connection, as far as they define views. Queries see the latest data in any case, and go on after an error.
+
+use pgwire::messages::PgWireBackendMessage as Backend;
+use pgwire::messages::response::NoticeResponse;
+
+use super::connection::Connection;
+use super::{Failure, Result, fields};
+
+const SAVEPOINTS_MAX: usize = 1000;
+
+pub(super) enum Savepoint {
+    Set(String),
+    Release(String),
+    RollBack(String),
+}
+
+#[derive(Default)]
+pub(super) struct Transaction {
+    /// Each with the number of definitions before it.
+    savepoints: Vec<(String, usize)>,
+    /// Whether a statement has failed, so that it cannot commit.
+    has_failed: bool,
+    /// Whether another definition follows in the same message. Without BEGIN, they are one transaction.
+    pub(super) is_continued: bool,
+}
+
+impl Connection {
+    /// Returns the command tag.
+    pub(super) async fn define(&mut self, sql: &str) -> Result<String> {
+        if self.transaction.has_failed {
+            return Err(Failure::new("25P02", "current transaction is aborted: end it with ROLLBACK"));
+        }
+        let (tag, notices) = self.server.define(sql, &mut self.session).await?;
+        for notice in notices {
+            self.outgoing
+                .push(Backend::NoticeResponse(NoticeResponse::new(fields("NOTICE", "00000", &notice))))?;
+        }
+        if !self.is_in_transaction && !self.transaction.is_continued {
+            self.end_definitions("COMMIT").await?;
+        }
+        Ok(tag)
+    }
+
+    /// Takes the tag of COMMIT or ROLLBACK, and returns that of what it has done.
+    pub(super) async fn end_definitions(&mut self, tag: &'static str) -> Result<&'static str> {
+        let has_failed = std::mem::take(&mut self.transaction).has_failed;
+        if tag == "ROLLBACK" || has_failed && !self.session.definitions.is_empty() {
+            self.session.definitions.clear();
+            return Ok("ROLLBACK");
+        }
+        for warning in self.server.commit_definitions(&mut self.session).await? {
+            self.warn(Some(warning))?;
+        }
+        Ok(tag)
+    }
+
+    pub(super) fn fail_definitions(&mut self) {
+        self.transaction.is_continued = false;
+        self.transaction.has_failed = self.is_in_transaction;
+        if !self.is_in_transaction {
+            self.session.definitions.clear();
+        }
+    }
+
+    /// Returns the command tag. Without definitions, an unknown name is no error.
+    pub(super) fn savepoint(&mut self, command: &Savepoint) -> Result<&'static str> {
+        let savepoints = &mut self.transaction.savepoints;
+        let definitions = &mut self.session.definitions;
+        let (Savepoint::Set(name) | Savepoint::Release(name) | Savepoint::RollBack(name)) = command;
+        let name = &name[..name.floor_char_boundary(63)];
+        match (command, savepoints.iter().rposition(|(known, _)| known == name)) {
+            (Savepoint::Set(_), _) => {
+                if savepoints.len() == SAVEPOINTS_MAX {
+                    savepoints.remove(0);
+                }
+                if !self.transaction.has_failed {
+                    savepoints.push((name.to_owned(), definitions.len()));
+                }
+            }
+            (Savepoint::Release(_), Some(index)) => savepoints.truncate(index),
+            (Savepoint::RollBack(_), Some(index)) => {
+                definitions.truncate(savepoints[index].1);
+                savepoints.truncate(index + 1);
+                self.transaction.has_failed = false;
+            }
+            (_, None) if definitions.is_empty() => {}
+            (_, None) => return Err(Failure::new("3B001", format!("savepoint \"{name}\" does not exist"))),
+        }
+        Ok(match command {
+            Savepoint::Set(_) => "SAVEPOINT",
+            Savepoint::Release(_) => "RELEASE",
+            Savepoint::RollBack(_) => "ROLLBACK",
+        })
+    }
+}

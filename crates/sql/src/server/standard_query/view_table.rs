@@ -1,0 +1,128 @@
+//! A materialized view as a table of standard SQL. One that only appends is read from its topic, and any other from table shards.
+
+use std::sync::Arc;
+
+use analytics::views::{Changes, TypedColumn, json};
+use analytics::{Batch, BatchBuilder, Bounds, Reader};
+
+use super::table::{Reading, matching_keys};
+use super::to_analytics;
+use crate::catalog::Source;
+use crate::data::types::Field;
+use crate::data::value::Value;
+use crate::error::Error;
+use crate::pull_executor::{Outcome, RawRecord, Stop};
+use crate::pull_plan::Scan;
+use crate::server::topic_scan::Ranges;
+use crate::syntax::statement::Kind;
+use crate::views::{View, unreadable_row};
+
+pub(super) struct ViewTable {
+    pub(super) view: Arc<View>,
+    pub(super) source: Arc<Source>,
+    /// See [`analytics::Table::input`].
+    pub(super) number: usize,
+    pub(super) fields: Vec<Field>,
+    pub(super) ranges: Ranges,
+    pub(super) reading: Arc<Reading>,
+}
+
+impl ViewTable {
+    fn key(&self) -> Option<Vec<usize>> {
+        self.view.materialized()?.plan.key.clone().filter(|_| self.source.kind == Kind::Table)
+    }
+
+    /// The only keys of records that can match.
+    fn keys(&self, bounds: &Bounds<'_>) -> Option<Vec<Vec<Value>>> {
+        use analytics::views::Type::{Duration, Interval};
+        let columns = Vec::from_iter(self.key()?.into_iter().map(|index| &self.view.columns[index]));
+        // Bounds have intervals as text.
+        if columns.iter().any(|column| matches!(column.kind, Interval | Duration(_))) {
+            return None;
+        }
+        let keys = matching_keys(&Vec::from_iter(columns.iter().map(|column| column.to_source())), bounds)?;
+        Some(
+            keys.iter()
+                .map(|key| vec![Value::text(json::object(columns.iter().copied().zip(key)))])
+                .collect(),
+        )
+    }
+}
+
+impl analytics::Table for ViewTable {
+    fn columns(&self) -> &[Field] {
+        &self.fields
+    }
+
+    fn has_time_texts(&self, path: &[&str]) -> bool {
+        self.view.columns.iter().any(|column| column.has_time_texts && path == [&column.name])
+    }
+
+    fn view_columns(&self) -> Option<&[TypedColumn]> {
+        Some(&self.view.columns)
+    }
+
+    fn input(&self) -> (usize, Changes) {
+        (
+            self.number,
+            if self.source.kind == Kind::Table {
+                Changes::Updates { key: self.key() }
+            } else {
+                Changes::Appends
+            },
+        )
+    }
+
+    fn scan(&self, columns: &[usize], bounds: &Bounds<'_>, _: usize) -> analytics::Result<analytics::Scan> {
+        let scan = Scan { keys: self.keys(bounds), ..Scan::of_slots(self.source.clone(), &[]) };
+        self.reading.check_scan(&scan).map_err(to_analytics)?;
+        let (unit, rows) = match &scan.keys {
+            Some(keys) => ("keys", keys.len()),
+            None => ("offsets", self.ranges.values().map(|range| (range.end - range.start) as usize).sum()),
+        };
+        let columns = Vec::from_iter(columns.iter().map(|index| self.view.columns[*index].clone()));
+        let reading = self.reading.clone();
+        let ranges = self.ranges.clone();
+        let reader: Reader =
+            Arc::new(move |sizes, send| match read(&reading, &scan, ranges.clone(), &columns, sizes, send) {
+                Err(Stop::Failed(error)) => Err(to_analytics(*error)),
+                _ => Ok(()),
+            });
+        Ok(analytics::Scan {
+            readers: vec![reader],
+            rows,
+            description: format!("topic={}, {unit}={rows}", self.source.topic),
+        })
+    }
+}
+
+fn read(
+    reading: &Reading,
+    scan: &Scan,
+    ranges: Ranges,
+    columns: &[TypedColumn],
+    sizes: &BatchBuilder,
+    send: &dyn Fn(Batch) -> bool,
+) -> Outcome {
+    let send_rows =
+        |rows: Vec<Vec<Value>>| if send(Batch::of_view(columns, &rows)?) { Ok(()) } else { Err(Stop::Done) };
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    let mut visit = |record: RawRecord<'_>| {
+        let row = json::read_object(record.value, columns);
+        rows.push(
+            row.ok_or_else(|| Error::statement(unreadable_row(&scan.source.topic, record.place.offset)))?,
+        );
+        bytes += record.value.len();
+        if !sizes.is_filled_by(rows.len(), bytes) {
+            return Ok(());
+        }
+        bytes = 0;
+        send_rows(std::mem::take(&mut rows))
+    };
+    match scan.source.kind {
+        Kind::Table => reading.cluster.read_table(scan, &mut visit)?,
+        Kind::Stream => reading.cluster.read_topic_since(scan, ranges, &mut visit)?,
+    }
+    send_rows(rows)
+}

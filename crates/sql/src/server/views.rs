@@ -1,0 +1,75 @@
+//! Defines views, and keeps the materialized ones current.
+//!
+//! ```text
+//! statements ──► transaction ──► command topic ──► topics (created, deleted)
+//!                                      └──► supervisor ──► election ──► task ──► inputs, changelog ──► status ──► readers
+//! ```
+//! Invariant: a view's state, output, input offsets and status are committed in one transaction. Its transactional id fences the
+//! previous task, so the election only has to be right eventually.
+
+mod changelog;
+mod election;
+mod inputs;
+mod statements;
+mod status;
+mod supervisor;
+mod task;
+mod topics;
+mod transaction;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::sync::Mutex;
+
+use super::session::Session;
+use super::{Server, internal_topics};
+use crate::catalog::Source;
+use crate::views::{StoredSource, View, ViewId, Views};
+
+/// What a server knows about views apart from their catalog.
+#[derive(Default)]
+pub(super) struct ViewRuntime {
+    supervisor: tokio::sync::Mutex<supervisor::Supervisor>,
+    /// Why a view may not run. Every server finds that out itself.
+    halts: Mutex<BTreeMap<ViewId, String>>,
+    /// Held while topics are created or deleted.
+    topic_changes: tokio::sync::Mutex<()>,
+}
+
+fn changelog_topic(application: &str) -> String {
+    format!("{application}-changelog")
+}
+
+impl Session {
+    pub(super) fn owns_view(&self, view: &View) -> bool {
+        self.user
+            .as_ref()
+            .zip(view.owner.as_ref())
+            .is_some_and(|(user, owner)| user.principal == owner.principal)
+    }
+
+    /// A view that it does not see is refused like one that does not exist.
+    pub(super) fn sees_view(&self, view: &Arc<View>, views: &Views) -> bool {
+        !self.caller.is_restricted()
+            || self.owns_view(view)
+            || views.read_topics(view).iter().all(|topic| self.caller.sees_topic(topic))
+    }
+}
+
+impl Server {
+    fn views(&self) -> Arc<Views> {
+        self.read(|state| state.engine.views.clone())
+    }
+
+    /// The consumer group and transactional id of a view. The ids of queries are in upper case, so none has the same.
+    fn view_application(&self, id: ViewId) -> String {
+        internal_topics::application(&self.0.options.service_id, &format!("view_{id}"))
+    }
+
+    pub(super) fn load_source(&self, stored: &StoredSource) -> Source {
+        stored.load(
+            self.read(|state| state.restricted(state.engine.catalog.schemas.clone(), stored.owner.as_ref())),
+        )
+    }
+}

@@ -1,0 +1,363 @@
+//! Authorizes the statements that define views and schemas, and turns each into changes of the catalog.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use analytics::views::{Aggregate, Plan, Step};
+use analytics::{Error, Name};
+use service::http::{Operation, ResourceType};
+
+use crate::engine::Owner;
+use crate::server::permissions::Rejection;
+use crate::server::session::Session;
+use crate::server::{Server, internal_topics, topics};
+use crate::views::statement::{Alteration, Create, Noun, Statement};
+use crate::views::{Body, Change, Input, Materialized, View, ViewId, Views};
+
+type Result<T> = std::result::Result<T, Rejection>;
+
+fn refuse<T>(code: &'static str, message: String) -> Result<T> {
+    Err(Error::new(code, message).into())
+}
+
+/// One statement, on the session's copy of the catalog.
+pub(super) struct Execution<'a> {
+    pub(super) server: &'a Server,
+    pub(super) session: &'a Session,
+    pub(super) views: Views,
+    pub(super) changes: Vec<Change>,
+    pub(super) notices: Vec<String>,
+}
+
+/// What a plan keeps for as long as its view exists, although its input only grows.
+fn growing_state(plan: &Plan) -> BTreeSet<&'static str> {
+    let mut parts = BTreeSet::new();
+    // Whether the rows of each operator come from a stream, and do not expire.
+    let mut grows: Vec<bool> = Vec::new();
+    for operator in &plan.operators {
+        let has_growing_input = operator.inputs.iter().any(|input| grows[*input]);
+        grows.push(match &operator.step {
+            Step::Scan { .. } => operator.only_appends,
+            Step::Recent { .. } | Step::Aggregate(_) | Step::TopN(_) => false,
+            _ => has_growing_input,
+        });
+        let may_retract = operator.inputs.iter().any(|input| !plan.operators[*input].only_appends);
+        let keeps_values = |function| may_retract && matches!(function, Aggregate::Min | Aggregate::Max);
+        parts.extend(match &operator.step {
+            _ if !has_growing_input => None,
+            Step::Join(_) => Some("each joined row of a stream"),
+            Step::Aggregate(calls)
+                if calls.iter().any(|call| call.is_distinct || keeps_values(call.function)) =>
+            {
+                Some("each distinct value")
+            }
+            Step::Aggregate(calls) if calls.len() < operator.types.len() => Some("each group"),
+            Step::TopN(top) if !top.partition.is_empty() => Some("each group"),
+            _ => None,
+        });
+    }
+    parts
+}
+
+impl Execution<'_> {
+    fn change(&mut self, change: Change) -> Result<()> {
+        self.views.apply(&change)?;
+        self.changes.push(change);
+        Ok(())
+    }
+
+    /// Fails, unless the statement has IF EXISTS or IF NOT EXISTS.
+    fn skip(&mut self, is_expected: bool, code: &'static str, message: String) -> Result<()> {
+        if !is_expected {
+            return refuse(code, message);
+        }
+        self.notices.push(format!("{message}, skipping"));
+        Ok(())
+    }
+
+    fn find(&mut self, noun: Noun, name: &Name, if_exists: bool) -> Result<Option<Arc<View>>> {
+        let Some(view) = self.views.named(name).filter(|view| self.session.sees_view(view, &self.views))
+        else {
+            return self.skip(if_exists, "42P01", format!("view {name} does not exist")).map(|()| None);
+        };
+        let actual = if view.materialized().is_some() { Noun::MaterializedView } else { Noun::View };
+        if noun != Noun::Table && noun != actual {
+            return refuse("42809", format!("{name} is a {}, not a {}", actual.words(), noun.words()));
+        }
+        Ok(Some(view.clone()))
+    }
+
+    /// A view is changed by its owner, and by users that may do this to its topic or delete it.
+    fn check_control(&self, view: &View, operation: Operation) -> Result<()> {
+        let caller = &self.session.caller;
+        if self.session.owns_view(view)
+            || caller.allows(Operation::Delete, ResourceType::Topic, &view.topic())
+        {
+            return Ok(());
+        }
+        Ok(caller.topic(operation, &view.topic())?)
+    }
+
+    fn check_may_create(&self, topic: &str) -> Result<()> {
+        let caller = &self.session.caller;
+        if !caller.allows_on_cluster(Operation::Create) {
+            caller.topic(Operation::Create, topic)?;
+        }
+        self.server.authorize_write(caller, topic)
+    }
+
+    async fn check_new_name(&self, name: &Name) -> Result<()> {
+        self.views.check_name(name)?;
+        if name.is_public() && self.server.has_table(&name.name, self.session).await? {
+            return refuse("42P07", format!("a stream, table or topic has the name {name}"));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn run(&mut self, statement: &Statement) -> Result<()> {
+        match statement {
+            Statement::CreateSchema { name, if_not_exists } => self.create_schema(name, *if_not_exists),
+            Statement::DropSchemas { names, if_exists, cascades } => {
+                names.iter().try_for_each(|name| self.drop_schema(name, *if_exists, *cascades))
+            }
+            Statement::Create(create) => self.create(create).await,
+            Statement::Drop { noun, names, if_exists, cascades } => {
+                let mut ids = BTreeSet::new();
+                for name in names {
+                    ids.extend(self.find(*noun, name, *if_exists)?.map(|view| view.id));
+                }
+                self.drop_views(ids, *cascades)
+            }
+            Statement::Alter { noun, name, if_exists, alteration } => {
+                match self.find(*noun, name, *if_exists)? {
+                    Some(view) => self.alter(&view, alteration).await,
+                    None => Ok(()),
+                }
+            }
+            Statement::Refresh(name) => self.refresh(name).await,
+        }
+    }
+
+    fn create_schema(&mut self, name: &str, if_not_exists: bool) -> Result<()> {
+        if self.views.has_schema(name) {
+            return self.skip(if_not_exists, "42P06", format!("schema \"{name}\" already exists"));
+        }
+        let prefix = Name { schema: name.to_owned(), name: String::new() };
+        if prefix.is_system() || name.starts_with("pg_") {
+            return refuse("42939", format!("the schema name \"{name}\" is reserved"));
+        }
+        self.check_may_create(&View::default_topic(&prefix))?;
+        self.change(Change::CreateSchema { name: name.to_owned(), owner: self.session.user.clone() })
+    }
+
+    fn drop_schema(&mut self, name: &str, if_exists: bool, cascades: bool) -> Result<()> {
+        let Some(owner) = self.views.schemas.get(name) else {
+            if self.views.has_schema(name) {
+                return refuse("2BP01", format!("schema \"{name}\" has the topics, and cannot be dropped"));
+            }
+            return self.skip(if_exists, "3F000", format!("schema \"{name}\" does not exist"));
+        };
+        if owner
+            .as_ref()
+            .zip(self.session.user.as_ref())
+            .is_none_or(|(owner, user)| owner.principal != user.principal)
+        {
+            let prefix = View::default_topic(&Name { schema: name.to_owned(), name: String::new() });
+            self.session.caller.topic(Operation::Delete, &prefix)?;
+        }
+        if cascades {
+            self.drop_views(
+                self.views.iter().filter(|view| view.name.schema == name).map(|view| view.id).collect(),
+                true,
+            )?;
+        }
+        self.change(Change::DropSchema(name.to_owned()))
+    }
+
+    fn drop_views(&mut self, named: BTreeSet<ViewId>, cascades: bool) -> Result<()> {
+        let ids = if cascades { self.views.with_dependents(named.clone()) } else { named.clone() };
+        for id in &ids {
+            let view = self.views.get(*id)?;
+            self.check_control(view, Operation::Delete)?;
+            if !named.contains(id) {
+                self.notices.push(format!("drop cascades to view {}", view.name));
+            }
+        }
+        if ids.is_empty() { Ok(()) } else { self.change(Change::Drop(ids)) }
+    }
+
+    async fn alter(&mut self, view: &View, alteration: &Alteration) -> Result<()> {
+        self.check_control(view, Operation::Alter)?;
+        let change = match alteration {
+            Alteration::Rename(name) => {
+                self.check_may_create(&View::default_topic(name))?;
+                self.check_new_name(name).await?;
+                Change::Rename(view.id, name.clone())
+            }
+            Alteration::SkipErrors(skips) => Change::SkipErrors(view.id, *skips),
+            Alteration::Resume => Change::Resume(view.id),
+            Alteration::Comment { column: Some(name), .. }
+                if view.columns.iter().all(|column| column.name != *name) =>
+            {
+                return refuse("42703", format!("column \"{name}\" of {} does not exist", view.name));
+            }
+            Alteration::Comment { column, text } => {
+                Change::Comment { id: view.id, column: column.clone(), text: text.clone() }
+            }
+        };
+        self.change(change)
+    }
+
+    async fn refresh(&mut self, name: &Name) -> Result<()> {
+        let view = self.find(Noun::MaterializedView, name, false)?.expect("a missing view is an error");
+        if !self.session.owns_view(&view) {
+            self.session.caller.topic(Operation::Read, &view.topic())?;
+        }
+        for (copied, sql) in view.materialized().into_iter().flat_map(|body| &body.copied) {
+            if self
+                .views
+                .named(copied)
+                .is_some_and(|current| !crate::views::statement::is_same_query(&current.sql, sql))
+            {
+                return refuse(
+                    "55000",
+                    format!(
+                        "{name} has an earlier definition of the view {copied}: drop {name} and create it again (in dbt: --full-refresh)"
+                    ),
+                );
+            }
+        }
+        // COMMIT waits for a view of this transaction.
+        if !self.session.creates_view(view.id) {
+            self.server.wait_for_view(view.id, self.session).await?;
+            self.notices.extend(self.server.check_readable(view.id, self.session).await?.warnings);
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, create: &Create) -> Result<()> {
+        let name = &create.name;
+        let exists = self.views.named(name).is_some();
+        if exists && !create.or_replace {
+            return self.skip(
+                create.if_not_exists,
+                "42P07",
+                format!("relation \"{}\" already exists", name.name),
+            );
+        }
+        let replaced = if exists { self.find(Noun::View, name, false)? } else { None };
+        match &replaced {
+            Some(view) => self.check_control(view, Operation::Alter)?,
+            None => {
+                // Also with another topic: these ACLs decide who may take a name.
+                self.check_may_create(&View::default_topic(name))?;
+                self.check_new_name(name).await?;
+            }
+        }
+        let id = replaced.as_ref().map_or_else(|| ViewId(crate::clock_and_random::bits()), |view| view.id);
+        let planned = self.server.plan_view(create, self.session).await?;
+        let (inputs, body) = match planned.plan {
+            None => {
+                let (names, inputs) = planned.references.named.into_iter().unzip();
+                (inputs, Body::Plain(names))
+            }
+            Some(plan) => {
+                self.check_materializable(id, &plan, &planned.references.scanned).await?;
+                let body = Materialized {
+                    plan,
+                    topic: self.choose_topic(create).await?,
+                    topic_ids: None,
+                    copied: planned.references.expanded,
+                    skips_errors: create.options.skips_errors.unwrap_or(false),
+                    resumes: 0,
+                };
+                (planned.references.scanned, Body::Materialized(body))
+            }
+        };
+        let view = Box::new(View {
+            id,
+            name: name.clone(),
+            sql: create.query.clone(),
+            columns: planned.columns,
+            owner: self.owner().await?,
+            comment: None,
+            column_comments: BTreeMap::new(),
+            inputs,
+            body,
+        });
+        if view.materialized().is_some() && view.input_sources().any(|source| source.topic == view.topic()) {
+            return refuse("42P17", format!("the view {name} would read its own topic"));
+        }
+        self.change(if replaced.is_some() { Change::Replace(view) } else { Change::Create(view) })
+    }
+
+    /// A server that cannot check an owner would never run the view.
+    async fn owner(&self) -> Result<Option<Owner>> {
+        let owners = &self.server.0.owners;
+        match self.session.user.clone().filter(|_| owners.has_listener()) {
+            Some(user) => Ok(Some(owners.with_password(user).await?)),
+            None => Ok(None),
+        }
+    }
+
+    async fn check_materializable(&mut self, id: ViewId, plan: &Plan, inputs: &[Input]) -> Result<()> {
+        for input in inputs {
+            let Input::Source(source) = input else { continue };
+            if source.is_table && self.server.load_source(source).windowing.is_some() {
+                return refuse(
+                    "0A000",
+                    format!(
+                        "a materialized view cannot maintain the windowed table {}: use a plain view",
+                        source.name
+                    ),
+                );
+            }
+            if !source.is_table
+                && topics::config(&self.server.0.admin, &source.topic, "cleanup.policy")
+                    .await?
+                    .contains("compact")
+            {
+                self.notices.push(format!(
+                    "The topic {} is compacted, but every record of it counts as a row. For the current value of each key, declare a table.", source.topic));
+            }
+        }
+        if let Some(refusal) = self.server.refusal_of_transactions(&self.server.view_application(id)).await? {
+            return refuse(
+                "0A000",
+                format!("a materialized view needs transactions, which the cluster refuses: {refusal}"),
+            );
+        }
+        let growing = Vec::from_iter(growing_state(plan));
+        if !growing.is_empty() {
+            self.notices.push(format!("Its state grows with {}.", growing.join(" and ")));
+        }
+        Ok(())
+    }
+
+    async fn choose_topic(&mut self, create: &Create) -> Result<String> {
+        // A renamed view keeps its topic.
+        let default = View::default_topic(&create.name);
+        let mut candidates =
+            [default.clone()].into_iter().chain((2..).map(|number| format!("{default}-{number}")));
+        let topic =
+            create.options.topic.clone().or_else(|| candidates.find(|topic| !self.views.writes(topic)));
+        let topic = topic.expect("the candidates never end");
+        if create.options.topic.is_none() && topic != default {
+            self.notices.push(format!("Its topic is {topic}, because another view writes {default}."));
+        }
+        if !internal_topics::is_topic_name(&topic) {
+            return refuse("22023", format!("{topic:?} is not a valid topic name"));
+        }
+        self.check_may_create(&topic)?;
+        if let Some(found) = topics::describe(&self.server.0.admin, &topic).await?
+            && !self.views.dropped.values().flatten().any(|id| *id == found.id.to_string())
+        {
+            if !self.server.is_unused_topic(&topic).await? {
+                return refuse("42710", format!("the topic {topic} exists: choose another with kafka_topic"));
+            }
+            // DROP will delete it.
+            self.session.caller.topic(Operation::Delete, &topic)?;
+        }
+        Ok(topic)
+    }
+}

@@ -1,0 +1,317 @@
+//! What any server can learn about a materialized view: its task commits a status as the metadata of an offset in its consumer group.
+//! The group is only a report. A task continues from its changelog, so resetting the group's offsets has no effect.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use analytics::ViewStatus;
+use client::{Admin, ErrorCode, Offset, OffsetAndMetadata, TopicPartition};
+use serde::{Deserialize, Serialize};
+use service::http::{Operation, ResourceType};
+
+use super::changelog_topic;
+use super::task::IDLE_COMMIT_INTERVAL;
+use crate::clock_and_random::now;
+use crate::error::{Error, Result};
+use crate::processing_errors::HIDDEN;
+use crate::server::permissions::Rejection;
+use crate::server::session::Session;
+use crate::server::topic_scan::{Ranges, TopicScan};
+use crate::server::{Server, topics, unreachable};
+use crate::views::{View, ViewId, Views};
+
+/// How long a query waits for the first commit of a view.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Three messages must fit into `offset.metadata.max.bytes`, also with escapes.
+const MESSAGE_BYTES_MAX: usize = 600;
+const NOT_READY: &str = "55000";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Status {
+    /// The RESUME statements that its task knew of.
+    pub(super) resumes: u32,
+    pub(super) clock: i64,
+    pub(super) is_populated: bool,
+    /// The offset after the last record of its output.
+    pub(super) output_end: i64,
+    pub(super) state_bytes: i64,
+    pub(super) errors: i64,
+    pub(super) error: Option<String>,
+    /// The last value that it has changed or left out without an error.
+    pub(super) warning: Option<String>,
+    pub(super) trouble: Option<Trouble>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Trouble {
+    Retrying(String),
+    Stopped(String),
+}
+
+/// The committed offsets of a view's group.
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) status: Option<Status>,
+    offsets: BTreeMap<TopicPartition, i64>,
+}
+
+/// A view that a query may read.
+pub(in crate::server) struct Readable {
+    /// The query must see its topic at least up to here.
+    pub(in crate::server) output_end: i64,
+    pub(in crate::server) warnings: Vec<String>,
+}
+
+pub(super) fn shortened(message: &str) -> String {
+    message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].replace(char::is_control, " ")
+}
+
+fn status_partition(application: &str) -> TopicPartition {
+    TopicPartition::new(changelog_topic(application), 0)
+}
+
+impl Status {
+    pub(super) fn as_offset(&self, application: &str, offset: i64) -> (TopicPartition, OffsetAndMetadata) {
+        let metadata = serde_json::to_string(self).expect("it is JSON");
+        (
+            status_partition(application),
+            OffsetAndMetadata { metadata, ..OffsetAndMetadata::new(Offset(offset)) },
+        )
+    }
+
+    fn is_stalled(&self) -> bool {
+        now() - self.clock > 4 * IDLE_COMMIT_INTERVAL.as_millis() as i64
+    }
+}
+
+impl Trouble {
+    /// Adds it to the status of the last commit. The next commit removes it.
+    pub(super) async fn publish(self, admin: &Admin, application: &str, resumes: u32) -> Result<()> {
+        let report = Report::fetch(admin, application).await?;
+        let offset = report.offsets.get(&status_partition(application)).copied().unwrap_or(0);
+        let status = Status { trouble: Some(self), resumes, ..report.status.unwrap_or_default() };
+        let offsets = [status.as_offset(application, offset)].into();
+        admin.commit_consumer_group_offsets(application, &offsets).await.map(drop).map_err(unreachable)
+    }
+}
+
+impl Report {
+    pub(super) async fn fetch(admin: &Admin, application: &str) -> Result<Self> {
+        let committed = match admin.list_consumer_group_offsets(&[application]).await.remove(application) {
+            Some(Ok(committed)) => committed,
+            Some(Err(error)) if error.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) => {
+                return Err(unreachable(error));
+            }
+            _ => Vec::new(),
+        };
+        let own = status_partition(application);
+        let status = committed.iter().find(|(partition, _)| *partition == own);
+        Ok(Self {
+            status: status.and_then(|(_, committed)| serde_json::from_str(&committed.metadata).ok()),
+            offsets: committed
+                .into_iter()
+                .map(|(partition, committed)| (partition, committed.offset.0))
+                .collect(),
+        })
+    }
+
+    fn lag(&self, ranges: &Ranges) -> i64 {
+        ranges
+            .iter()
+            .map(|(partition, range)| (range.end - self.offsets.get(partition).unwrap_or(&0)).max(0))
+            .sum()
+    }
+}
+
+fn not_ready(message: String) -> Rejection {
+    Rejection::Coded(NOT_READY, Error::statement(message))
+}
+
+/// A message can quote the records of a view's input.
+fn shown<'a>(message: &'a str, view: &View, views: &Views, session: &Session) -> &'a str {
+    let may_read = |topic: &String| session.caller.allows(Operation::Read, ResourceType::Topic, topic);
+    if views.input_topics(view).iter().all(may_read) { message } else { HIDDEN }
+}
+
+async fn pause(since: Instant) {
+    tokio::time::sleep((since.elapsed() / 8).clamp(Duration::from_millis(10), Duration::from_millis(500)))
+        .await
+}
+
+impl Server {
+    /// It has no status until a task has acted on its last RESUME.
+    async fn report(&self, view: &View, views: &Views, session: &Session) -> Result<Report> {
+        let mut report = Report::fetch(&self.0.admin, &self.view_application(view.id)).await?;
+        report.status.take_if(|status| view.materialized().is_some_and(|body| status.resumes < body.resumes));
+        if let Some(status) = &mut report.status {
+            let trouble = status
+                .trouble
+                .as_mut()
+                .map(|(Trouble::Retrying(message) | Trouble::Stopped(message))| message);
+            for message in [trouble, status.error.as_mut(), status.warning.as_mut()].into_iter().flatten() {
+                *message = shown(message, view, views, session).to_owned();
+            }
+        }
+        if let Some(reason) = self.0.views.halts.lock().get(&view.id) {
+            let reason = if session.owns_view(view) { reason } else { shown(reason, view, views, session) };
+            report.status.get_or_insert_default().trouble = Some(Trouble::Stopped(reason.to_owned()));
+        }
+        Ok(report)
+    }
+
+    /// Waits until a view has read these offsets and has this clock, or is in trouble. Fails if it is stopped or dropped.
+    async fn wait_for_status(
+        &self,
+        id: ViewId,
+        ranges: &Ranges,
+        clock: i64,
+        session: &Session,
+    ) -> Result<Status, Rejection> {
+        let started_at = Instant::now();
+        loop {
+            let views = self.views();
+            let view = views.get(id)?;
+            let report = self.report(view, &views, session).await?;
+            let lag = report.lag(ranges);
+            match report.status {
+                Some(Status { trouble: Some(Trouble::Stopped(reason)), .. }) => {
+                    return Err(not_ready(format!(
+                        "The materialized view {} has stopped. {reason}",
+                        view.name
+                    )));
+                }
+                Some(status) if status.trouble.is_some() || lag == 0 && status.clock >= clock => {
+                    return Ok(status);
+                }
+                _ => pause(started_at).await,
+            }
+        }
+    }
+
+    /// The committed offsets of these topics. One that does not exist has none.
+    async fn input_ranges(&self, inputs: Vec<String>, scan: &TopicScan) -> Result<Ranges> {
+        let mut ranges = Ranges::new();
+        for topic in inputs {
+            if topics::describe(&self.0.admin, &topic).await?.is_some() {
+                ranges.extend(scan.ranges(&topic, &(0..=i64::MAX), 0).await?);
+            }
+        }
+        Ok(ranges)
+    }
+
+    /// Waits until a view and those below it cover all that is committed now.
+    pub(super) async fn wait_for_view(&self, id: ViewId, session: &Session) -> Result<(), Rejection> {
+        let views = self.views();
+        let started_at = now();
+        let scan = TopicScan::connect(self, &Arc::default()).await?;
+        let mut outputs = BTreeMap::new();
+        for view in views.upstream(views.get(id)?, |_| true) {
+            let sources = Vec::from_iter(view.input_sources().map(|source| source.topic.clone()));
+            let mut ranges = self.input_ranges(sources, &scan).await?;
+            ranges.extend(view.input_views().filter_map(|input| outputs.get(&input).cloned()));
+            let clock =
+                if view.materialized().is_some_and(|body| body.plan.uses_clock()) { started_at } else { 0 };
+            let status = self.wait_for_status(view.id, &ranges, clock, session).await?;
+            if let Some(Trouble::Retrying(reason)) = status.trouble {
+                return Err(not_ready(format!(
+                    "The materialized view {} fails and is retried: {reason}",
+                    view.name
+                )));
+            }
+            outputs.insert(view.id, (TopicPartition::new(view.topic(), 0), 0..status.output_end));
+        }
+        Ok(())
+    }
+
+    /// Fails if a view, or one below it, lacks rows that its SELECT has or would fail on.
+    pub(in crate::server) async fn check_readable(
+        &self,
+        id: ViewId,
+        session: &Session,
+    ) -> Result<Readable, Rejection> {
+        if session.creates_view(id) {
+            return Err(not_ready("A new materialized view can be read only after COMMIT.".to_owned()));
+        }
+        let views = session.views(&self.views())?;
+        let mut readable = Readable { output_end: 0, warnings: Vec::new() };
+        for view in views.upstream(views.get(id)?, |_| true) {
+            let name = &view.name;
+            view.input_sources().try_for_each(|source| self.check_current(&self.load_source(source)))?;
+            let status = tokio::time::timeout(
+                START_TIMEOUT,
+                self.wait_for_status(view.id, &Ranges::new(), 0, session),
+            )
+            .await;
+            let status = status
+                .map_err(|_| not_ready(format!("The materialized view {name} has not started yet.")))??;
+            if let Some(error) = &status.error {
+                let message = format!(
+                    "The materialized view {name} has left out rows ({}). One error: {error}",
+                    status.errors
+                );
+                if !view.materialized().is_some_and(|body| body.skips_errors) {
+                    let remedy =
+                        format!("To read the others: ALTER MATERIALIZED VIEW {name} SET (on_error = 'skip')");
+                    return Err(Rejection::Coded(
+                        "22000",
+                        Error::statement(format!("{}. {remedy}", message.trim_end_matches('.'))),
+                    ));
+                }
+                readable.warnings.push(message);
+            }
+            if let Some(Trouble::Retrying(reason)) = &status.trouble {
+                readable.warnings.push(format!("The materialized view {name} may be out of date: {reason}"));
+            } else if status.is_stalled() {
+                readable.warnings.push(format!(
+                    "The materialized view {name} has not committed for {} s.",
+                    (now() - status.clock) / 1000
+                ));
+            } else if !status.is_populated {
+                readable
+                    .warnings
+                    .push(format!("The materialized view {name} is still reading the history of its input."));
+            }
+            readable.output_end = status.output_end;
+        }
+        Ok(readable)
+    }
+
+    /// The status of each materialized view that the session sees.
+    pub(in crate::server) async fn view_statuses(
+        &self,
+        session: &Session,
+    ) -> Result<BTreeMap<ViewId, ViewStatus>> {
+        let views = self.views();
+        let visible = Vec::from_iter(
+            views.materialized().map(|(view, _)| view).filter(|view| session.sees_view(view, &views)),
+        );
+        let mut statuses = BTreeMap::new();
+        if visible.is_empty() {
+            return Ok(statuses);
+        }
+        let scan = TopicScan::connect(self, &Arc::default()).await?;
+        for view in visible {
+            let ranges = self.input_ranges(views.input_topics(view), &scan).await?;
+            let report = self.report(view, &views, session).await?;
+            let mut shown = ViewStatus { state: "starting", topic: view.topic(), ..ViewStatus::default() };
+            if let Some(status) = report.status.clone() {
+                shown.lag = Some(report.lag(&ranges));
+                shown.state_bytes = Some(status.state_bytes);
+                shown.errors = Some(status.errors);
+                (shown.state, shown.message) = match status.trouble {
+                    Some(Trouble::Stopped(reason)) => ("stopped", Some(reason)),
+                    Some(Trouble::Retrying(reason)) => ("retrying", Some(reason)),
+                    None if status.is_stalled() => ("stalled", None),
+                    None => (
+                        if status.is_populated { "running" } else { "loading" },
+                        status.error.or(status.warning),
+                    ),
+                };
+            }
+            statuses.insert(view.id, shown);
+        }
+        Ok(statuses)
+    }
+}

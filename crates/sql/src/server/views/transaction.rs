@@ -1,0 +1,162 @@
+//! Collects a session's changes of views, and writes them as one entry of the command topic.
+
+use security::quota::QuotaType;
+use service::http::{Operation, StatusCode};
+
+use super::statements::Execution;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind};
+use crate::server::command_replay::{Entry, FORMAT};
+use crate::server::permissions::Rejection;
+use crate::server::session::{Definition, Session};
+use crate::server::{Server, headless};
+use crate::settings::limits;
+use crate::views::statement::Statement;
+use crate::views::{Change, ViewId, Views};
+
+/// An entry is one record, which a broker's default limit must allow.
+const ENTRY_BYTES_MAX: usize = 1_000_000;
+
+impl Session {
+    fn changes(&self) -> impl Iterator<Item = &Change> {
+        self.definitions.iter().flat_map(|definition| &definition.changes)
+    }
+
+    pub(super) fn creates_view(&self, id: ViewId) -> bool {
+        self.changes().any(|change| matches!(change, Change::Create(view) if view.id == id))
+    }
+
+    /// The catalog with the changes of its open transaction.
+    pub(in crate::server) fn views(&self, committed: &Views) -> analytics::Result<Views> {
+        let mut views = committed.clone();
+        self.changes().try_for_each(|change| views.apply(change))?;
+        Ok(views)
+    }
+
+    fn audit(&self, summary: &str, rejection: Option<&Rejection>) {
+        let status = match rejection {
+            None => StatusCode::OK,
+            Some(Rejection::Denied(_)) => StatusCode::FORBIDDEN,
+            Some(_) => StatusCode::BAD_REQUEST,
+        };
+        if self.caller.is_restricted() {
+            self.caller.record_change(summary, status);
+        }
+    }
+}
+
+pub(super) fn entry(changes: Vec<Change>) -> Entry {
+    Entry { format: FORMAT, views: changes, ..Entry::default() }
+}
+
+fn check_storable(entry: &Entry) -> analytics::Result<()> {
+    let bytes = serde_json::to_vec(entry).expect("entries are JSON");
+    if bytes.len() > ENTRY_BYTES_MAX {
+        return Err(analytics::Error::new(
+            "54000",
+            format!("the views of one transaction can have {ENTRY_BYTES_MAX} bytes"),
+        ));
+    }
+    serde_json::from_slice::<Entry>(&bytes)
+        .map(drop)
+        .map_err(|_| analytics::Error::new("54001", "a type is nested too deeply for a view"))
+}
+
+fn check_count(session: &Session, before: &Engine, after: &Engine) -> crate::Result<()> {
+    let count = |engine: &Engine| {
+        engine.views.materialized().filter(|(view, _)| session.owns_view(view)).count() as u64
+    };
+    let limit = before.properties.limit(limits::USER_PERSISTENT);
+    if count(after) > limit.max(count(before)) && !session.caller.allows_on_cluster(Operation::Alter) {
+        return Err(Error::statement(format!(
+            "You may own at most {limit} materialized views ({}).",
+            limits::USER_PERSISTENT.0
+        )));
+    }
+    Ok(())
+}
+
+impl Server {
+    /// Adds a statement to the session's transaction. Returns its command tag and its notices.
+    pub(in crate::server) async fn define(
+        &self,
+        sql: &str,
+        session: &mut Session,
+    ) -> Result<(String, Vec<String>), Rejection> {
+        let statement = Statement::parse(sql)?;
+        if self.queries_file().is_some() && !matches!(statement, Statement::Refresh(_)) {
+            let message =
+                format!("This server runs the statements of {}, and accepts no others.", headless::PROPERTY);
+            return Err(analytics::Error::new("25006", message).into());
+        }
+        let views = session.views(&self.views())?;
+        let mut execution =
+            Execution { server: self, session, views, changes: Vec::new(), notices: Vec::new() };
+        let summary = statement.summary();
+        execution.run(&statement).await.inspect_err(|rejection| session.audit(&summary, Some(rejection)))?;
+        let Execution { changes, notices, .. } = execution;
+        if !changes.is_empty() {
+            check_storable(&entry(session.changes().chain(&changes).cloned().collect()))?;
+            let waits = matches!(&statement, Statement::Create(create) if create.waits);
+            session.definitions.push(Definition { summary, changes, waits });
+        }
+        Ok((statement.tag(), notices))
+    }
+
+    /// Ends the session's transaction, and waits until its new materialized views are current. Returns warnings.
+    pub(in crate::server) async fn commit_definitions(
+        &self,
+        session: &mut Session,
+    ) -> Result<Vec<String>, Rejection> {
+        let definitions = std::mem::take(&mut session.definitions);
+        if definitions.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A cancel ends only the wait.
+        let written = tokio::spawn(self.clone().write_definitions(definitions.clone(), session.clone()));
+        written.await.map_err(|error| Error::server(error.to_string()))??;
+        let mut warnings = Vec::new();
+        for change in definitions
+            .iter()
+            .filter(|definition| definition.waits)
+            .flat_map(|definition| &definition.changes)
+        {
+            if let Change::Create(view) = change
+                && self.views().get(view.id).is_ok()
+            {
+                self.wait_for_view(view.id, session).await?;
+                match self.check_readable(view.id, session).await {
+                    Ok(readable) => warnings.extend(readable.warnings),
+                    Err(rejection) => warnings.push(rejection.into_error().message),
+                }
+            }
+        }
+        Ok(warnings)
+    }
+
+    async fn write_definitions(
+        self,
+        definitions: Vec<Definition>,
+        session: Session,
+    ) -> Result<(), Rejection> {
+        let entry = entry(definitions.iter().flat_map(|definition| definition.changes.clone()).collect());
+        let created = entry
+            .views
+            .iter()
+            .filter(|change| matches!(change, Change::Create(view) if view.materialized().is_some()));
+        let partitions = 2 * created.count();
+        self.0.tenants.of_session(&session).await.quotas.pace(QuotaType::Mutation, partitions).await;
+        let written =
+            self.0.statements.write(&entry, |before, after, _| check_count(&session, before, after)).await;
+        let written = written.map_err(|error| match error.kind {
+            ErrorKind::Server => Rejection::Invalid(error),
+            _ => Rejection::Coded("40000", error),
+        });
+        for definition in &definitions {
+            session.audit(&definition.summary, written.as_ref().err());
+        }
+        written?;
+        self.update_view_topics().await;
+        Ok(())
+    }
+}

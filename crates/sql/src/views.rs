@@ -1,0 +1,30 @@
+//! Views in standard SQL: their statements, their catalog, and the operators that maintain the materialized ones. Pure.
+//!
+//! ```text
+//! records ──► input ──► table_versions ──► dataflow (aggregate, join, top_n, recent) ──► output ──► records
+//!                             └──────────────────┴──► state, errors ◄─────────────────────┘
+//! ```
+//! Invariant: after each call of [`Dataflow::flush`], the output so far equals the view's SELECT over the records so far.
+
+mod aggregate;
+mod catalog;
+mod dataflow;
+mod definition;
+pub(crate) mod errors;
+mod input;
+mod join;
+mod output;
+mod recent;
+pub(crate) mod state;
+pub(crate) mod statement;
+mod stored_source;
+mod table_versions;
+#[cfg(test)]
+mod tests;
+mod top_n;
+
+pub(crate) use catalog::{Change, Views};
+pub(crate) use dataflow::Dataflow;
+pub(crate) use definition::{Body, Input, Materialized, TopicIds, View, ViewId};
+pub(crate) use input::{Feed, unreadable_row};
+pub(crate) use stored_source::StoredSource;

@@ -1,0 +1,293 @@
+//! The views and schemas of a service, and the changes that the command topic makes to them.
+//!
+//! Invariants: names and topics are unique, and the schema and the input views of each view exist. No view reads itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use analytics::{Error, Name, Result};
+use serde::{Deserialize, Serialize};
+
+use super::{Body, Input, Materialized, TopicIds, View, ViewId};
+use crate::catalog::{Catalog, Source};
+use crate::engine::Owner;
+use crate::standard_names;
+
+/// A transaction's changes are one entry of the command topic.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Change {
+    CreateSchema {
+        name: String,
+        owner: Option<Owner>,
+    },
+    DropSchema(String),
+    Create(Box<View>),
+    Replace(Box<View>),
+    Drop(BTreeSet<ViewId>),
+    Rename(ViewId, Name),
+    Comment {
+        id: ViewId,
+        column: Option<String>,
+        text: Option<String>,
+    },
+    SkipErrors(ViewId, bool),
+    Resume(ViewId),
+    /// A server has created the topics of a view.
+    TopicsCreated {
+        id: ViewId,
+        topic: String,
+        ids: TopicIds,
+    },
+    /// A server has deleted those of a dropped view.
+    TopicsDeleted(ViewId),
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Views {
+    /// Those that users have created, with their owners.
+    pub(crate) schemas: BTreeMap<String, Option<Owner>>,
+    all: BTreeMap<ViewId, Arc<View>>,
+    /// The dropped materialized views whose topics may still exist, each with the id of its output.
+    pub(crate) dropped: BTreeMap<ViewId, Option<String>>,
+}
+
+fn dropped_meanwhile() -> Error {
+    Error::new("40001", "another session has dropped a view that this transaction uses")
+}
+
+impl Views {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<View>> {
+        self.all.values()
+    }
+
+    pub(crate) fn materialized(&self) -> impl Iterator<Item = (&Arc<View>, &Materialized)> {
+        self.iter().filter_map(|view| Some((view, view.materialized()?)))
+    }
+
+    pub(crate) fn get(&self, id: ViewId) -> Result<&Arc<View>> {
+        self.all.get(&id).ok_or_else(dropped_meanwhile)
+    }
+
+    pub(crate) fn named(&self, name: &Name) -> Option<&Arc<View>> {
+        self.iter().find(|view| view.name == *name)
+    }
+
+    pub(crate) fn has_schema(&self, schema: &str) -> bool {
+        schema == "public" || self.schemas.contains_key(schema)
+    }
+
+    pub(crate) fn writes(&self, topic: &str) -> bool {
+        self.materialized().any(|(_, body)| body.topic == topic)
+    }
+
+    /// What the table shards serve.
+    pub(crate) fn sources(&self) -> Vec<Arc<Source>> {
+        let ready = self.materialized().filter(|(_, body)| body.topic_ids.is_some());
+        ready.filter_map(|(view, _)| view.as_source().map(Arc::new)).collect()
+    }
+
+    /// The topic of each input of a materialized view.
+    pub(crate) fn input_topics(&self, view: &View) -> Vec<String> {
+        let topic = |input: &Input| match input {
+            Input::Source(source) => source.topic.clone(),
+            Input::View { id, .. } => self.all[id].topic(),
+        };
+        view.inputs.iter().map(topic).collect()
+    }
+
+    /// The topics that a query of a view reads.
+    pub(crate) fn read_topics(&self, view: &Arc<View>) -> BTreeSet<String> {
+        let mut topics = BTreeSet::new();
+        for below in self.upstream(view, |view| view.materialized().is_none()) {
+            match below.materialized() {
+                Some(body) => topics.extend([body.topic.clone()]),
+                None => topics.extend(below.input_sources().map(|source| source.topic.clone())),
+            }
+        }
+        topics
+    }
+
+    /// A view and those below it, each once and after its inputs. Only the inputs of views that `is_entered` accepts count.
+    pub(crate) fn upstream(&self, view: &Arc<View>, is_entered: fn(&View) -> bool) -> Vec<Arc<View>> {
+        let mut ordered = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut path = vec![view];
+        while let Some(&last) = path.last() {
+            match last.input_views().find(|id| is_entered(last) && seen.insert(*id)) {
+                Some(input) => path.push(&self.all[&input]),
+                None => ordered.extend(path.pop().cloned()),
+            }
+        }
+        ordered
+    }
+
+    /// A view that reads one of these, and is not among them.
+    fn dependent(&self, ids: &BTreeSet<ViewId>) -> Option<&Arc<View>> {
+        self.iter()
+            .find(|view| !ids.contains(&view.id) && view.input_views().any(|input| ids.contains(&input)))
+    }
+
+    pub(crate) fn with_dependents(&self, mut ids: BTreeSet<ViewId>) -> BTreeSet<ViewId> {
+        while let Some(view) = self.dependent(&ids) {
+            ids.insert(view.id);
+        }
+        ids
+    }
+
+    /// Returns the catalog after these changes.
+    pub(crate) fn changed(self: &Arc<Self>, changes: &[Change]) -> crate::Result<Arc<Self>> {
+        let mut views = self.clone();
+        for change in changes {
+            Arc::make_mut(&mut views).apply(change).map_err(crate::analytics_errors::from_analytics)?;
+        }
+        Ok(views)
+    }
+
+    /// A change that fails has no effect.
+    pub(crate) fn apply(&mut self, change: &Change) -> Result<()> {
+        match change {
+            Change::CreateSchema { name, owner } => {
+                self.schemas.entry(name.clone()).or_insert_with(|| owner.clone());
+            }
+            Change::DropSchema(name) => {
+                if self.iter().any(|view| view.name.schema == *name) {
+                    return Err(Error::new(
+                        "2BP01",
+                        format!("schema \"{name}\" has views: use CASCADE to drop them too"),
+                    ));
+                }
+                self.schemas.remove(name);
+            }
+            Change::Create(view) => {
+                self.check_name(&view.name)?;
+                if let Some(body) = view.materialized().filter(|body| self.writes(&body.topic)) {
+                    return Err(Error::new("42710", format!("another view writes the topic {}", body.topic)));
+                }
+                self.insert((**view).clone())?;
+            }
+            Change::Replace(view) => self.replace(view)?,
+            Change::Drop(ids) => self.drop(ids)?,
+            Change::Rename(id, name) => {
+                self.check_name(name)?;
+                self.edit(*id)?.name = name.clone();
+            }
+            Change::Comment { id, column: None, text } => self.edit(*id)?.comment = text.clone(),
+            Change::Comment { id, column: Some(column), text } => {
+                let comments = &mut self.edit(*id)?.column_comments;
+                match text {
+                    Some(text) => comments.insert(column.clone(), text.clone()),
+                    None => comments.remove(column),
+                };
+            }
+            Change::SkipErrors(id, skips) => self.edit_materialized(*id)?.skips_errors = *skips,
+            Change::Resume(id) => self.edit_materialized(*id)?.resumes += 1,
+            Change::TopicsCreated { id, topic, ids } => {
+                if let Ok(body) = self.edit_materialized(*id) {
+                    body.topic_ids.get_or_insert_with(|| ids.clone());
+                } else {
+                    // It was dropped meanwhile, and a new view may have taken over its empty topic.
+                    let output = (!self.writes(topic)).then(|| ids.output.clone());
+                    let known = self.dropped.entry(*id).or_default();
+                    *known = known.take().or(output);
+                }
+            }
+            Change::TopicsDeleted(id) => {
+                self.dropped.remove(id);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_name(&self, name: &Name) -> Result<()> {
+        if !self.has_schema(&name.schema) {
+            return Err(Error::new("3F000", format!("schema \"{}\" does not exist", name.schema)));
+        }
+        if self.named(name).is_some() {
+            return Err(Error::new("42P07", format!("relation \"{}\" already exists", name.name)));
+        }
+        Ok(())
+    }
+
+    fn edit(&mut self, id: ViewId) -> Result<&mut View> {
+        self.all.get_mut(&id).map(Arc::make_mut).ok_or_else(dropped_meanwhile)
+    }
+
+    fn edit_materialized(&mut self, id: ViewId) -> Result<&mut Materialized> {
+        let view = self.edit(id)?;
+        match &mut view.body {
+            Body::Materialized(body) => Ok(body),
+            Body::Plain(_) => Err(Error::new("42809", format!("{} is not a materialized view", view.name))),
+        }
+    }
+
+    fn insert(&mut self, view: View) -> Result<()> {
+        let above = self.with_dependents([view.id].into());
+        for input in view.input_views() {
+            self.get(input)?;
+            if above.contains(&input) {
+                return Err(Error::new("42P17", format!("the view {} would read itself", view.name)));
+            }
+        }
+        self.all.insert(view.id, Arc::new(view));
+        Ok(())
+    }
+
+    fn replace(&mut self, new: &View) -> Result<()> {
+        let old = self.get(new.id)?;
+        for (index, column) in old.columns.iter().enumerate() {
+            if !new
+                .columns
+                .get(index)
+                .is_some_and(|kept| kept.name == column.name && kept.kind.looks_like(&column.kind))
+            {
+                return Err(Error::new(
+                    "42P16",
+                    format!(
+                        "cannot drop, rename or change the type of the view's column \"{}\"",
+                        column.name
+                    ),
+                ));
+            }
+        }
+        let View { sql, columns, inputs, body, .. } = new.clone();
+        self.insert(View { sql, columns, inputs, body, ..(**old).clone() })
+    }
+
+    /// Views that are gone already are ignored, so that the cascades of two sessions can overlap.
+    fn drop(&mut self, ids: &BTreeSet<ViewId>) -> Result<()> {
+        if let Some(view) = self.dependent(ids) {
+            return Err(Error::new(
+                "2BP01",
+                format!("the view {} depends on it: use CASCADE to drop that too", view.name),
+            ));
+        }
+        for view in ids.iter().filter_map(|id| self.all.remove(id)) {
+            if let Some(body) = view.materialized() {
+                self.dropped.insert(view.id, body.topic_ids.as_ref().map(|ids| ids.output.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// What a new statement of either dialect must not cause. A stored one may have: servers before 1.1 know of no views.
+    pub(crate) fn conflicts(&self, catalog: &Catalog) -> BTreeSet<String> {
+        let is_taken = |name: &str| catalog.sources.contains_key(name);
+        let names: BTreeSet<String> =
+            catalog.sources.keys().map(|name| standard_names::folded(name, is_taken)).collect();
+        let mut conflicts = BTreeSet::new();
+        for view in self.iter() {
+            if view.name.is_public() && names.contains(&view.name.name) {
+                conflicts.insert(format!("A view and a stream or table cannot both be named {}.", view.name));
+            }
+            for source in view.input_sources().filter(|source| source.id.is_some()) {
+                if catalog.sources.get(&source.name).map(|current| current.id) != source.id {
+                    conflicts.insert(format!(
+                        "The view {} reads {}, which must exist as long as the view does.",
+                        view.name, source.name
+                    ));
+                }
+            }
+        }
+        conflicts
+    }
+}

@@ -1,0 +1,159 @@
+//! Turns records into the changes of a scan.
+
+use std::sync::Arc;
+
+use analytics::views::{TypedColumn, json};
+use client::ConsumerRecord;
+use formats::schema_id::Part;
+use streams::SerdeRef;
+
+use super::dataflow::Context;
+use super::state::inconsistent;
+use super::table_versions::{self, Content, Version};
+use crate::catalog::Source;
+use crate::data::value::{Key, Value};
+use crate::error::Result;
+use crate::pull_executor::{Decoder, RawRecord};
+use crate::pull_plan::Scan;
+use crate::standard_names;
+use crate::streaming_query::{Place, key_serde};
+use crate::syntax::statement::Kind;
+
+/// An input of a materialized view.
+#[derive(Clone)]
+pub(crate) struct Feed {
+    pub(crate) source: Arc<Source>,
+    /// Those of the view that writes the topic, if the input is one.
+    pub(crate) view_columns: Option<Vec<TypedColumn>>,
+}
+
+enum Rows {
+    /// With the slot of each column.
+    OfSource(Box<Decoder>, Vec<usize>),
+    OfView(Vec<TypedColumn>),
+}
+
+pub(super) struct Reader {
+    pub(super) operator: usize,
+    pub(super) topic: String,
+    source: Arc<Source>,
+    rows: Rows,
+    /// Those of a table.
+    keys: Option<SerdeRef<Key>>,
+}
+
+pub(crate) fn unreadable_row(topic: &str, offset: i64) -> String {
+    format!("The record at offset {offset} of {topic} was not written by its view.")
+}
+
+fn import(context: &Context<'_>, row: &[Value], slots: &[usize]) -> Option<Vec<Value>> {
+    context.operator().types.iter().zip(slots).map(|(kind, slot)| kind.import(&row[*slot])).collect()
+}
+
+impl Reader {
+    pub(super) fn new(
+        operator: usize,
+        Feed { source, view_columns }: &Feed,
+        names: &[String],
+    ) -> Result<Self> {
+        let missing = || inconsistent("an input lacks a column");
+        let rows = match view_columns {
+            Some(columns) => {
+                let used =
+                    names.iter().map(|name| columns.iter().find(|column| column.name == *name).cloned());
+                Rows::OfView(used.collect::<Option<_>>().ok_or_else(missing)?)
+            }
+            None => {
+                let (columns, all_slots) =
+                    standard_names::columns(source, &analytics::Statement::SYSTEM_COLUMNS);
+                let slots = names
+                    .iter()
+                    .map(|name| Some(all_slots[columns.iter().position(|column| column.name == *name)?]));
+                let slots: Vec<usize> = slots.collect::<Option<_>>().ok_or_else(missing)?;
+                let mut scan = Scan::of_slots(source.clone(), &slots);
+                scan.source = Arc::new(source.tolerating_unused(&scan.used));
+                Rows::OfSource(Box::new(Decoder::new(&scan)?), slots)
+            }
+        };
+        let keys = (source.kind == Kind::Table).then(|| key_serde(source, None)).transpose()?;
+        Ok(Self { operator, topic: source.topic.clone(), source: source.clone(), rows, keys })
+    }
+
+    /// Emits the [initial row](Source::initial_row), as a version that any record replaces.
+    pub(super) fn initialize(&self, context: &mut Context<'_>) -> Result<()> {
+        if let (Rows::OfSource(decoder, slots), Some((key, _))) = (&self.rows, &self.source.initial_row)
+            && let Some(row) = decoder.initial_row().and_then(|row| import(context, &row, slots))
+        {
+            let version = Version {
+                timestamp: i64::MIN,
+                is_default_partition: false,
+                partition: -1,
+                content: Content::Row(row),
+            };
+            table_versions::apply(context, &key.columns, version, 1)?;
+        }
+        Ok(())
+    }
+
+    fn decode(&mut self, context: &Context<'_>, record: &ConsumerRecord) -> Content {
+        let Some(value) = &record.value else { return Content::Tombstone { read_at: context.clock } };
+        let (decoder, slots) = match &mut self.rows {
+            Rows::OfSource(decoder, slots) => (decoder, slots),
+            Rows::OfView(columns) => {
+                return json::read_object(value, columns).map_or_else(
+                    || Content::Error(unreadable_row(&self.topic, record.offset.0)),
+                    Content::Row,
+                );
+            }
+        };
+        let headers: Vec<_> = record.headers.iter().collect();
+        let place = Place {
+            timestamp: record.timestamp,
+            partition: record.partition.0,
+            offset: record.offset.0,
+            headers: &headers,
+        };
+        Content::Error(match decoder.try_decode(&RawRecord { key: record.key.as_ref(), value, place }) {
+            Ok(Ok(row)) if let Some(row) = import(context, row, slots) => return Content::Row(row),
+            Ok(Ok(_)) => format!(
+                "A value at {}-{} offset {} is out of range.",
+                self.topic, record.partition, record.offset
+            ),
+            Ok(Err(reason)) => format!("Cannot decode the record at {reason}"),
+            Err(misfit) => misfit.message,
+        })
+    }
+
+    pub(super) fn read(
+        &mut self,
+        context: &mut Context<'_>,
+        record: &ConsumerRecord,
+        partitions: usize,
+    ) -> Result<()> {
+        let content = self.decode(context, record);
+        let Some(keys) = &self.keys else { return content.emit(context, &[], 1) };
+        let Some(raw) = &record.key else {
+            crate::expression::problem(format!(
+                "a record of {} is left out, because it has no key",
+                self.topic
+            ));
+            return Ok(());
+        };
+        let header = Part::Key.consumed_header(&record.headers);
+        let key = match keys.deserialize_with_schema_id(&self.topic, raw, header.as_deref()) {
+            Ok(key) => key.columns,
+            // It is longer than any readable key. A tombstone with the same bytes clears its error.
+            Err(_) => {
+                [vec![Value::Null; self.source.schema.keys().len()], vec![Value::Bytes(raw.clone())]].concat()
+            }
+        };
+        let is_default_partition = client::producer::partition_of_key(raw, partitions) == record.partition;
+        let version = Version {
+            timestamp: record.timestamp,
+            is_default_partition,
+            partition: record.partition.0,
+            content,
+        };
+        table_versions::apply(context, &key, version, partitions)
+    }
+}

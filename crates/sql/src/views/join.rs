@@ -1,0 +1,171 @@
+//! Equi-joins. A change of one side is paired with the stored rows of the other.
+//!
+//! ```text
+//! l or r | key | row → count | its matches, if the kind of join needs them
+//! ```
+
+use analytics::views::{Join, JoinKind};
+use bytes::Bytes;
+
+use super::dataflow::{BATCH_BYTES, BATCH_ROWS, Context, Delta};
+use super::state::{self, Cursor, inconsistent, number, plus};
+use crate::data::codec;
+use crate::data::value::{Value, memory_size};
+use crate::error::Result;
+
+const LEFT: usize = 0;
+const SECTIONS: [u8; 2] = *b"lr";
+
+/// Work that waits until the condition has been evaluated for a batch of pairs.
+enum Pending {
+    /// The next pair: a change by `count`, and a row of the other side.
+    Pair { count: i64, other_key: Bytes, other_count: i64 },
+    /// A change whose pairs all come before it. Without a key it can never match, and is not stored.
+    End { delta: Delta, key: Option<Vec<u8>> },
+}
+
+struct Joiner<'a, 'b> {
+    context: &'a mut Context<'b>,
+    join: &'a Join,
+    /// The side that changes.
+    side: usize,
+    pending: Vec<Pending>,
+    pairs: Vec<Delta>,
+    pair_bytes: usize,
+    /// Those of the current change so far.
+    matches: i64,
+}
+
+pub(super) fn apply(context: &mut Context<'_>, join: &Join, side: usize, deltas: Vec<Delta>) -> Result<()> {
+    let mut joiner =
+        Joiner { context, join, side, pending: Vec::new(), pairs: Vec::new(), pair_bytes: 0, matches: 0 };
+    for delta in deltas {
+        joiner.add(delta)?;
+    }
+    joiner.settle()
+}
+
+fn side_by_side(side: usize, row: &[Value], other: &[Value]) -> Vec<Value> {
+    if side == LEFT { [row, other].concat() } else { [other, row].concat() }
+}
+
+impl Joiner<'_, '_> {
+    fn returns_pairs(&self) -> bool {
+        !matches!(self.join.kind, JoinKind::Semi | JoinKind::Anti | JoinKind::Mark)
+    }
+
+    /// Whether the result depends on which rows of a side have a match.
+    fn counts_matches(&self, side: usize) -> bool {
+        match self.join.kind {
+            JoinKind::Inner => false,
+            JoinKind::Full => true,
+            JoinKind::Right => side != LEFT,
+            JoinKind::Left | JoinKind::Semi | JoinKind::Anti | JoinKind::Mark => side == LEFT,
+        }
+    }
+
+    /// Emits what a row of such a side contributes apart from its pairs.
+    fn emit_single(&mut self, side: usize, row: &[Value], is_matched: bool, count: i64) -> Result<()> {
+        let row = match (self.join.kind, is_matched) {
+            (JoinKind::Mark, _) => [row, &[Value::Boolean(is_matched)]].concat(),
+            (JoinKind::Semi, true) | (JoinKind::Anti, false) => row.to_vec(),
+            (JoinKind::Left | JoinKind::Right | JoinKind::Full, false) => {
+                side_by_side(side, row, &vec![Value::Null; self.context.input(1 - side).types.len()])
+            }
+            _ => return Ok(()),
+        };
+        self.context.emit(row, count)
+    }
+
+    fn add(&mut self, mut delta: Delta) -> Result<()> {
+        let values = self.join.keys[self.side].iter().map(|column| &delta.row[*column]);
+        if !self.join.matches_nulls && values.clone().any(Value::is_null) {
+            self.pending.push(Pending::End { delta, key: None });
+            return Ok(());
+        }
+        let prefix = state::key(self.context.id, SECTIONS[1 - self.side], values.clone());
+        let mut key = Some(
+            [state::key(self.context.id, SECTIONS[self.side], values), codec::encode(&delta.row)].concat(),
+        );
+        // For EXISTS, equal right rows count once, so only the first and the last of them visit the left rows.
+        if let Some(key) = key.take_if(|_| !self.returns_pairs() && self.side != LEFT) {
+            let before = self.context.store.count(key, delta.count, Value::Null)?;
+            delta.count = (before + delta.count).signum() - before.signum();
+            if delta.count == 0 {
+                return Ok(());
+            }
+        }
+        let mut cursor = Cursor::new(prefix.clone(), state::after(&prefix));
+        while let Some((other_key, entry)) = cursor.next(self.context.store)? {
+            let other_count = if !self.returns_pairs() && self.side == LEFT { 1 } else { number(&entry, 0) };
+            let row = side_by_side(self.side, &delta.row, &state::decode(&other_key[prefix.len()..])?);
+            let count = delta
+                .count
+                .checked_mul(other_count)
+                .ok_or_else(|| inconsistent("a count is out of range"))?;
+            self.pair_bytes += memory_size(&row);
+            self.pairs.push(Delta { row, count });
+            self.pending.push(Pending::Pair { count: delta.count, other_key, other_count });
+            if self.pairs.len() >= BATCH_ROWS || self.pair_bytes >= BATCH_BYTES {
+                self.settle()?;
+            }
+        }
+        self.pending.push(Pending::End { delta, key });
+        Ok(())
+    }
+
+    fn settle(&mut self) -> Result<()> {
+        let pairs = std::mem::take(&mut self.pairs);
+        self.pair_bytes = 0;
+        let holds =
+            if self.join.condition.is_some() { self.context.test(&pairs)? } else { vec![true; pairs.len()] };
+        let mut pairs = pairs.into_iter().zip(holds);
+        for pending in std::mem::take(&mut self.pending) {
+            match pending {
+                Pending::Pair { count, other_key, other_count } => {
+                    if let Some((pair, true)) = pairs.next() {
+                        self.matches = plus(self.matches, other_count)?;
+                        self.on_match(pair, count, &other_key)?;
+                    }
+                }
+                Pending::End { delta, key } => {
+                    let matches = std::mem::take(&mut self.matches);
+                    let mut detail = Value::Null;
+                    if self.counts_matches(self.side) {
+                        self.emit_single(self.side, &delta.row, matches > 0, delta.count)?;
+                        detail = Value::Bigint(matches);
+                    }
+                    if let Some(key) = key {
+                        self.context.store.count(key, delta.count, detail)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn emit_pair(&mut self, pair: Delta) -> Result<()> {
+        if self.returns_pairs() { self.context.emit(pair.row, pair.count) } else { Ok(()) }
+    }
+
+    /// A row of the other side gains `count` matches.
+    fn on_match(&mut self, pair: Delta, count: i64, other_key: &[u8]) -> Result<()> {
+        let other = 1 - self.side;
+        if !self.counts_matches(other) {
+            return self.emit_pair(pair);
+        }
+        let entry = self.context.store.read(other_key)?;
+        let copies = number(&entry, 0);
+        let was_matched = number(&entry, 1) > 0;
+        let matches = plus(number(&entry, 1), count)?;
+        self.context.store.write(other_key.to_vec(), &[Value::Bigint(copies), Value::Bigint(matches)])?;
+        if was_matched == (matches > 0) {
+            return self.emit_pair(pair);
+        }
+        let (left, right) = pair.row.split_at(self.context.input(LEFT).types.len());
+        let row = [left, right][other].to_vec();
+        self.emit_single(other, &row, was_matched, -copies)?;
+        self.emit_pair(pair)?;
+        self.emit_single(other, &row, !was_matched, copies)
+    }
+}

@@ -1,0 +1,338 @@
+//! Parses the statements that define views and schemas. The query of a view stays text.
+
+use std::ops::Range;
+
+use analytics::{Error, Name, Result};
+
+use crate::syntax::standard::{split, tokens};
+
+/// PostgreSQL cuts a name at 63 bytes. With two of these, a topic's name is still valid.
+const NAME_BYTES_MAX: usize = 110;
+
+/// The word that a statement has for a view.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Noun {
+    View,
+    MaterializedView,
+    /// ALTER TABLE applies to both kinds, as in PostgreSQL.
+    Table,
+}
+
+#[derive(Default)]
+pub(crate) struct Options {
+    pub(crate) topic: Option<String>,
+    pub(crate) skips_errors: Option<bool>,
+}
+
+pub(crate) struct Create {
+    pub(crate) name: Name,
+    pub(crate) noun: Noun,
+    pub(crate) or_replace: bool,
+    pub(crate) if_not_exists: bool,
+    pub(crate) columns: Vec<String>,
+    pub(crate) options: Options,
+    pub(crate) query: String,
+    /// False for WITH NO DATA.
+    pub(crate) waits: bool,
+}
+
+pub(crate) enum Alteration {
+    Rename(Name),
+    SkipErrors(bool),
+    Resume,
+    Comment { column: Option<String>, text: Option<String> },
+}
+
+pub(crate) enum Statement {
+    CreateSchema { name: String, if_not_exists: bool },
+    DropSchemas { names: Vec<String>, if_exists: bool, cascades: bool },
+    Create(Create),
+    Drop { noun: Noun, names: Vec<Name>, if_exists: bool, cascades: bool },
+    Alter { noun: Noun, name: Name, if_exists: bool, alteration: Alteration },
+    Refresh(Name),
+}
+
+impl Noun {
+    pub(crate) fn words(self) -> &'static str {
+        match self {
+            Self::View => "VIEW",
+            Self::MaterializedView => "MATERIALIZED VIEW",
+            Self::Table => "TABLE",
+        }
+    }
+}
+
+impl Statement {
+    pub(crate) fn parse(sql: &str) -> Result<Self> {
+        let [only] = &split(sql)[..] else { return Err(Error::new("42601", "send one statement at a time")) };
+        let sql = &sql[only.clone()];
+        let all: Vec<_> = tokens(sql).collect();
+        let mut parser = Parser { sql, rest: &all };
+        let statement = parser.statement()?;
+        if parser.rest.is_empty() { Ok(statement) } else { Err(parser.unexpected()) }
+    }
+
+    /// PostgreSQL's command tag.
+    pub(crate) fn tag(&self) -> String {
+        match self {
+            Self::CreateSchema { .. } => "CREATE SCHEMA".to_owned(),
+            Self::DropSchemas { .. } => "DROP SCHEMA".to_owned(),
+            Self::Create(create) => format!("CREATE {}", create.noun.words()),
+            Self::Drop { noun, .. } => format!("DROP {}", noun.words()),
+            Self::Alter { alteration: Alteration::Comment { .. }, .. } => "COMMENT".to_owned(),
+            Self::Alter { noun, .. } => format!("ALTER {}", noun.words()),
+            Self::Refresh(_) => "REFRESH MATERIALIZED VIEW".to_owned(),
+        }
+    }
+
+    /// For the audit log: what it does, without its query.
+    pub(crate) fn summary(&self) -> String {
+        let names = match self {
+            Self::CreateSchema { name, .. } => vec![name.clone()],
+            Self::DropSchemas { names, .. } => names.clone(),
+            Self::Drop { names, .. } => names.iter().map(Name::to_string).collect(),
+            Self::Create(Create { name, .. }) | Self::Alter { name, .. } | Self::Refresh(name) => {
+                vec![name.to_string()]
+            }
+        };
+        format!("{} {}", self.tag(), names.join(", "))
+    }
+}
+
+/// Whether two queries differ at most in white space and comments.
+pub(crate) fn is_same_query(a: &str, b: &str) -> bool {
+    tokens(a).map(|token| &a[token]).eq(tokens(b).map(|token| &b[token]))
+}
+
+fn unquoted(token: &str, quote: &str) -> Option<String> {
+    Some(token.strip_prefix(quote)?.strip_suffix(quote)?.replace(&quote.repeat(2), quote))
+}
+
+fn qualified(parts: &[String]) -> Result<Name> {
+    match parts {
+        [name] => Ok(Name::public(name)),
+        [schema, name] => Ok(Name { schema: schema.clone(), name: name.clone() }),
+        [database, rest @ ..] if database == "ottla" && rest.len() == 2 => qualified(rest),
+        _ => Err(Error::new("3D000", format!("{} is not a name in the database ottla", parts.join(".")))),
+    }
+}
+
+struct Parser<'a> {
+    sql: &'a str,
+    rest: &'a [Range<usize>],
+}
+
+impl Parser<'_> {
+    fn peek(&self) -> &str {
+        self.rest.first().map_or("", |token| &self.sql[token.clone()])
+    }
+
+    fn unexpected(&self) -> Error {
+        match self.peek() {
+            "" => Error::new("42601", "syntax error at end of input"),
+            token => Error::new("42601", format!("syntax error at or near \"{token:.100}\"")),
+        }
+    }
+
+    fn spells(&self, tokens: &[Range<usize>], words: &str) -> bool {
+        tokens
+            .iter()
+            .zip(words.split(' '))
+            .all(|(token, word)| self.sql[token.clone()].eq_ignore_ascii_case(word))
+    }
+
+    fn take(&mut self, words: &str) -> bool {
+        match self.rest.split_at_checked(words.split(' ').count()) {
+            Some((first, rest)) if self.spells(first, words) => {
+                self.rest = rest;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    fn take_last(&mut self, words: &str) -> bool {
+        match self.rest.len().checked_sub(words.split(' ').count()).map(|start| self.rest.split_at(start)) {
+            Some((rest, last)) if self.spells(last, words) => {
+                self.rest = rest;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    fn expect(&mut self, words: &str) -> Result<()> {
+        if self.take(words) { Ok(()) } else { Err(self.unexpected()) }
+    }
+
+    fn identifier(&mut self) -> Result<String> {
+        let token = self.peek();
+        let is_word =
+            token.starts_with(|first: char| first.is_alphabetic() || first == '_') && !token.contains('\'');
+        let name = if is_word { Some(token.to_ascii_lowercase()) } else { unquoted(token, "\"") };
+        let name = name
+            .filter(|name| !name.is_empty() && !name.contains(char::is_control))
+            .ok_or_else(|| self.unexpected())?;
+        if name.len() > NAME_BYTES_MAX {
+            return Err(Error::new("42622", format!("a name can have at most {NAME_BYTES_MAX} bytes")));
+        }
+        self.rest = &self.rest[1..];
+        Ok(name)
+    }
+
+    fn text(&mut self) -> Result<String> {
+        let token = self.peek();
+        let dollar_quote =
+            token.strip_prefix('$').and_then(|rest| rest.find('$')).map(|end| &token[..end + 2]);
+        let text = unquoted(token, dollar_quote.unwrap_or("'")).ok_or_else(|| self.unexpected())?;
+        self.rest = &self.rest[1..];
+        Ok(text)
+    }
+
+    fn list<T>(&mut self, separator: &str, item: fn(&mut Self) -> Result<T>) -> Result<Vec<T>> {
+        let mut items = vec![item(self)?];
+        while self.take(separator) {
+            items.push(item(self)?);
+        }
+        Ok(items)
+    }
+
+    fn name(&mut self) -> Result<Name> {
+        qualified(&self.list(".", Self::identifier)?)
+    }
+
+    fn noun(&mut self) -> Result<Noun> {
+        let found = [Noun::View, Noun::MaterializedView].into_iter().find(|noun| self.take(noun.words()));
+        found.ok_or_else(|| self.unexpected())
+    }
+
+    fn cascades(&mut self) -> bool {
+        !self.take("restrict") && self.take("cascade")
+    }
+
+    fn statement(&mut self) -> Result<Statement> {
+        if self.take("create schema") {
+            Ok(Statement::CreateSchema {
+                if_not_exists: self.take("if not exists"),
+                name: self.identifier()?,
+            })
+        } else if self.take("drop schema") {
+            Ok(Statement::DropSchemas {
+                if_exists: self.take("if exists"),
+                names: self.list(",", Self::identifier)?,
+                cascades: self.cascades(),
+            })
+        } else if self.take("create") {
+            self.create().map(Statement::Create)
+        } else if self.take("drop") {
+            Ok(Statement::Drop {
+                noun: self.noun()?,
+                if_exists: self.take("if exists"),
+                names: self.list(",", Self::name)?,
+                cascades: self.cascades(),
+            })
+        } else if self.take("alter") {
+            self.alter()
+        } else if self.take("comment on") {
+            self.comment()
+        } else {
+            self.expect("refresh materialized view")?;
+            self.take("concurrently");
+            self.take_last("with data");
+            self.name().map(Statement::Refresh)
+        }
+    }
+
+    fn options(&mut self) -> Result<Options> {
+        let mut options = Options::default();
+        self.expect("(")?;
+        loop {
+            let name = self.identifier()?;
+            self.expect("=")?;
+            let value = self.text().or_else(|_| self.identifier())?;
+            match (&*name, &*value.to_lowercase()) {
+                ("kafka_topic", _) => options.topic = Some(value),
+                ("on_error", choice @ ("skip" | "fail")) => options.skips_errors = Some(choice == "skip"),
+                _ => {
+                    return Err(Error::new(
+                        "22023",
+                        "the options are kafka_topic, and on_error = 'fail' or 'skip'",
+                    ));
+                }
+            }
+            if !self.take(",") {
+                return self.expect(")").map(|()| options);
+            }
+        }
+    }
+
+    fn create(&mut self) -> Result<Create> {
+        let or_replace = self.take("or replace");
+        let noun = self.noun()?;
+        let is_materialized = noun == Noun::MaterializedView;
+        if or_replace && is_materialized {
+            return Err(Error::new(
+                "0A000",
+                "a materialized view cannot be replaced: drop it and create it again",
+            ));
+        }
+        let if_not_exists = self.take("if not exists");
+        let name = self.name()?;
+        let mut columns = Vec::new();
+        if self.take("(") {
+            columns = self.list(",", Self::identifier)?;
+            self.expect(")")?;
+        }
+        let options = if is_materialized && self.take("with") { self.options()? } else { Options::default() };
+        self.expect("as")?;
+        let waits = is_materialized && (self.take_last("with data") || !self.take_last("with no data"));
+        let ends =
+            self.rest.first().zip(self.rest.last()).filter(|_| !self.peek().eq_ignore_ascii_case("explain"));
+        let (first, last) = ends.ok_or_else(|| self.unexpected())?;
+        let query = self.sql[first.start..last.end].to_owned();
+        self.rest = &[];
+        Ok(Create { name, noun, or_replace, if_not_exists, columns, options, query, waits })
+    }
+
+    fn alter(&mut self) -> Result<Statement> {
+        let noun = if self.take("table") { Noun::Table } else { self.noun()? };
+        let if_exists = self.take("if exists");
+        let name = self.name()?;
+        let alteration = if self.take("rename to") {
+            Alteration::Rename(Name { name: self.identifier()?, ..name.clone() })
+        } else if self.take("set schema") {
+            Alteration::Rename(Name { schema: self.identifier()?, ..name.clone() })
+        } else if self.take("resume") {
+            Alteration::Resume
+        } else if self.take("set")
+            && let Options { topic: None, skips_errors: Some(skips) } = self.options()?
+        {
+            Alteration::SkipErrors(skips)
+        } else {
+            return Err(Error::new(
+                "0A000",
+                "ALTER applies to views, with RENAME TO, SET SCHEMA, SET (on_error = …) or RESUME",
+            ));
+        };
+        Ok(Statement::Alter { noun, name, if_exists, alteration })
+    }
+
+    fn comment(&mut self) -> Result<Statement> {
+        let is_on_column = self.take("column");
+        let noun = if is_on_column {
+            Noun::Table
+        } else {
+            self.noun().map_err(|_| Error::new("0A000", "only views and their columns have comments"))?
+        };
+        let mut parts = self.list(".", Self::identifier)?;
+        let column = parts.pop_if(|_| is_on_column);
+        self.expect("is")?;
+        let text = if self.take("null") { None } else { Some(self.text()?).filter(|text| !text.is_empty()) };
+        Ok(Statement::Alter {
+            noun,
+            name: qualified(&parts)?,
+            if_exists: false,
+            alteration: Alteration::Comment { column, text },
+        })
+    }
+}

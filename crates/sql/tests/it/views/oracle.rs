@@ -1,0 +1,181 @@
+//! Generated views and histories, with PostgreSQL as the judge. The unit tests of the operators use it too.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value as Json, json};
+use testkit::Random;
+use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+
+pub(crate) const PARTITIONS: usize = 3;
+pub(crate) const KEYS: usize = 7;
+pub(crate) const TOPICS: [&str; 3] = ["e", "p", "q"];
+
+/// Every relation has the columns `a`, `b`, `s` and `d`. `<x|y>` is a choice, `#` a topic, and `@` another relation.
+const SCANS: &str = "SELECT <id|id|a|coalesce(xs[1], 0)> a, <b|b|a|extract(minute FROM t)::int> b, s, <d|d|f::numeric(6,2)> d FROM #";
+
+pub(crate) const OPERATORS: &[(&str, &str)] = &[
+    (
+        "filter",
+        "SELECT * FROM @ x WHERE <a != b|s IS NULL OR d BETWEEN 0 AND 2|b NOT IN (1, 2)|s LIKE 'a%'|(a = 1) IS NOT TRUE>",
+    ),
+    (
+        "project",
+        "SELECT <a|a % 3|-a> a, <a + b|nullif(b, 1)|CASE a WHEN 1 THEN b ELSE 2 END> b, <upper(s)|concat(s, a)> s, d * 2 d FROM @ x",
+    ),
+    ("unnest", "SELECT a, unnest(<ARRAY[a, b, 1]|CASE WHEN a != 1 THEN ARRAY[b] END>) b, s, d FROM @ x"),
+    ("sets", "SELECT * FROM @ x <UNION ALL|UNION ALL|UNION|EXCEPT|INTERSECT> SELECT * FROM @ y"),
+    ("distinct", "SELECT DISTINCT a, <b|1> b, s, <d|0.5> d FROM @ x"),
+    (
+        "totals",
+        "SELECT a, <count(*)|count(s)|sum(b)::bigint|count(*) FILTER (WHERE b = 1)> b, 'a'::text s, \
+        <sum(d)|avg(d)|avg(b)|sum(b * 0.25::float8)|avg(b::float8)>::numeric(18,3) d FROM @ x GROUP BY a <||HAVING count(*) != 2>",
+    ),
+    (
+        "values",
+        "SELECT <min(a)|max(a) FILTER (WHERE b != 0)|bool_or(a = 1)::int> a, count(DISTINCT <b|d>) b, s, \
+        <max(d)|sum(DISTINCT d)>::numeric(18,3) d FROM @ x GROUP BY s",
+    ),
+    ("global", "SELECT count(<*|DISTINCT a>) a, max(b) b, min(s) s, sum(d)::numeric(18,3) d FROM @ x"),
+    (
+        "inner",
+        "SELECT x.a, y.<a|b> b, y.s, x.d FROM @ x JOIN @ y ON <x.b = y.a|x.a = y.a|x.s = y.s|x.a + 1 = y.b % 3> <|AND x.d != y.d>",
+    ),
+    (
+        "outer",
+        "SELECT x.a, y.<a|b> b, y.s, x.d FROM @ x <LEFT|RIGHT|FULL> JOIN @ y ON <x.b = y.a|x.a = y.a|x.a + 1 = y.b> <|AND x.d != y.d|AND x.b != 1>",
+    ),
+    (
+        "semi",
+        "SELECT * FROM @ x WHERE <x.b IN (SELECT a FROM @ y)|EXISTS (SELECT 1 FROM @ y WHERE y.a = x.b AND y.d != x.d)> <||OR x.a = 1>",
+    ),
+    (
+        "anti",
+        "SELECT * FROM @ x WHERE <x.b NOT IN (SELECT a FROM @ y)|NOT EXISTS (SELECT 1 FROM @ y WHERE y.a = x.b)|NOT EXISTS (SELECT 1 FROM @ y WHERE y.s = x.s AND y.a != x.a)>",
+    ),
+    ("scalar", "SELECT a, (SELECT <count(*)|max(y.b)> FROM @ y <|WHERE y.a = x.b>) b, s, d FROM @ x"),
+    ("limit", "SELECT * FROM @ x ORDER BY b <|DESC|NULLS FIRST>, a, s DESC, d LIMIT <1|3>"),
+    (
+        "rank",
+        "SELECT a, <n|b> b, s, d FROM (SELECT *, row_number() OVER (<|PARTITION BY s|PARTITION BY b % 2> ORDER BY d DESC, a, b, s) n FROM @ x) r \
+        WHERE n <= 1|BETWEEN 1 AND 3|= 2>",
+    ),
+    ("first", "SELECT DISTINCT ON (b) * FROM @ x ORDER BY b, d <|DESC NULLS LAST>, s, a"),
+];
+
+pub(crate) fn declarations() -> String {
+    let columns = "a INT, b BIGINT, s STRING, d DECIMAL(6,2), f DOUBLE, t TIMESTAMP, xs ARRAY<INT>";
+    let declare = |topic| {
+        let (kind, key) = if topic == "e" { ("STREAM", "KEY") } else { ("TABLE", "PRIMARY KEY") };
+        format!(
+            "CREATE {kind} {topic} (id INT {key}, {columns}) WITH (KAFKA_TOPIC='{topic}', FORMAT='JSON', PARTITIONS={PARTITIONS});"
+        )
+    };
+    TOPICS.map(declare).concat()
+}
+
+/// Fills in a template, with operators up to so deep below it. `leaves` are further relations to choose from.
+pub(crate) fn query(random: &mut Random, template: &str, depth: usize, leaves: &[String]) -> String {
+    let mut chosen = String::new();
+    for (index, part) in template.split(['<', '>']).enumerate() {
+        chosen += if index % 2 == 0 { part } else { *random.pick(&Vec::from_iter(part.split('|'))) };
+    }
+    let expand = |letter| match letter {
+        '#' => (*random.pick(&TOPICS)).to_owned(),
+        '@' if depth > 0 && random.below(2) == 0 => {
+            let template = random.pick(OPERATORS).1;
+            format!("({})", query(random, template, depth - 1, leaves))
+        }
+        '@' if !leaves.is_empty() && random.below(5) == 0 => random.pick(leaves).clone(),
+        '@' => format!("({})", query(random, SCANS, 0, &[])),
+        other => other.to_string(),
+    };
+    chosen.chars().map(expand).collect()
+}
+
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Event {
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    pub(crate) timestamp: i64,
+    pub(crate) key: usize,
+    /// A tombstone is null.
+    pub(crate) value: Json,
+}
+
+/// Appends records with nulls, duplicates and deletions, and with keys in any partition. Timestamps are unique but out of order.
+pub(crate) fn extend(history: &mut Vec<Event>, random: &mut Random, count: usize, partitions: usize) {
+    for _ in 0..count {
+        let mut value = json!({
+            "a": random.below(4), "b": random.below(5), "s": random.pick(&["a", "ab", "B", ""]),
+            "d": random.below(4) as f64 * 1.25 - 1.0, "f": random.pick(&[0.0, -0.0, 0.25, 3.0]),
+            "t": format!("1970-01-01T00:0{}:00", random.below(8)), "xs": vec![random.below(3); random.below(3)],
+        });
+        value.as_object_mut().unwrap().retain(|_, _| random.below(7) > 0);
+        history.push(Event {
+            topic: (*random.pick(&TOPICS)).to_owned(),
+            partition: random.below(partitions) as i32,
+            timestamp: ((history.len() + random.below(30)) * 10_000 + history.len()) as i64,
+            key: random.below(KEYS),
+            value: if random.below(5) == 0 { Json::Null } else { value },
+        });
+    }
+}
+
+/// Numbers compare by value.
+pub(crate) fn cell(text: &str) -> String {
+    text.parse::<f64>().map_or_else(|_| text.to_owned(), |number| (number + 0.0).to_string())
+}
+
+pub(crate) async fn sorted_rows(client: &Client, sql: &str) -> Vec<Vec<String>> {
+    let mut rows = Vec::new();
+    for message in client.simple_query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}")) {
+        if let SimpleQueryMessage::Row(row) = message {
+            rows.push((0..row.len()).map(|index| cell(row.get(index).unwrap_or("null"))).collect());
+        }
+    }
+    rows.sort();
+    rows
+}
+
+/// A session with a temporary table for each topic.
+pub(crate) async fn postgres() -> Option<Client> {
+    let mut config = tokio_postgres::Config::new();
+    config.host("127.0.0.1").port(testkit::servers::postgres()?.port).dbname("postgres");
+    let (client, connection) =
+        config.user("tester").password(testkit::servers::PASSWORD).connect(NoTls).await.unwrap();
+    tokio::spawn(connection);
+    let columns = "id int, a int, b bigint, s text, d numeric(6,2), f float8, t timestamp, xs int[]";
+    let tables = TOPICS.map(|topic| format!("CREATE TEMP TABLE {topic} ({columns});")).concat();
+    client.batch_execute(&format!("SET jit = off; SET TIME ZONE 'UTC'; {tables}")).await.unwrap();
+    Some(client)
+}
+
+/// Gives those tables the rows of a history.
+pub(crate) async fn load(postgres: &Client, history: &[Event]) {
+    for topic in TOPICS {
+        let mut events = Vec::from_iter(history.iter().filter(|event| event.topic == topic));
+        if topic != "e" {
+            events = BTreeMap::from_iter(events.iter().map(|event| ((event.key, event.partition), *event)))
+                .into_values()
+                .collect();
+            events.sort_by_key(|event| event.timestamp);
+            events =
+                BTreeMap::from_iter(events.iter().map(|event| (event.key, *event))).into_values().collect();
+        }
+        let rows = events.iter().filter(|event| !event.value.is_null()).map(|event| {
+            let mut row = event.value.clone();
+            row["id"] = event.key.into();
+            row
+        });
+        let rows = Json::from_iter(rows);
+        let sql = format!(
+            "DELETE FROM {topic}; INSERT INTO {topic} SELECT * FROM json_populate_recordset(NULL::{topic}, '{rows}')"
+        );
+        postgres.batch_execute(&sql).await.unwrap();
+    }
+}
+
+/// `SQL_VIEWS` raises the number of generated views.
+pub(crate) fn view_count(default: usize) -> usize {
+    std::env::var("SQL_VIEWS").map_or(default, |count| count.parse().unwrap())
+}
