@@ -11,7 +11,10 @@ from decimal import Decimal
 from pathlib import Path
 
 import asyncpg
+import duckdb
+import duckdb_extension_postgres_scanner
 import harness
+import ibis
 import local
 import pandas as pd
 import polars as pl
@@ -62,9 +65,23 @@ def with_psycopg(server):
 def with_asyncpg(server):
     async def fetch():
         connection = await asyncpg.connect(uri(server))
+        check("asyncpg, integers", await connection.fetchval("SELECT ARRAY[n] FROM sales WHERE n = ANY ($1)", [7, 8]), [7])
         return await connection.fetch("SELECT * FROM sales WHERE store = ANY ($1) AND n > $2 LIMIT $3", ["b", "it's"], 1, 5)
 
     check("asyncpg", [tuple(row) for row in asyncio.run(fetch())], ROWS[1:])
+
+
+def with_duckdb(server):
+    connection = duckdb.connect(config={"autoinstall_known_extensions": False})
+    package = Path(duckdb_extension_postgres_scanner.__path__[0])
+    connection.load_extension(str(next(package.rglob("*.duckdb_extension"))))
+    connection.execute(f"ATTACH '{uri(server)}' AS ottla (TYPE postgres)")
+    check("DuckDB", connection.sql("SELECT * FROM ottla.sales ORDER BY store").fetchall(), ROWS)
+
+
+def with_ibis(server):
+    sales = ibis.connect(uri(server)).table("sales")
+    check("Ibis", sales.n.sum().execute(), 7)
 
 
 def with_sqlalchemy(server):
@@ -150,7 +167,7 @@ def start(home, broker):
 def main(*names):
     with harness.node() as (home, broker, _):
         server = start(home, broker)
-        for name in names or ["psql", "psycopg", "asyncpg", "sqlalchemy", "polars", "jdbc", "superset"]:
+        for name in names or ["psql", "psycopg", "asyncpg", "duckdb", "ibis", "sqlalchemy", "polars", "jdbc", "superset"]:
             globals()[f"with_{name}"](server)
 
 

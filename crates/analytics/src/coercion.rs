@@ -19,6 +19,7 @@ use formats::data::decimal::Decimal;
 
 use crate::arithmetic::{rewrite_expressions, scale};
 use crate::error::Error;
+use crate::postgres::json;
 use crate::text_forms::{byte_count, bytes_to_text, text_to_bytes};
 use crate::times::{in_zone, interval_length, is_interval, to_duration, with_seconds};
 use crate::types::{TIMESTAMP, UTC};
@@ -60,6 +61,12 @@ fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
     else {
         return;
     };
+    if kinds.iter().any(json::is_document) {
+        let function = if is_comparison { "pg_json_canonical" } else { "pg_json" };
+        return operands
+            .into_iter()
+            .for_each(|operand| *operand = json::call(function, vec![std::mem::take(operand)]));
+    }
     if is_comparison && kinds.iter().any(is_interval) {
         return operands
             .into_iter()
@@ -107,7 +114,9 @@ fn rewrite_cast(value: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<()
             Error::new("42846", "a time is not a number: use EXTRACT(EPOCH …) or to_timestamp").into()
         );
     }
-    if from.is_string() && *to == DataType::Binary {
+    if json::is_document(&from) && !to.is_nested() {
+        *value = json::call("pg_json_out", vec![std::mem::take(value)]);
+    } else if from.is_string() && *to == DataType::Binary {
         *value = text_to_bytes(std::mem::take(value));
     } else if from == DataType::Binary && to.is_string() {
         *value = bytes_to_text(std::mem::take(value));
@@ -122,7 +131,30 @@ fn lacks_unit(window: &WindowFunctionParams, schema: &DFSchema) -> bool {
         && window.order_by.iter().any(|key| key.expr.get_type(schema).is_ok_and(|kind| kind.is_temporal()))
 }
 
+fn check_ordered<'a>(values: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> Result<()> {
+    let is_json = |value: &Expr| value.get_type(schema).is_ok_and(|kind| json::is_document(&kind));
+    if values.into_iter().any(is_json) { Err(json::unordered().into()) } else { Ok(()) }
+}
+
+/// The operands whose order an expression depends on.
+fn ordered_operands(expression: &Expr) -> Vec<&Expr> {
+    use datafusion::logical_expr::Operator::{Gt, GtEq, Lt, LtEq};
+    let (name, arguments, keys) = match expression {
+        Expr::BinaryExpr(binary) if matches!(binary.op, Lt | LtEq | Gt | GtEq) => {
+            return vec![&binary.left, &binary.right];
+        }
+        Expr::Between(between) => return vec![&between.expr],
+        Expr::AggregateFunction(call) => (call.func.name(), &call.params.args, &call.params.order_by[..]),
+        Expr::WindowFunction(call) => (call.fun.name(), &call.params.args, &call.params.order_by[..]),
+        Expr::ScalarFunction(call) => (call.name(), &call.args, &[][..]),
+        _ => return Vec::new(),
+    };
+    let compared = arguments.iter().filter(|_| ["min", "max", "greatest", "least"].contains(&name));
+    compared.chain(keys.iter().map(|key| &key.expr)).collect()
+}
+
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    check_ordered(ordered_operands(&expression), schema)?;
     match &mut expression {
         Expr::WindowFunction(own) if lacks_unit(&own.params, schema) => {
             return Err(Error::new("0A000", "RANGE over dates or times needs an INTERVAL").into());
@@ -224,7 +256,11 @@ fn rewrite_operator(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         LogicalPlan::Aggregate(own) => check_group_keys(&own.schema, own.group_expr_len()?)?,
         LogicalPlan::Distinct(Distinct::All(rows)) => check_group_keys(rows.schema(), usize::MAX)?,
         LogicalPlan::Union(union) => return unify_union(union.clone()),
+        LogicalPlan::Distinct(Distinct::On(own)) => {
+            check_ordered(own.sort_expr.iter().flatten().map(|key| &key.expr), own.input.schema())?
+        }
         LogicalPlan::Sort(sort) => {
+            check_ordered(sort.expr.iter().map(|key| &key.expr), sort.input.schema())?;
             for key in sort.expr.iter_mut().map(|key| &mut key.expr) {
                 if let Ok(DataType::Interval(_)) = key.get_type(sort.input.schema()) {
                     *key = interval_length().call(vec![std::mem::take(key)]);

@@ -27,7 +27,7 @@ pub(crate) fn identity(name: &str) -> ScalarUDF {
 }
 
 /// The same value, which the optimizer cannot look into.
-fn opaque(value: Expr) -> Expr {
+pub(crate) fn opaque(value: Expr) -> Expr {
     identity("opaque").call(vec![value])
 }
 
@@ -244,9 +244,7 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
         },
         Expr::ScalarFunction(own) => match (own.func.name(), &mut own.args[..]) {
             ("ln" | "log" | "log10", numbers) => numbers.iter_mut().for_each(|number| wrap(number, positive)),
-            ("to_char", [value, _]) if crate::times::is_interval(&value.get_type(schema)?) => {
-                return Err(Error::unsupported("to_char of an interval").into());
-            }
+
             // A negative index would count from the end.
             ("array_element", [_, index]) => wrap(index, |index| greatest(vec![index, lit(0_i64)])),
             ("array_slice", [_, first, last, ..]) => {

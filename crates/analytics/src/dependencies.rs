@@ -67,6 +67,7 @@ pub(crate) fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     Optimizer::new()
         .rules
         .into_iter()
+        .chain([Arc::new(crate::distinct_counts::DistinctCounts) as _])
         .flat_map(|rule| [Arc::new(ForgetDependencies::default()) as _, rule])
         .collect()
 }

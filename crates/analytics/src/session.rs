@@ -83,6 +83,16 @@ const MERGED_FILES_MAX: usize = 16;
 const THREAD_BYTES_MIN: usize = 16 << 20;
 
 impl Environment {
+    /// The positions of a table's key columns.
+    pub(crate) fn key(&self, schema: &str, table: &str) -> Option<Vec<usize>> {
+        match self.tables.get(&Name { schema: schema.to_owned(), name: table.to_owned() })? {
+            Relation::Table(table) if let (_, crate::views::Changes::Updates { key }) = table.input() => {
+                key.filter(|key| !key.is_empty())
+            }
+            _ => None,
+        }
+    }
+
     /// The columns that `*` has for a table.
     pub(crate) fn column_names(&self, schema: &str, table: &str) -> Option<Vec<String>> {
         match self.tables.get(&Name { schema: schema.to_owned(), name: table.to_owned() }) {
@@ -144,6 +154,7 @@ pub(crate) fn state(
     let mut analyzer = Analyzer::new().rules;
     analyzer.insert(0, Arc::new(crate::time_texts::TimeTexts));
     analyzer.insert(1, Arc::new(CommonTypes));
+    analyzer.insert(0, Arc::new(crate::laterals::Laterals));
     analyzer.extend([
         Arc::new(Subqueries) as _,
         Arc::new(TypeCoercion::new()) as _,
@@ -167,7 +178,11 @@ pub(crate) fn state(
         .with_config(config(limits, goal, row_bytes))
         .with_runtime_env(runtime)
         .with_expr_planners(
-            [vec![Arc::new(TypedOperators) as _], SessionStateDefaults::default_expr_planners()].concat(),
+            [
+                vec![Arc::new(TypedOperators) as _, Arc::new(crate::postgres::json::JsonOperators) as _],
+                SessionStateDefaults::default_expr_planners(),
+            ]
+            .concat(),
         )
         .with_type_planner(Arc::new(TypeNames))
         .with_scalar_functions(size_limits::bounded(
@@ -192,6 +207,12 @@ pub(crate) fn state(
     for (name, function) in &environment.functions {
         if state.udf(name).is_err() && state.udaf(name).is_err() && state.udwf(name).is_err() {
             state.register_udf(Arc::new(crate::functions::external(name, function)))?;
+        }
+    }
+    // A user may have defined one of these before it was built in.
+    for function in crate::postgres::functions(limits.value_bytes) {
+        if state.udf(function.name()).is_err() {
+            state.register_udf(Arc::new(function))?;
         }
     }
     let (database, mut schemas) = (MemoryCatalogProvider::new(), BTreeMap::<_, MemorySchemaProvider>::new());

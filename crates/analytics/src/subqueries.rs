@@ -63,14 +63,14 @@ fn visit_expressions(plan: &LogicalPlan, visit: &mut dyn FnMut(&Expr)) {
     .expect("the visitor does not fail");
 }
 
-fn has_subqueries(plan: &LogicalPlan) -> bool {
+pub(crate) fn has_subqueries(plan: &LogicalPlan) -> bool {
     let mut found = false;
     visit_expressions(plan, &mut |part| found |= subquery_of(part).is_some());
     found
 }
 
 /// The columns of enclosing queries that a plan uses, also in its own subqueries.
-fn outer_columns(plan: &LogicalPlan) -> Vec<Column> {
+pub(crate) fn outer_columns(plan: &LogicalPlan) -> Vec<Column> {
     let inputs = plan.inputs();
     let mut found: Vec<Column> = inputs.iter().flat_map(|input| outer_columns(input)).collect();
     let is_outer = |column: &Column| !inputs.iter().any(|input| input.schema().has_column(column));
@@ -119,15 +119,15 @@ fn is_simple_aggregate(plan: &LogicalPlan) -> bool {
         && is_simple(&aggregate.input)
 }
 
-fn columns(schema: &DFSchema) -> Vec<Expr> {
+pub(crate) fn columns(schema: &DFSchema) -> Vec<Expr> {
     schema.columns().into_iter().map(Expr::Column).collect()
 }
 
-fn filter(input: LogicalPlan, condition: Expr) -> Result<LogicalPlan> {
+pub(crate) fn filter(input: LogicalPlan, condition: Expr) -> Result<LogicalPlan> {
     Filter::try_new(condition, Arc::new(input)).map(LogicalPlan::Filter)
 }
 
-fn project(input: LogicalPlan, expressions: Vec<Expr>) -> Result<LogicalPlan> {
+pub(crate) fn project(input: LogicalPlan, expressions: Vec<Expr>) -> Result<LogicalPlan> {
     datafusion::logical_expr::Projection::try_new(expressions, Arc::new(input)).map(LogicalPlan::Projection)
 }
 
@@ -152,6 +152,11 @@ impl Rewriter {
         self.operators += 1;
         if self.operators.max(self.names) > OPERATORS_MAX {
             return Err(Error::too_complex(OPERATORS_MAX, "operators").into());
+        }
+        if let LogicalPlan::Join(join) = &plan
+            && needs_dependent_join(join)?
+        {
+            return self.lateral_join(join).map(Transformed::yes);
         }
         if !has_subqueries(&plan) {
             return Ok(Transformed::no(plan));
@@ -273,6 +278,29 @@ impl Rewriter {
         let is_unknown = has(item.clone().is_null())?.or(value.is_null().and(has(lit(true))?));
         Ok((has(binary_expr(outer.data, operator, item))?, is_unknown))
     }
+}
+
+/// Whether its right side is a LATERAL subquery that DataFusion cannot turn into a join.
+fn needs_dependent_join(join: &datafusion::logical_expr::Join) -> Result<bool> {
+    let outer = outer_columns(&join.right);
+    if outer.is_empty()
+        || !outer.iter().all(|column| join.left.schema().has_column(column))
+        || !matches!(join.join_type, JoinType::Inner | JoinType::Left)
+    {
+        return Ok(false);
+    }
+    let is_equality =
+        |condition: &Expr| matches!(condition, Expr::BinaryExpr(BinaryExpr { op: Operator::Eq, .. }));
+    Ok(join.right.exists(|plan| Ok(matches!(plan, LogicalPlan::Subquery(_))))?
+        && join.right.exists(|plan| {
+            Ok(match plan {
+                LogicalPlan::Limit(_) | LogicalPlan::Unnest(_) => !outer_columns(plan).is_empty(),
+                LogicalPlan::Filter(filter) => split_conjunction(&filter.predicate)
+                    .into_iter()
+                    .any(|part| part.contains_outer() && !is_equality(part)),
+                _ => false,
+            })
+        })?)
 }
 
 /// Whether it is an IN that DataFusion gets right as a whole condition, where unknown counts as false.

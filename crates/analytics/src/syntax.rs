@@ -3,13 +3,13 @@
 mod clauses;
 mod column_names;
 mod complexity;
-mod date_patterns;
 mod dialect;
 mod empty_catalogs;
 mod expressions;
 mod parameters;
 mod relations;
 mod row_comparisons;
+mod row_functions;
 mod scopes;
 mod visitor;
 
@@ -45,6 +45,7 @@ pub struct Statement {
     pub(crate) hints: parameters::Hints,
     system_columns: Vec<&'static str>,
     names_tables: bool,
+    table_uses: usize,
     functions: BTreeSet<String>,
 }
 
@@ -60,7 +61,16 @@ impl Statement {
         let tokens = tokens(sql)?;
         let has_word = |name: &&str| tokens.iter().any(|one| is_word(&one.token, name));
         let system_columns: Vec<_> = Self::SYSTEM_COLUMNS.into_iter().filter(has_word).collect();
-        let names_tables = ["regclass", "to_regclass", "has_table_privilege"].iter().any(has_word);
+        let names_tables = [
+            "regclass",
+            "to_regclass",
+            "has_table_privilege",
+            "pg_get_viewdef",
+            "obj_description",
+            "col_description",
+        ]
+        .iter()
+        .any(has_word);
         let dialect = dialect::Postgres::default();
         let mut parser =
             Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
@@ -69,7 +79,7 @@ impl Statement {
         while parser.consume_token(&Token::SemiColon) {}
         parser.expect_token(&Token::EOF)?;
         walk(&mut query, complexity::Meter::default())?;
-        let relations::Resolver { found: relations, functions, .. } =
+        let relations::Resolver { found: relations, functions, table_uses, .. } =
             walk(&mut query, relations::Resolver::default())?;
         Ok(Self {
             query,
@@ -79,6 +89,7 @@ impl Statement {
             hints: Default::default(),
             system_columns,
             names_tables,
+            table_uses,
             functions,
         })
     }
@@ -110,6 +121,30 @@ impl Statement {
     /// The names of the functions that it calls.
     pub fn functions(&self) -> impl Iterator<Item = &str> {
         self.functions.iter().map(|name| &**name)
+    }
+
+    /// The only table whose columns it needs, if it is a plain query of `information_schema.columns` for one name.
+    pub fn described_table(&self) -> Option<String> {
+        let select = self.query.body.as_select()?;
+        let [from] = &select.from[..] else { return None };
+        if self.table_uses != 1
+            || !from.joins.is_empty()
+            || relations::table_name(&from.relation)?.1 != "columns"
+        {
+            return None;
+        }
+        conjuncts(&mut select.selection.clone()?).into_iter().find_map(|condition| {
+            let Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } = condition else { return None };
+            let text =
+                match right.to_string().strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
+                    Some(number) => match self.parameters.get(number.checked_sub(1)?)? {
+                        Parameter::Typed(_, Some(text)) => text,
+                        _ => "",
+                    },
+                    None => as_string(right)?,
+                };
+            (column_name(left)? == "table_name").then(|| text.to_owned())
+        })
     }
 
     /// Whether it needs the [`ViewStatus`](crate::ViewStatus) of materialized views.
@@ -154,7 +189,7 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>> {
 /// The tokenizer takes the `>-` of `a>-1` for one operator.
 fn split_sign(whole: &TokenWithSpan) -> Vec<TokenWithSpan> {
     if let Token::CustomBinaryOperator(text) = &whole.token
-        && let Some(operator @ ("<" | "<=" | "<>" | ">" | ">=" | "=" | "+" | "-" | "*" | "/")) =
+        && let Some(operator @ ("<" | "<=" | "<>" | ">" | ">=" | "=" | "+" | "-" | "*" | "/" | "->" | "->>")) =
             text.strip_suffix(['+', '-'])
         && let Ok(parts) = parser().try_with_sql(&format!("{operator} {}", &text[operator.len()..]))
     {
@@ -181,6 +216,19 @@ fn column_name(expression: &Expr) -> Option<String> {
         Expr::Identifier(name) => Some(normalized(name)),
         Expr::CompoundIdentifier(parts) => parts.last().map(normalized),
         _ => None,
+    }
+}
+
+/// The conditions that AND joins.
+fn conjuncts(condition: &mut Expr) -> Vec<&mut Expr> {
+    match condition {
+        Expr::Nested(inner) => conjuncts(inner),
+        Expr::BinaryOp { left, op: ast::BinaryOperator::And, right } => {
+            let mut all = conjuncts(left);
+            all.extend(conjuncts(right));
+            all
+        }
+        other => vec![other],
     }
 }
 

@@ -76,6 +76,8 @@ pub(crate) fn byte_count(bytes: Expr) -> Expr {
 pub(crate) fn without_offset(text: Expr) -> Expr {
     let local = |row: &[Value]| {
         let text = row[0].as_str().unwrap_or_default().trim();
+        let iso = crate::postgres::dates::with_iso_date(text);
+        let text = iso.as_deref().unwrap_or(text);
         let end = text.get(10..).and_then(|time| time.find(['+', '-', 'Z'])).map_or(text.len(), |at| at + 10);
         Ok(Value::text(crate::times::with_seconds(text[..end].trim())))
     };

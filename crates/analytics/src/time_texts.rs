@@ -143,6 +143,9 @@ fn is_time(expression: &Expr, inputs: &[&LogicalPlan], path: &[&str]) -> bool {
 fn literal_text(expression: &Expr) -> Option<&str> {
     match expression {
         Expr::Cast(cast) if cast.field.data_type().is_string() => literal_text(&cast.expr),
+        Expr::ScalarFunction(call) if call.name() == crate::postgres::TYPED_LIKE => {
+            literal_text(&call.args[0])
+        }
         _ => expression.as_literal()?.try_as_str()?,
     }
 }
@@ -215,7 +218,7 @@ impl Scope<'_> {
             }
             Expr::ScalarFunction(call) => match (call.func.name(), &mut call.args[..]) {
                 // PostgreSQL takes no text here, so this applies to declared columns too.
-                ("date_trunc" | "date_part" | "date_bin", [_, time, ..]) | ("to_char", [time, _])
+                ("date_trunc" | "date_part" | "date_bin", [_, time, ..]) | ("pg_to_char", [time, _])
                     if self.has_type(time, DataType::is_string) && literal_text(time).is_none() =>
                 {
                     wrap(time, to_instant())

@@ -70,6 +70,7 @@ impl PgType {
     /// Like [`Self::with_oid`]. Nested types other than arrays of scalars are `json`.
     pub(crate) fn of(kind: &DataType) -> (&'static Self, bool) {
         let name = match kind {
+            DataType::Struct(_) => "json",
             DataType::Int8 | DataType::UInt8 | DataType::Int16 => "int2",
             DataType::Float16 | DataType::Float32 => "float4",
             DataType::Timestamp(_, Some(_)) => "timestamptz",
@@ -171,6 +172,7 @@ pub(crate) fn source_type(kind: &DataType) -> SqlType {
         Map(entries, _) if let Struct(pair) = entries.data_type() => {
             SqlType::map(source_type(pair[0].data_type()), source_type(pair[1].data_type()))
         }
+        Struct(_) if crate::postgres::json::is_document(kind) => SqlType::String,
         Struct(fields) => SqlType::Struct(
             fields
                 .iter()

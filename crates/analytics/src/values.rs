@@ -71,6 +71,10 @@ pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
             let [keys, items] = [0, 1].map(|index| values(entries.column(index), nested));
             Ok(Value::Map(keys?.into_iter().zip(items?).collect()))
         }),
+        (DataType::Struct(_), SqlType::String) if times != Times::Stored => {
+            let texts = values(array.as_struct().column(0), times)?;
+            each(&|row| Ok(texts[row].clone()))
+        }
         (DataType::Struct(_), _) => {
             let columns = array.as_struct().columns().iter().map(|column| values(column, nested));
             let columns = columns.collect::<Result<Vec<_>>>()?;

@@ -21,6 +21,7 @@ use datafusion::execution::SessionStateBuilder;
 use datafusion::logical_expr::LogicalPlan;
 pub use expression::{Evaluator, Expression};
 pub use plan::{Aggregate, Call, Changes, Join, JoinKind, Operator, Plan, SortKey, Step, TopN};
+pub(crate) use types::interval_parts;
 pub use types::{Type, TypedColumn, Unit};
 
 use crate::error::{Error, Result};
@@ -29,9 +30,12 @@ use crate::query::logical_plan;
 use crate::session::{self, Environment, Goal};
 use crate::syntax::{Statement, shown_name};
 
-/// The first would double the state of an aggregate, and the second would hide the conditions that the lowering looks for.
-const SKIPPED_RULES: [&str; 2] =
-    ["single_distinct_aggregation_to_group_by", "common_sub_expression_eliminate"];
+/// The first two would double the state of an aggregate, and the last would hide the conditions that the lowering looks for.
+const SKIPPED_RULES: [&str; 3] = [
+    crate::distinct_counts::NAME,
+    "single_distinct_aggregation_to_group_by",
+    "common_sub_expression_eliminate",
+];
 
 fn refused(construct: impl std::fmt::Display) -> Error {
     Error::new("0A000", format!("a materialized view cannot maintain {construct}: use a plain view"))

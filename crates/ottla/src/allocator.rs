@@ -30,6 +30,12 @@ pub fn set_limit(bytes: u64) {
     LIMIT.store(bytes, Ordering::Relaxed);
 }
 
+/// Returns the memory limit of this process.
+#[cfg(feature = "services")]
+pub fn limit() -> u64 {
+    LIMIT.load(Ordering::Relaxed)
+}
+
 /// Returns the resident anonymous memory of a process, given its id or `self`. It needs Linux's `/proc`.
 pub fn memory_of(process: impl std::fmt::Display) -> Option<u64> {
     let text = crate::procfs::read(format!("/proc/{process}/statm"))?;

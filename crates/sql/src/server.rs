@@ -37,6 +37,7 @@ mod results;
 mod schema_access;
 mod schema_registry;
 mod session;
+mod shared_memory;
 mod sink_retention;
 #[cfg(feature = "analytics")]
 mod standard_query;
@@ -179,6 +180,7 @@ struct Inner {
     /// One for each pull query that has a thread.
     pull_permits: Arc<Semaphore>,
     pull_permits_max: usize,
+    shared_memory: shared_memory::SharedMemory,
     spilled_bytes: AtomicU64,
     /// Whether the cluster has accepted a transactional producer.
     has_transactions: AtomicBool,
@@ -266,6 +268,7 @@ impl Server {
         );
         let pull_permits_max = (properties.limit(limits::CONCURRENCY) as usize).min(Semaphore::MAX_PERMITS);
         let inner = Inner {
+            shared_memory: shared_memory::SharedMemory::new(properties.limit(limits::SHARED_MEMORY)),
             options,
             client,
             properties,

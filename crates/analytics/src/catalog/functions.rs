@@ -190,7 +190,8 @@ fn size_pretty(bytes: i64) -> String {
 pub(crate) fn functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
     let version = catalog.settings.get("server_version").map_or("", |own| own);
     let version = format!("PostgreSQL {version} (Ottla {})", env!("CARGO_PKG_VERSION"));
-    let constants: [(&[&str], SqlType, Value); 9] = [
+    let constants: [(&[&str], SqlType, Value); 10] = [
+        (&["pg_my_temp_schema"], SqlType::Integer, Value::Integer(0)),
         (&["version"], SqlType::String, Value::text(version)),
         (&["current_database", "current_catalog"], SqlType::String, Value::text(DATABASE)),
         (&["current_schema"], SqlType::String, Value::text(PUBLIC)),
@@ -208,6 +209,10 @@ pub(crate) fn functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
     let text = |text: Option<String>| Ok(text.map_or(Value::Null, Value::text));
     let mut all = vec![
         catalog.function("current_setting", 1, SqlType::String, Catalog::setting),
+        catalog.function("set_config", 3, SqlType::String, |own, row| {
+            let current = own.setting(&row[..1]).ok().filter(|current| *current == row[1]);
+            current.ok_or_else(|| Error::new("0A000", "set_config cannot change a setting: use SET"))
+        }),
         catalog.function("obj_description", 1, SqlType::String, move |own, row| {
             text(own.listing(&row[0]).and_then(|table| table.description.clone()))
         }),

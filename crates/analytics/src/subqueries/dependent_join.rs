@@ -108,13 +108,55 @@ impl Rewriter {
             calls.push(first_value(only_column(&inner)?, Vec::new()).alias(&value));
             checked_value().call(vec![ident(rows), ident(value)])
         };
-        let own: Vec<Column> = outer.iter().map(|_| Column::from_name(self.unique_name())).collect();
-        let distinct =
-            aggregate(input.clone(), outer.iter().cloned().map(Expr::Column).collect(), Vec::new())?;
-        let domain = Domain { plan: project(distinct, renamed(outer, &own))?, outer, own };
+        let domain = self.domain(input, outer)?;
         let results = self.push_down(&domain, aggregate(inner, Vec::new(), calls)?)?;
         *joined = left_join(std::mem::take(joined), results, (outer.to_vec(), domain.own))?;
         Ok(result)
+    }
+
+    fn domain<'a>(&mut self, input: &LogicalPlan, outer: &'a [Column]) -> Result<Domain<'a>> {
+        let own: Vec<Column> = outer.iter().map(|_| Column::from_name(self.unique_name())).collect();
+        let distinct =
+            aggregate(input.clone(), outer.iter().cloned().map(Expr::Column).collect(), Vec::new())?;
+        Ok(Domain { plan: project(distinct, renamed(outer, &own))?, outer, own })
+    }
+
+    pub(super) fn lateral_join(&mut self, join: &datafusion::logical_expr::Join) -> Result<LogicalPlan> {
+        let outer = outer_columns(&join.right);
+        let domain = self.domain(&join.left, &outer)?;
+        let right = self.push_down(&domain, (*join.right).clone())?;
+        // As a key of this join, an equality in ON would match nulls.
+        let condition =
+            join.filter.clone().filter(|condition| *condition != lit(true)).map(crate::corrections::opaque);
+        // So would one in WHERE, if this were an inner join.
+        let marker = self.unique_name();
+        let marked = [columns(right.schema()), vec![lit(true).alias(&marker)]].concat();
+        let left = LogicalPlanBuilder::from((*join.left).clone());
+        let keys = (outer.clone(), domain.own);
+        let mut joined = left
+            .join_detailed(
+                project(right, marked)?,
+                JoinType::Left,
+                keys,
+                condition,
+                NullEquality::NullEqualsNull,
+            )?
+            .build()?;
+        if join.join_type == JoinType::Inner {
+            joined = filter(joined, crate::corrections::opaque(ident(marker)))?;
+        }
+        // Its columns are hidden too: a condition that rejects their nulls would make the join an inner one again.
+        let hidden = |column: Column| {
+            crate::corrections::opaque(Expr::Column(column.clone()))
+                .alias_qualified(column.relation, column.name)
+        };
+        project(
+            joined,
+            columns(join.left.schema())
+                .into_iter()
+                .chain(join.right.schema().columns().into_iter().map(hidden))
+                .collect(),
+        )
     }
 
     /// Returns a plan without outer columns, which has the columns of `plan` and then those of the domain.
@@ -148,6 +190,10 @@ impl Rewriter {
             LogicalPlan::Aggregate(own) if !matches!(own.group_expr[0], Expr::GroupingSet(_)) => {
                 aggregate(below(own.input)?, domain.after(own.group_expr), own.aggr_expr)?
             }
+            LogicalPlan::Subquery(own) => return below(own.subquery),
+            LogicalPlan::Unnest(own) => LogicalPlanBuilder::from(below(own.input)?)
+                .unnest_columns_with_options(own.exec_columns, own.options)?
+                .build()?,
             LogicalPlan::Limit(own) => self.limit(domain, own)?,
             LogicalPlan::Join(mut own)
                 if matches!(own.join_type, JoinType::Inner | JoinType::Left)

@@ -133,6 +133,17 @@ impl VisitorMut for Rewriter {
         check_set_operations(&query.body)
     }
 
+    fn pre_visit_select(&mut self, select: &mut Select) -> Flow {
+        for condition in select.selection.iter_mut().flat_map(super::conjuncts) {
+            flow(super::row_comparisons::rewrite_in_subquery(condition, true))?;
+        }
+        flow(super::row_functions::rewrite_from(select))
+    }
+
+    fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {
+        flow(super::row_comparisons::rewrite_in_subquery(expression, false))
+    }
+
     fn post_visit_select(&mut self, select: &mut Select) -> Flow {
         flow(extend_windows(select))?;
         keep_order(select);
@@ -146,14 +157,6 @@ impl VisitorMut for Rewriter {
             }
             TableFactor::Table { with_ordinality: true, .. }
             | TableFactor::Function { with_ordinality: true, .. } => refuse(true, "WITH ORDINALITY")?,
-            TableFactor::UNNEST { array_exprs, .. }
-                if array_exprs.iter().any(|array| super::column_name(array).is_some()) =>
-            {
-                return Flow::Break(Error::new(
-                    "0A000",
-                    "unnest of a column is supported only in the SELECT list",
-                ));
-            }
             TableFactor::UNNEST { alias, array_exprs, .. } if array_exprs.len() == 1 => {
                 name_column(alias, "unnest")
             }

@@ -15,16 +15,19 @@ use super::{Flow, column_name, last_name, null, query_template, quoted, template
 use crate::catalog;
 use crate::error::Error;
 
-fn has_aggregates(select: &Select) -> bool {
+pub(super) fn is_aggregate(expression: &Expr) -> bool {
     static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
         let all = SessionStateDefaults::default_aggregate_functions();
         all.iter().flat_map(|one| one.aliases().iter().cloned().chain([one.name().to_owned()])).collect()
     });
-    let is_aggregate = |name: String| name.ends_with("_agg") || NAMES.contains(&name);
+    let Expr::Function(call) = expression else { return false };
+    let name = last_name(&call.name);
+    call.over.is_none() && (name.ends_with("_agg") || NAMES.contains(&name))
+}
+
+pub(super) fn has_aggregates(items: &[SelectItem]) -> bool {
     let mut found = false;
-    visit_own(&mut select.projection.clone(), |part| {
-        found |= matches!(part, Expr::Function(call) if call.over.is_none() && is_aggregate(last_name(&call.name)));
-    });
+    visit_own(&mut items.to_vec(), |part| found |= is_aggregate(part));
     found
 }
 
@@ -52,7 +55,7 @@ fn is_empty_join(from: &TableWithJoins) -> bool {
 fn is_empty_select(select: &Select) -> bool {
     let has_groups = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(|key| column_name(key).is_some() || matches!(key, Expr::Value(_))));
     (select.from.iter().any(is_empty_join) || select.selection == Some(Expr::value(Value::Boolean(false))))
-        && (has_groups || select.having.is_none() && !has_aggregates(select))
+        && (has_groups || select.having.is_none() && !has_aggregates(&select.projection))
 }
 
 fn is_empty(body: &SetExpr) -> bool {
@@ -85,6 +88,18 @@ impl VisitorMut for Pruner {
     }
 
     fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {
+        // No type is a domain or a composite. asyncpg describes them with a correlated recursion, and with arrays of
+        // integers, which it could read only after this very query.
+        if let Expr::Case { operand: None, conditions, .. } = expression
+            && let [only] = &mut conditions[..]
+            && matches!(only.result, Expr::Subquery(_))
+        {
+            match &*only.condition.to_string() {
+                "t.typtype = 'd'" => only.result = template("CAST(NULL AS INT)", []),
+                "t.typtype = 'c'" => only.result = template("CAST(NULL AS TEXT[])", []),
+                _ => {}
+            }
+        }
         *expression = match expression {
             Expr::Subquery(query) if is_empty(&query.body) => null(),
             Expr::Exists { subquery, negated } | Expr::InSubquery { subquery, negated, .. }

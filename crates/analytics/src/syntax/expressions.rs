@@ -8,12 +8,13 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::parameters::{array_items, literal};
 use super::{
-    Flow, arguments, as_string, cast, column_name, date_patterns, flow, item_expression, last_name,
-    normalized, null, query_template, string, take, template,
+    Flow, arguments, as_string, cast, column_name, flow, item_expression, last_name, normalized, null,
+    query_template, string, take, template,
 };
 use crate::arithmetic::{AVERAGED, DIVISIBLE, NUMERIC, ROUNDED_AVERAGE, WIDEN};
 use crate::error::{Error, Result};
 use crate::functions::PERCENTILE;
+use crate::postgres::dates::long_unit;
 use crate::session::Environment;
 
 pub(super) struct Rewriter<'a> {
@@ -94,6 +95,8 @@ fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
                 format!("date_bin(INTERVAL '{step} microseconds', _ + INTERVAL '{} microseconds')", step / 2);
             cast(template(&rounded, [time]), exact)
         }
+        DataType::JSON => template("pg_json(_)", [take(value)]),
+        DataType::JSONB => template("pg_jsonb(_)", [take(value)]),
         _ if let Some(text) = as_string(value) => literal(text, kind)?,
         DataType::Uuid => template(&format!("{}(_)", crate::text_forms::UUID), [take(value)]),
         DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None) => {
@@ -131,6 +134,9 @@ fn in_list(value: &mut Expr, array: &mut Expr, negated: bool) -> Result<Option<E
 
 /// DataFusion's parts are whole numbers.
 fn date_part(field: &str, value: Expr) -> Expr {
+    if long_unit(field).is_some() {
+        return template("pg_date_part(_, _)", [string(field), value]);
+    }
     let (field, divisor) = match field.to_lowercase().trim_matches('\'').trim_end_matches('s') {
         "second" => (string("microsecond"), " / 1000000"),
         "millisecond" => (string("microsecond"), " / 1000"),
@@ -173,12 +179,11 @@ fn percentile_cont(call: &mut Function) -> Result<Expr> {
 }
 
 /// Refuses the parts of a call that DataFusion would ignore.
-fn check_call(call: &Function, name: &str) -> Result<()> {
+fn check_call(call: &Function) -> Result<()> {
     let is_row = |argument: &FunctionArg| {
         matches!(argument, FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(_)))
     };
     Err(Error::unsupported(match (&call.args, &call.over) {
-        _ if name == "generate_series" => "generate_series outside FROM",
         (FunctionArguments::List(list), _) if list.args.iter().any(is_row) => "a whole row as an argument",
         (_, Some(WindowType::WindowSpec(window))) if window.window_name.is_some() => {
             "extending a named window outside the SELECT list"
@@ -191,9 +196,64 @@ fn may_skip_group(pattern: &str) -> bool {
     pattern.matches('(').count() > 1 && [")?", ")*", "){0", "|"].iter().any(|part| pattern.contains(part))
 }
 
+fn renamed(call: &Function, name: &str) -> Expr {
+    Expr::Function(Function { name: vec![Ident::new(name)].into(), ..call.clone() })
+}
+
+/// Gives a quoted date or JSON value the type of another argument. DataFusion finds no common type for the two.
+fn type_literals(values: &mut [&mut Expr]) {
+    let is_small = |value: &Expr| value.to_string().len() < 200;
+    // A cast here would apply an offset, which a timestamp without a time zone ignores.
+    let is_local_time = |text: &str| {
+        text.len() <= "2026-01-01 00:00:00".len()
+            && text.matches(['+', '-']).count() == 2
+            && crate::time_texts::parse_instant(text).is_some()
+    };
+    let has_type = |text: &str| is_local_time(text) || ["[]", "{}"].contains(&text);
+    for index in 0..values.len() {
+        if as_string(values[index]).is_some_and(has_type)
+            && let Some(other) = values.iter().find(|value| as_string(value).is_none() && is_small(value))
+        {
+            *values[index] = template(
+                &format!("{}(_, _)", crate::postgres::TYPED_LIKE),
+                [values[index].clone(), (**other).clone()],
+            );
+        }
+    }
+}
+
+/// Calls the functions of [`crate::postgres`] that have other names or arguments than PostgreSQL's.
+fn rewrite_added_call(call: &mut Function) -> Result<Option<Expr>> {
+    let name = last_name(&call.name).replace("jsonb_", "json_");
+    if name.trim_start_matches("pg_") == "generate_series" {
+        arguments(call).into_iter().for_each(narrow);
+        if let [_, _, step] = &mut arguments(call)[..]
+            && as_string(step).is_some()
+        {
+            wrap(step, "CAST(_ AS INTERVAL)");
+        }
+    }
+    if let Some(function) = super::row_functions::array_function(&name) {
+        return Ok(Some(template("unnest(_)", [renamed(call, function)])));
+    }
+    Ok(Some(match (&*name, &mut arguments(call)[..]) {
+        ("age", [time]) => template("age(current_date, _)", [take(time)]),
+        ("to_number", [_, pattern]) => {
+            let scale = as_string(pattern)
+                .map_or(Ok(crate::arithmetic::NUMERIC_SCALE as usize), crate::postgres::pattern_scale)?;
+            template(&format!("CAST(_ AS NUMERIC(38, {scale}))"), [renamed(call, "pg_to_number")])
+        }
+        ("json_typeof" | "json_extract_path" | "json_exists" | "json_array_length", _) => {
+            renamed(call, &format!("pg_{name}"))
+        }
+        ("json_extract_path_text", _) => template("pg_json_text(_)", [renamed(call, "pg_json_extract_path")]),
+        _ => return Ok(None),
+    }))
+}
+
 fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name);
-    check_call(call, &name)?;
+    check_call(call)?;
     if let (FunctionArguments::Subquery(query), "array") = (&mut call.args, &*name) {
         let all = query_template(
             "SELECT coalesce(array_agg(item), ARRAY[]) FROM (SELECT 1) AS items (item)",
@@ -238,19 +298,17 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             None
         }
         ("coalesce" | "nullif" | "greatest" | "least" | "abs" | "to_hex", values) => {
+            type_literals(values);
             values.iter_mut().for_each(|value| narrow(value));
             None
         }
-        ("to_char" | "to_date" | "to_timestamp", [value, pattern]) => {
-            let text = as_string(pattern)
-                .ok_or_else(|| Error::unsupported(format!("{name} with a pattern that is not a literal")))?;
-            let mut translated = date_patterns::translate(text)?;
-            if name != "to_char" {
-                **value =
-                    template("(_ || _)", [take(value), string(date_patterns::complete(&mut translated))]);
-            }
-            **pattern = string(translated);
-            None
+        ("to_char" | "to_date" | "to_timestamp", [_, _])
+        | ("json_array_length", [_])
+        | ("regexp_split_to_array", [_, _, _]) => {
+            return Ok(Some(renamed(call, &format!("pg_{name}"))));
+        }
+        ("date_trunc", [unit, _]) if as_string(unit).and_then(long_unit).is_some() => {
+            return Ok(Some(renamed(call, "pg_date_trunc")));
         }
         ("encode", [_, format]) if as_string(format) == Some("base64") => {
             **format = string("base64pad");
@@ -269,7 +327,7 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
         }
         // DataFusion leaves out a group that has not matched, which shifts the others.
         ("regexp_match", [_, pattern, ..]) if as_string(pattern).is_none_or(may_skip_group) => {
-            return Err(Error::unsupported("regexp_match with a group that may be optional"));
+            return Ok(Some(template("array_element(_, 1)", [renamed(call, "pg_regexp_matches")])));
         }
         ("mod", [a, b]) => return Ok(Some(template("(_ % _)", [take(a), take(b)]))),
         ("array_length", _) => {
@@ -312,9 +370,14 @@ impl Rewriter<'_> {
         use BinaryOperator::*;
         match operator {
             Plus | Minus | Multiply | Divide | Modulo => [left, right].into_iter().for_each(narrow),
-            // No array contains a null.
-            AtArrow => wrap(left, "array_compact(_)"),
-            ArrowAt => wrap(right, "array_compact(_)"),
+            HashArrow | HashLongArrow => {
+                let elem = array_items(as_string(right)?)
+                    .ok()?
+                    .into_iter()
+                    .map(|key| key.map_or_else(null, string))
+                    .collect();
+                *right = Expr::Array(datafusion::sql::sqlparser::ast::Array { elem, named: true });
+            }
             PGExp => {
                 return Some(template(
                     "power(CAST(_ AS FLOAT8), CAST(_ AS FLOAT8))",
@@ -344,7 +407,27 @@ impl Rewriter<'_> {
                 if self.environment.functions.contains_key(&name) && !["round", "trunc"].contains(&&*name) {
                     arguments(call).into_iter().for_each(narrow);
                 }
-                rewrite_call(call)?
+                let added = if self.environment.functions.contains_key(&name) && name != "generate_series" {
+                    None
+                } else {
+                    rewrite_added_call(call)?
+                };
+                if added.is_some() { added } else { rewrite_call(call)? }
+            }
+            Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
+                if let Some(escape) = escape_char.take() {
+                    **pattern = template("like_escape(_, _)", [take(pattern), Expr::Value(escape)]);
+                }
+                None
+            }
+            Expr::Substring {
+                expr,
+                substring_from: Some(pattern),
+                substring_for: None,
+                shorthand: false,
+                ..
+            } if as_string(pattern).is_some() => {
+                Some(template("pg_substring(_, _)", [take(expr), take(pattern)]))
             }
             // No decimal has the range of most such numbers.
             Expr::Value(own)
@@ -389,7 +472,7 @@ impl Rewriter<'_> {
                 })
             }
             Expr::Substring { substring_from: Some(start), .. } if as_string(start).is_some() => {
-                return Err(Error::unsupported("substring with a pattern"));
+                return Err(Error::unsupported("substring with a pattern and an escape character"));
             }
             Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => in_list(left, right, true)?,
             Expr::Extract { field, expr, .. } => Some(date_part(&field.to_string(), take(expr))),

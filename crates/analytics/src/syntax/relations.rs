@@ -25,6 +25,8 @@ struct Scope {
 #[derive(Default)]
 pub(super) struct Resolver {
     pub(super) found: BTreeSet<Name>,
+    /// How often it names any of them.
+    pub(super) table_uses: usize,
     scopes: Vec<Scope>,
     pub(super) functions: BTreeSet<String>,
     /// Whether a query of WITH calls `random` or `uuid`.
@@ -104,6 +106,7 @@ impl VisitorMut for Resolver {
             _ => return Flow::Break(Error::undefined_table(&parts.join("."))),
         };
         *name = ObjectName::from(vec![quoted(schema), quoted(table)]);
+        self.table_uses += 1;
         self.found.insert(Name { schema: schema.to_owned(), name: table.clone() });
         self.grow(1)
     }

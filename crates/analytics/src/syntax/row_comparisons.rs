@@ -1,7 +1,8 @@
 //! Compares rows field by field, with three truth values.
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, Select, TableFactor, UnaryOperator};
 
+use super::{query_template, template};
 use crate::error::{Error, Result};
 
 /// Limits an expression that a rewrite copies, because nested copies multiply.
@@ -63,4 +64,43 @@ pub(super) fn compare_rows(expression: &Expr) -> Result<Option<Expr>> {
         }
         _ => return Ok(None),
     }))
+}
+
+/// Turns `(a, b) IN (SELECT …)` into EXISTS. As a whole condition of WHERE, unknown counts as false.
+pub(super) fn rewrite_in_subquery(expression: &mut Expr, is_condition: bool) -> Result<()> {
+    let Expr::InSubquery { expr: row, subquery, negated } = expression else { return Ok(()) };
+    let Expr::Tuple(fields) = &**row else { return Ok(()) };
+    if is_condition && *negated {
+        return Ok(());
+    }
+    let has_wildcard =
+        |select: &Select| select.projection.iter().any(|item| super::column_names::item_name(item).is_none());
+    if subquery
+        .body
+        .as_select()
+        .is_some_and(|select| select.projection.len() != fields.len() && !has_wildcard(select))
+    {
+        return Err(Error::new("42601", "the subquery must have as many columns as the row"));
+    }
+    let names = Vec::from_iter((0..fields.len()).map(|index| format!("__field_{index}"))).join(", ");
+    let is_equal = compare(&template(&format!("({names})"), []), &BinaryOperator::Eq, row)?;
+    let exists = |condition: &str| Expr::Exists {
+        negated: false,
+        subquery: query_template(&format!("SELECT 1 FROM (SELECT 1) AS __rows ({names})"), |select| {
+            select.selection = Some(template(condition, [is_equal.clone()]));
+            if let TableFactor::Derived { subquery: rows, .. } = &mut select.from[0].relation {
+                rows.clone_from(subquery);
+            }
+        }),
+    };
+    *expression = if is_condition {
+        exists("_")
+    } else {
+        check_copy(subquery)?;
+        template(
+            &format!("(CASE WHEN _ THEN {} WHEN _ THEN NULL ELSE {negated} END)", !*negated),
+            [exists("_"), exists("_ IS NULL")],
+        )
+    };
+    Ok(())
 }

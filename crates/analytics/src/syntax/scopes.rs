@@ -6,9 +6,9 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, Function, FunctionArg, FunctionArguments, JoinConstraint, JoinOperator, OrderByKind,
-    Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableAliasColumnDef,
-    TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
+    Distinct, Expr, Function, FunctionArg, FunctionArguments, GroupByExpr, JoinConstraint, JoinOperator,
+    OrderByKind, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias,
+    TableAliasColumnDef, TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
@@ -35,6 +35,8 @@ struct Input {
     columns: Columns,
     /// The names in USING.
     merged: Vec<String>,
+    /// For each table with a key, its position in `tables` and those of its key columns.
+    keys: Vec<(usize, Vec<usize>)>,
 }
 
 #[derive(Default)]
@@ -121,6 +123,8 @@ impl<'a> Expander<'a> {
 
     fn factor(&mut self, factor: &mut TableFactor, input: &mut Input) -> Result<Columns> {
         let layout = table_name(factor).map(|(schema, name)| self.environment.column_names(schema, name));
+        let key = table_name(factor).and_then(|(schema, name)| self.environment.key(schema, name));
+        input.keys.extend(key.map(|key| (input.tables.len(), key)));
         let (alias, table, mut names) = match factor {
             TableFactor::NestedJoin { table_with_joins, alias: None } => {
                 return self.joins(table_with_joins, input);
@@ -266,6 +270,18 @@ impl<'a> Expander<'a> {
             }
         }
         name_columns(select);
+        // The name of a table that has only the `value` of a JSON function stands for that.
+        let mut values = input.tables.clone();
+        values.retain(|(table, columns)| {
+            matches!(&columns[..], [(name, _)] if name == "value")
+                && input.columns.iter().all(|column| column.0 != *table)
+        });
+        qualify(
+            select,
+            &values.into_iter().map(|(table, mut columns)| (table, columns.remove(0).1)).collect(),
+            |_| true,
+        );
+        group_by_dependent_columns(select, &input);
         let from = std::mem::take(&mut select.from);
         qualify(select, &input.columns, |name| input.merged.contains(name));
         self.check_hidden_tables(select, &input)?;
@@ -274,6 +290,55 @@ impl<'a> Expander<'a> {
         scope.output.get_or_insert_with(|| select.projection.iter().filter_map(item_name).collect());
         scope.input = input.columns;
         Ok(())
+    }
+}
+
+/// The table and the column that an expression names, as positions.
+fn locate(value: &Expr, input: &Input) -> Option<(usize, usize)> {
+    let (table, name) = match value {
+        Expr::Identifier(name) if !input.merged.contains(&normalized(name)) => (None, name),
+        Expr::CompoundIdentifier(parts) if let [table, name] = &parts[..] => (Some(normalized(table)), name),
+        _ => return None,
+    };
+    let mut candidates = input
+        .tables
+        .iter()
+        .enumerate()
+        .filter(|(_, known)| table.as_ref().is_none_or(|table| *table == known.0));
+    candidates.find_map(|(index, (_, columns))| Some((index, find(columns, &normalized(name))?)))
+}
+
+/// With a table's key in GROUP BY, its other columns can be selected.
+fn group_by_dependent_columns(select: &mut Select, input: &Input) {
+    let GroupByExpr::Expressions(groups, _) = &mut select.group_by else { return };
+    if groups.is_empty() || input.keys.is_empty() {
+        return;
+    }
+    let mut grouped = BTreeSet::new();
+    for group in groups.iter() {
+        let position = group.to_string().parse::<usize>().ok().and_then(|position| position.checked_sub(1));
+        let item = position.and_then(|position| item_expression(select.projection.get_mut(position)?));
+        grouped.extend(locate(item.map_or(group, |item| item), input));
+    }
+    let determined = input
+        .keys
+        .iter()
+        .filter(|(table, key)| key.iter().all(|column| grouped.contains(&(*table, *column))));
+    let determined = Vec::from_iter(determined.map(|(table, _)| *table));
+    for item in &mut select.projection.clone() {
+        visit_own(item, |part| {
+            if super::empty_catalogs::is_aggregate(part) {
+                *part = super::null();
+            }
+        });
+        visit_own(item, |part| {
+            if let Some(column) = locate(part, input)
+                && determined.contains(&column.0)
+                && grouped.insert(column)
+            {
+                groups.push(input.tables[column.0].1[column.1].1.clone());
+            }
+        });
     }
 }
 

@@ -29,6 +29,7 @@ pub(super) fn find(name: &str) -> Option<Arc<ScalarUDF>> {
         listed.retain(|function| LISTED.split_whitespace().any(|name| name == function.name()));
         let own = [
             crate::functions::all(VALUE_BYTES_MAX),
+            crate::postgres::functions(VALUE_BYTES_MAX),
             arithmetic::inserted_functions(),
             corrections::inserted_functions(),
             text_forms::inserted_functions(),

@@ -73,7 +73,7 @@ fn time_text(kind: &Type, number: i64) -> Option<String> {
     }
 }
 
-pub(super) fn write(out: &mut String, kind: &Type, value: &Value) {
+pub(crate) fn write(out: &mut String, kind: &Type, value: &Value) {
     match (kind, value) {
         (Type::Date | Type::Time(_) | Type::Timestamp(..), _) if let Some(number) = value.as_i64() => {
             match time_text(kind, number) {
@@ -91,6 +91,8 @@ pub(super) fn write(out: &mut String, kind: &Type, value: &Value) {
         (Type::Array(kind), Value::Array(items)) => {
             write_list(out, ['[', ']'], items.iter(), |out, item| write(out, kind, item))
         }
+        // As text, so that its null differs from SQL's.
+        (_, Value::Struct(parts)) if kind.is_document() => write(out, &Type::Text, &parts[0]),
         (Type::Struct(fields), Value::Struct(parts)) => {
             write_list(out, ['{', '}'], fields.iter().zip(parts.iter()), |out, ((name, kind), part)| {
                 write_member(out, name, kind, part)
@@ -136,6 +138,7 @@ pub(super) fn read(raw: &str, kind: &Type) -> Option<Value> {
             let items: Vec<&RawValue> = serde_json::from_str(raw).ok()?;
             Value::Array(items.iter().map(|item| read(item.get(), kind)).collect::<Option<_>>()?)
         }
+        _ if kind.is_document() => Value::Struct([read(raw, &Type::Text)?].into()),
         Type::Struct(fields) => {
             let parts = members(raw).ok().filter(|parts| parts.len() == fields.len())?;
             Value::Struct(

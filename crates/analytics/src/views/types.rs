@@ -135,12 +135,17 @@ fn part(value: &Value, index: usize) -> &Value {
 }
 
 /// Months, days and microseconds.
-pub(super) fn interval_parts(value: &Value) -> Option<[i64; 3]> {
+pub(crate) fn interval_parts(value: &Value) -> Option<[i64; 3]> {
     Some([part(value, 0).as_i64()?, part(value, 1).as_i64()?, part(value, 2).as_i64()?])
 }
 
 impl Type {
-    pub(super) fn of(kind: &DataType) -> Result<Self> {
+    /// Whether it is JSON that an expression has computed.
+    pub(crate) fn is_document(&self) -> bool {
+        matches!(self, Self::Struct(fields) if matches!(&fields[..], [(name, _)] if name == crate::postgres::json::FIELD))
+    }
+
+    pub(crate) fn of(kind: &DataType) -> Result<Self> {
         let boxed = |field: &Field| Self::of(field.data_type()).map(Box::new);
         Ok(match kind {
             DataType::Null => Self::Null,
@@ -178,7 +183,7 @@ impl Type {
                     fields.iter().map(|field| Ok((field.name().clone(), Self::of(field.data_type())?)));
                 Self::Struct(fields.collect::<Result<_>>()?)
             }
-            other => return Err(Error::unsupported(format!("the type {other} in a view"))),
+            other => return Err(Error::unsupported(format!("the type {other} in this place"))),
         })
     }
 
@@ -248,7 +253,7 @@ impl Type {
         })
     }
 
-    pub(super) fn array(&self, values: Vec<&Value>) -> Result<ArrayRef> {
+    pub(crate) fn array(&self, values: Vec<&Value>) -> Result<ArrayRef> {
         let kind = self.arrow();
         let nulls = || Some(values.iter().map(|value| !value.is_null()).collect::<NullBuffer>());
         let built: ArrayRef = match self {

@@ -78,7 +78,9 @@ fn build(
     options.properties.extend(client.security.properties().clone());
     options.state_dir = context.sql_state();
     let has_host = context.bound(KIND.name).is_some_and(|bound| bound.host.is_some());
+    let memory = crate::memory_limit::total().map(|total| total.min(crate::allocator::limit()));
     let defaults = [
+        ("ksql.query.pull.shared.memory.bytes", memory.map(|bytes| (bytes / 8).to_string())),
         ("ksql.advertised.listener", context.public_url(KIND.name).filter(|_| has_host)),
         ("ksql.streams.auto.offset.reset", Some("earliest".to_owned())),
         ("ksql.streams.processing.guarantee", context.is_only.then(|| "exactly_once_v2".to_owned())),

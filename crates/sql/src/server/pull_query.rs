@@ -183,9 +183,21 @@ impl Server {
         // A session can lower a limit, but not raise it.
         let limit =
             |limit| self.read(|state| state.engine.properties.limit(limit)).min(properties.limit(limit));
-        let (memory, threads) = (limit(limits::MEMORY) as usize, limit(limits::THREADS) as usize);
+        let own = limit(limits::MEMORY);
+        // A limit that someone has set holds as it is.
+        let wanted =
+            properties.get(limits::MEMORY.0).map_or(u64::MAX, |_| properties.limit(limits::MEMORY) - own);
+        let loan = self.0.shared_memory.lend(wanted);
+        let memory = (own + loan.bytes) as usize;
+        let threads = limit(limits::THREADS) as usize;
         let threads = threads.min(std::thread::available_parallelism().map_or(1, usize::from));
-        Ok(Admission { memory, threads, spill_bytes: limit(limits::SPILL), _permits: (slot, permit.ok()) })
+        Ok(Admission {
+            memory,
+            threads,
+            spill_bytes: limit(limits::SPILL),
+            _permits: (slot, permit.ok()),
+            _loan: loan,
+        })
     }
 
     async fn run_on_thread(
@@ -237,6 +249,7 @@ pub(super) struct Admission {
     pub(super) threads: usize,
     pub(super) spill_bytes: u64,
     _permits: (QuerySlot, Option<OwnedSemaphorePermit>),
+    _loan: super::shared_memory::Loan,
 }
 
 /// The error of a query that has panicked.

@@ -45,6 +45,8 @@ pub(super) struct Session {
     pub(super) revoked_reader: Option<String>,
     /// Those of its open transaction.
     pub(super) definitions: Vec<Definition>,
+    /// Under REPEATABLE READ, the offsets that each topic had when the transaction first read it.
+    pub(super) snapshot: Option<Arc<base::sync::Mutex<BTreeMap<String, super::topic_scan::Ranges>>>>,
 }
 
 /// A statement that changes views or schemas when its transaction commits.
@@ -137,7 +139,11 @@ impl Server {
     }
 
     fn limit_warning(&self, name: &str, value: &str) -> Option<String> {
-        let warning = self.read(|state| session_limits::warning(&state.engine.properties, name, value))?;
+        let warning = self.read(|state| {
+            let server = &state.engine.properties;
+            session_limits::warning(server, name, value)
+                .or_else(|| session_limits::pull_warning(server, name, value))
+        })?;
         tracing::warn!(warning, "a session has exceeded a maximum");
         Some(warning)
     }

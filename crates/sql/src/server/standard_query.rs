@@ -93,6 +93,7 @@ impl Server {
         let tables = expansion.tables(&statement, named.clone()).await?;
         let mut needs = expansion.needs;
         needs.references.named = named;
+        needs.described_table = statement.described_table().filter(|_| needs.references.named.is_empty());
         let listings = self.listings(&needs, &views, &declared, session).await?;
         let admission = self.admit(&tenant, &engine.properties).await?;
         let limits = Limits {

@@ -5,6 +5,8 @@ use crate::budget;
 pub(crate) type Limit = (&'static str, u64, u64);
 
 pub(crate) const MEMORY: Limit = ("ksql.query.pull.memory.bytes", 64 << 20, 64 << 10);
+/// What queries may borrow beyond [`MEMORY`]. The binary derives it from the machine.
+pub(crate) const SHARED_MEMORY: Limit = ("ksql.query.pull.shared.memory.bytes", 0, 0);
 pub(crate) const SPILL: Limit = ("ksql.query.pull.spill.bytes", 10 << 30, 0);
 pub(crate) const THREADS: Limit = ("ksql.query.pull.threads", 8, 1);
 pub(crate) const CONCURRENCY: Limit = ("ksql.query.pull.max.concurrent.requests", 64, 1);
@@ -14,5 +16,14 @@ pub(crate) const ROW_MEMORY: Limit = (budget::PROPERTY, budget::BYTES_DEFAULT as
 pub(crate) const USER_PERSISTENT: Limit = ("ksql.user.max.persistent.queries", 20, 0);
 pub(crate) const USER_CONCURRENCY: Limit = ("ksql.user.max.concurrent.queries", 16, 1);
 
-pub(super) const ALL: [Limit; 8] =
-    [MEMORY, SPILL, THREADS, CONCURRENCY, TABLE_REPLICAS, ROW_MEMORY, USER_PERSISTENT, USER_CONCURRENCY];
+pub(super) const ALL: [Limit; 9] = [
+    MEMORY,
+    SHARED_MEMORY,
+    SPILL,
+    THREADS,
+    CONCURRENCY,
+    TABLE_REPLICAS,
+    ROW_MEMORY,
+    USER_PERSISTENT,
+    USER_CONCURRENCY,
+];

@@ -25,7 +25,8 @@ const FLAGS: [&str; 10] = [
     "ksql.query.pull.table.scan.enabled",
 ];
 /// A request cannot set these.
-const SERVER_ONLY: [&str; 16] = [
+const SERVER_ONLY: [&str; 17] = [
+    limits::SHARED_MEMORY.0,
     STANDARD_LISTENER,
     READ_ONLY_TOPICS,
     session_limits::DENYLIST,

@@ -1,7 +1,7 @@
 //! What a session may set: the operator's maximum for each property that costs threads or memory, and a denylist.
 
-use super::Properties;
 use super::property_validation::bare;
+use super::{Properties, limits};
 use crate::error::{Error, Result};
 
 /// With the name of a property, sets its maximum.
@@ -74,6 +74,17 @@ pub(crate) fn check(server: &Properties, name: &str, value: &str, is_administrat
         ));
     }
     Ok(())
+}
+
+/// Returns a warning if a session tries to raise a limit of pull queries.
+pub(crate) fn pull_warning(server: &Properties, name: &str, value: &str) -> Option<String> {
+    let limit =
+        [limits::MEMORY, limits::SPILL, limits::THREADS].into_iter().find(|limit| limit.0 == bare(name))?;
+    let borrowed = if limit == limits::MEMORY { server.limit(limits::SHARED_MEMORY) / 2 } else { 0 };
+    let maximum = server.limit(limit).saturating_add(borrowed);
+    (value.trim().parse::<u64>().ok()? > maximum).then(|| {
+        format!("The property '{name}' is lowered to {maximum}. Only the server's settings raise that.")
+    })
 }
 
 #[cfg(test)]

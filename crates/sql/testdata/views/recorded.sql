@@ -30,3 +30,7 @@ SELECT id, date_trunc('hour', t), date_bin('5 minutes', t, TIMESTAMP '2000-01-01
   xs[1], xs[1:1] slice, xs || ARRAY[a] more, array_remove(ARRAY[a, 1], NULL), a = ANY (xs) found, xs @> ARRAY[1] has, array_length(xs, 1),
   array_position(xs, 1), array_to_string(xs, '-'), cardinality(xs), string_to_array(s, 'a'), xs::text list, named_struct('at', t, 'd', d)
 FROM p;
+
+SELECT id, x, n, to_char(t, 'FMDay, DD Mon YYYY') AS day, to_char(d, '9,999,990.00') AS amount, age(t, TIMESTAMP '2000-01-31'), width_bucket(a, 0, 9, 3),
+  ('{"k": [' || id || ']}')::jsonb -> 'k' ->> 0 AS item, substring(s FROM '(a)|b') AS letter, extract(century FROM t)
+FROM p LEFT JOIN unnest(xs) x ON true, generate_series(1, id % 3) n;

@@ -19,6 +19,17 @@ const ROWS: &str = "
     INSERT INTO t VALUES (3, NULL, NULL, NULL, NULL, NULL);
     INSERT INTO t VALUES (4, 1, 1, 8, 'B', '2026-06-30T23:59:59');";
 
+/// In PostgreSQL, `meta` and `items` are `jsonb`.
+const NESTED: &str = "
+    CREATE STREAM o (id INT, tags ARRAY<STRING>, meta STRUCT<userAgent STRING, geo STRUCT<lat DOUBLE>>, items ARRAY<STRUCT<sku STRING, n INT>>)
+        WITH (KAFKA_TOPIC='o', VALUE_FORMAT='JSON', PARTITIONS=2);
+    INSERT INTO o VALUES (1, ARRAY['a', 'b'], STRUCT(userAgent := 'curl', geo := STRUCT(lat := 5e0)), ARRAY[STRUCT(sku := 'x', n := 1), STRUCT(sku := 'y', n := 2)]);
+    INSERT INTO o VALUES (2, ARRAY_REMOVE(ARRAY['a'], 'a'), STRUCT(userAgent := 'lynx'), ARRAY[STRUCT(sku := 'x', n := 4)]);
+    INSERT INTO o (id) VALUES (3);
+    CREATE TABLE c (id INT PRIMARY KEY, name STRING) WITH (KAFKA_TOPIC='c', VALUE_FORMAT='JSON', PARTITIONS=2);
+    INSERT INTO c VALUES (1, 'ann');
+    INSERT INTO c VALUES (4, 'ann');";
+
 pub(crate) struct Connection(pub(crate) Client);
 
 impl Connection {
@@ -92,6 +103,7 @@ async fn start_with(broker_properties: &str) -> Option<(Node, Server, Connection
 async fn queries_return_what_postgresql_returns() {
     let Some((_node, server, client)) = start().await else { return };
     server.execute(ROWS).await;
+    server.execute(NESTED).await;
     let lines = include_str!("../../testdata/standard.txt").lines();
     let (lines, mut wrong) =
         (Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with('#'))), String::new());
@@ -140,9 +152,9 @@ async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
         (format!("EXPLAIN COPY (SELECT 2) TO '{file}'"), "0A000"),
         ("WITH d AS (DELETE FROM t RETURNING *) SELECT 1".into(), "25006"),
         ("SELECT count(t.*) FROM pg_type t".into(), "0A000"),
-        ("SELECT generate_series(1, 3)".into(), "0A000"),
+        ("SELECT generate_series(1, 2000000000)".into(), "53000"),
         ("SELECT random() BETWEEN 0.1 AND 0.2".into(), "0A000"),
-        ("BEGIN ISOLATION LEVEL REPEATABLE READ".into(), "0A000"),
+        ("SELECT x::jsonb FROM (VALUES ('10'), ('9')) v (x) ORDER BY 1".into(), "0A000"),
         ("SELECT x::numeric FROM (VALUES ('0.123456789012345678')) v (x)".into(), "22003"),
         ("WITH RECURSIVE r (x) AS (SELECT 1.0 UNION ALL SELECT x * 1.5 FROM r WHERE x < 4) SELECT x FROM r".into(), "42804"),
         ("VALUES (2.5), (1e-20::float8)".into(), "42804"),
@@ -150,7 +162,7 @@ async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
         ("SELECT (SELECT o.oid FROM (SELECT named_struct('oid', 5) o) z) FROM pg_type o".into(), "42702"),
 ("SELECT x FROM (VALUES (INTERVAL '1 day'), (INTERVAL '24 hours')) v (x) GROUP BY x".into(), "0A000"),
 ("SELECT ARRAY[1, NULL] < ARRAY[1, 2]".into(), "0A000"),
-("SELECT regexp_match('a', '(x)?(a)')".into(), "0A000"),
+
 ("SELECT (INTERVAL '90 minutes')::text".into(), "0A000"),
         ("SELECT 1 EXCEPT ALL SELECT 1".into(), "0A000"),
         ("SELECT * FROM pg_type TABLESAMPLE SYSTEM (1)".into(), "0A000"),
@@ -666,4 +678,29 @@ async fn the_prompt_escapes_control_characters() {
     let shown = String::from_utf8(output.stdout).unwrap();
     assert!(shown.matches("\\u{1b}[2J").count() >= 2 && !shown.contains('\x1b'), "{shown:?}");
     node.beside.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeatable_transaction_keeps_its_end_offsets() {
+    let Some((_node, server, client)) = start().await else { return };
+    server.execute(ROWS).await;
+    client.expect("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t", "4").await;
+    server.execute("INSERT INTO t (id) VALUES (5);").await;
+    client.expect("SELECT count(*) FROM t", "4").await;
+    client.expect("SHOW transaction_isolation", "repeatable read").await;
+    client.expect("COMMIT; BEGIN; SELECT count(*) FROM t", "5").await;
+    server.execute("INSERT INTO t (id) VALUES (6);").await;
+    client.expect("SELECT count(*) FROM t", "6").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn distinct_values_spill_and_queries_borrow_memory() {
+    let Some((_node, _server, client)) = start().await else { return };
+    let unspillable = "SELECT cardinality(array_agg(lpad(n::text, 2000))) FROM generate_series(1, 40000) n";
+    client.expect(unspillable, "40000").await;
+    client.rows("SET ksql.query.pull.memory.bytes = 8000000").await;
+    client.expect_error(unspillable, "53000", "ksql.query.pull.memory.bytes").await;
+    let distinct =
+        "SELECT count(*), count(DISTINCT lpad((n / 2)::text, 100)) FROM generate_series(1, 200000) n";
+    client.expect(distinct, "200000|100001").await;
 }

@@ -1,6 +1,7 @@
 //! What a statement from a PostgreSQL client asks for. Pure.
 
 use super::definitions::Savepoint;
+use super::settings::{DEFAULT_ISOLATION, ISOLATION};
 use super::standard_command::Destination;
 use super::{Failure, NOT_SUPPORTED, Result, pg_catalog};
 use crate::syntax::expression::Expression;
@@ -137,10 +138,13 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
         }
         ["reset", name] => Command::Set(name.to_owned(), None),
         ["set", "time", "zone", ..] => Command::Set("timezone".to_owned(), Some(joined(&all[3..]))),
-        ["set", "transaction", ..] | ["set", "session", "characteristics", ..] => Command::Set(
-            "transaction_isolation".to_owned(),
-            Some(if needs_snapshot() { "repeatable read" } else { "read committed" }.to_owned()),
-        ),
+        ["set", "transaction", "read", "only" | "write"] => Command::NoOp("SET"),
+        ["set", scope @ "transaction", ..] | ["set", scope @ "session", "characteristics", ..] => {
+            Command::Set(
+                if scope == "session" { DEFAULT_ISOLATION } else { ISOLATION }.to_owned(),
+                Some(if needs_snapshot() { "repeatable read" } else { "read committed" }.to_owned()),
+            )
+        }
         ["set", "session" | "local", name, _, ..] if !name.is_empty() => {
             Command::Set(name.to_owned(), Some(joined(&all[4..])))
         }

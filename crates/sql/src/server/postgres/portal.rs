@@ -10,6 +10,7 @@ use super::command::{self, Command};
 use super::connection::{self, Connection};
 use super::pg_catalog::{self, Listing};
 use super::rows::{Output, Running, Shape, is_binary};
+use super::settings::{DEFAULT_ISOLATION, ISOLATION};
 use super::standard_command::{self, Destination};
 use super::standard_values::parameter_text;
 use super::values::{self, is_unspecified, kind_of, type_of};
@@ -271,6 +272,9 @@ impl Connection {
         self.authenticate().await?;
         let results = match &portal.command {
             Command::Standard(query, _) => {
+                if self.is_in_transaction && self.settings.is_repeatable() {
+                    self.session.snapshot.get_or_insert_default();
+                }
                 let request = self.request(query, &portal.arguments, true);
                 self.server.standard_query(request, &self.session).await?
             }
@@ -349,6 +353,8 @@ impl Connection {
                 self.swap_lasting();
                 (self.is_in_transaction, self.lasting) = (false, None);
                 self.end_portals();
+                self.settings.reset_isolation();
+                self.session.snapshot = None;
                 Some(self.end_definitions(tag).await?.to_owned())
             }
             (command, None) => return self.change_session(command),
@@ -395,18 +401,20 @@ impl Connection {
             Command::Set(name, value) if super::settings::is_role(name) => {
                 self.set_role(value.as_deref()).map(|()| None)
             }
+            Command::Set(name, level)
+                if [ISOLATION, DEFAULT_ISOLATION].contains(&&**name) && self.dialect == Dialect::Standard =>
+            {
+                self.settings.set_isolation(name, level.as_deref().unwrap_or_default());
+                if !self.is_in_transaction {
+                    self.settings.reset_isolation();
+                }
+                Ok(None)
+            }
             Command::Set(name, value) => {
                 if name == "all" && value.is_none() {
                     self.session.properties.clear();
                 }
-                match self.settings.set(name, value.clone())? {
-                    Some(reason)
-                        if name.ends_with("transaction_isolation") && self.dialect == Dialect::Standard =>
-                    {
-                        Err(Failure::new(NOT_SUPPORTED, reason))
-                    }
-                    warning => Ok(warning),
-                }
+                self.settings.set(name, value.clone())
             }
             _ => Err(Failure::new(NOT_SUPPORTED, command::ONLY_QUERIES)),
         }
@@ -449,12 +457,12 @@ impl Connection {
                 .warn(Some("SET LOCAL can only be used in transaction blocks".to_owned()))
                 .map(|()| "SET")?,
             Command::Begin { needs_snapshot } => {
+                self.is_in_transaction = true;
                 if *needs_snapshot {
                     let level =
                         Command::Set("transaction_isolation".to_owned(), Some("repeatable read".to_owned()));
                     self.set(&level).and_then(|warning| self.warn(warning))?;
                 }
-                self.is_in_transaction = true;
                 "BEGIN"
             }
             Command::Savepoint(command) => self.savepoint(command)?,

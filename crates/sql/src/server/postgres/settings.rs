@@ -18,7 +18,8 @@ pub(super) const FIXED: [(&str, &str); 8] = [
 ];
 
 /// Other values that hold, whatever a client sets.
-const IMPLIED: [(&str, &str); 7] = [
+const IMPLIED: [(&str, &str); 8] = [
+    ("jit", "off"),
     ("default_transaction_isolation", "read committed"),
     ("max_index_keys", "32"),
     ("transaction_isolation", "read committed"),
@@ -28,6 +29,9 @@ const IMPLIED: [(&str, &str); 7] = [
     ("max_identifier_length", "63"),
 ];
 
+pub(super) const ISOLATION: &str = "transaction_isolation";
+pub(super) const DEFAULT_ISOLATION: &str = "default_transaction_isolation";
+const REPEATABLE_READ: &str = "repeatable read";
 const DEFAULTS: [(&str, &str); 2] = [("statement_timeout", "0"), ("application_name", "")];
 
 #[derive(Clone, Default)]
@@ -61,6 +65,25 @@ pub(super) fn options(text: &str) -> Vec<(String, String)> {
 }
 
 impl Settings {
+    /// Sets `transaction_isolation` or its default. Nothing is written, so SERIALIZABLE is REPEATABLE READ.
+    pub(super) fn set_isolation(&mut self, name: &str, level: &str) {
+        let is_repeatable = ["repeatable read", "serializable"].contains(&&*level.to_lowercase());
+        self.given.insert(
+            name.to_owned(),
+            if is_repeatable { REPEATABLE_READ } else { "read committed" }.to_owned(),
+        );
+    }
+
+    /// Gives the next transaction the default level.
+    pub(super) fn reset_isolation(&mut self) {
+        let default = self.given.get(DEFAULT_ISOLATION).cloned().unwrap_or_default();
+        self.set_isolation(ISOLATION, &default);
+    }
+
+    pub(super) fn is_repeatable(&self) -> bool {
+        self.given.get(ISOLATION).is_some_and(|level| level == REPEATABLE_READ)
+    }
+
     pub(super) fn role(&self) -> Option<&str> {
         self.given.get("role").map(String::as_str)
     }
@@ -81,6 +104,7 @@ impl Settings {
             "role" => {}
             // Doubles always have all their digits.
             "application_name" | "extra_float_digits" => {}
+
             _ => {
                 let simple = |text: &str| text.to_lowercase().replace(['-', '\''], "");
                 return Ok(match constant(name) {

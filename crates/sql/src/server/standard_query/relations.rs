@@ -45,6 +45,8 @@ pub(super) struct Needs {
     pub(super) functions: BTreeSet<String>,
     pub(super) catalog: CatalogUse,
     pub(super) view_status: bool,
+    /// See [`Statement::described_table`].
+    pub(super) described_table: Option<String>,
     pub(super) references: References,
     pub(super) warnings: Vec<String>,
     /// By topic, so that all scans of one end at the same offsets.
@@ -104,9 +106,23 @@ impl Expansion<'_> {
     async fn ranges(&mut self, source: &Source) -> crate::Result<Ranges> {
         if self.is_run && !self.needs.ranges.contains_key(&source.topic) {
             self.reading.cluster.check_topic(source).await?;
-            self.needs
-                .ranges
-                .insert(source.topic.clone(), self.server.current_ranges(source, self.tenant).await?);
+            let mut ranges = self.server.current_ranges(source, self.tenant).await?;
+            // The rows of tables and views come from their latest state.
+            if let Some(snapshot) = &self.session.snapshot {
+                if source.kind == Kind::Stream && !self.views.writes(&source.topic) {
+                    ranges = snapshot.lock().entry(source.topic.clone()).or_insert(ranges).clone();
+                } else if snapshot
+                    .lock()
+                    .insert(source.topic.clone(), ranges.clone())
+                    .is_some_and(|before| before != ranges)
+                {
+                    self.needs.warnings.push(format!(
+                        "{} has changed during the transaction: only streams and topics are repeatable.",
+                        source.name
+                    ));
+                }
+            }
+            self.needs.ranges.insert(source.topic.clone(), ranges);
         }
         Ok(self.needs.ranges.get(&source.topic).cloned().unwrap_or_default())
     }

@@ -177,6 +177,7 @@ impl Server {
             }
             let is_readable = may_read(&topic);
             let columns = match needs.catalog {
+                _ if needs.described_table.as_ref().is_some_and(|name| **name != *topic) => Vec::new(),
                 CatalogUse::Columns if is_readable => self.sampled_columns(&topic, engine, session).await?,
                 _ => Vec::new(),
             };

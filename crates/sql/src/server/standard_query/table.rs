@@ -84,6 +84,7 @@ impl analytics::Table for SourceTable {
     fn input(&self) -> (usize, Changes) {
         let changes = match self.source.kind {
             Kind::Stream => Changes::Appends,
+            Kind::Table if self.source.windowing.is_some() => Changes::Updates { key: None },
             Kind::Table => Changes::Updates { key: Some((0..self.source.schema.keys().len()).collect()) },
         };
         (self.number, changes)

@@ -1,0 +1,143 @@
+//! Rewrites each function that returns rows to `unnest` of an array. In FROM, that becomes a LATERAL subquery.
+
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArg, FunctionArguments, Join, JoinConstraint, JoinOperator, Select, SelectItem, TableAlias,
+    TableAliasColumnDef, TableFactor, TableWithJoins, Value,
+};
+
+use super::row_comparisons::check_copy;
+use super::{
+    as_string, column_name, last_name, positional, query_template, quoted, take, template, visit_own,
+};
+use crate::error::{Error, Result};
+
+/// The function that returns the rows of another as an array.
+pub(super) fn array_function(name: &str) -> Option<&'static str> {
+    Some(match &*name.replace("jsonb_", "json_") {
+        "generate_series" => "pg_generate_series",
+        "regexp_matches" => "pg_regexp_matches",
+        "regexp_split_to_table" => "pg_regexp_split_to_array",
+        "string_to_table" => "string_to_array",
+        "json_array_elements" => "pg_json_array_elements",
+        "json_array_elements_text" => "pg_json_array_elements_text",
+        "json_object_keys" => "pg_json_object_keys",
+        _ => return None,
+    })
+}
+
+/// `name` must be no text of a user.
+fn call(name: &str, arguments: Vec<FunctionArg>) -> Expr {
+    let mut call = template(&format!("{name}()"), []);
+    if let Expr::Function(function) = &mut call
+        && let FunctionArguments::List(list) = &mut function.args
+    {
+        list.args = arguments;
+    }
+    call
+}
+
+fn has_columns(value: &mut Expr) -> bool {
+    let mut found = false;
+    visit_own(value, |part| found |= column_name(part).is_some() || matches!(part, Expr::Subquery(_)));
+    found
+}
+
+/// Whether DataFusion's `generate_series` takes it. That one has no limit, because it builds no array.
+fn is_simple_bound(bound: &mut Expr) -> bool {
+    let is_fraction = matches!(bound, Expr::Value(literal) if matches!(&literal.value, Value::Number(digits, _) if digits.contains('.')));
+    !is_fraction && as_string(bound).is_none() && !has_columns(bound)
+}
+
+/// `has_left` tells whether other tables come before it.
+fn rewrite_factor(factor: &mut TableFactor, has_left: bool) -> Result<()> {
+    let (name, mut arguments, is_numbered, alias) = match factor {
+        TableFactor::UNNEST { array_exprs, with_ordinality, alias, with_offset: false, .. } => (
+            "unnest".to_owned(),
+            array_exprs.iter().map(|array| FunctionArg::Unnamed(array.clone().into())).collect(),
+            *with_ordinality,
+            alias,
+        ),
+        TableFactor::Table { name, args: Some(arguments), with_ordinality, alias, .. } => {
+            (last_name(name), arguments.args.clone(), *with_ordinality, alias)
+        }
+        TableFactor::Function { name, args, with_ordinality, alias, .. } => {
+            (last_name(name), args.clone(), *with_ordinality, alias)
+        }
+        _ => return Ok(()),
+    };
+    let is_correlated = positional(&mut arguments).into_iter().any(has_columns);
+    let mut arrays = match array_function(&name) {
+        _ if name == "unnest" => positional(&mut arguments).into_iter().map(take).collect(),
+        _ if name == "generate_series"
+            && !is_numbered
+            && positional(&mut arguments).into_iter().all(is_simple_bound) =>
+        {
+            return Ok(());
+        }
+        Some(function) => vec![call(function, arguments)],
+        None => return Ok(()),
+    };
+    let mut alias = alias.take().unwrap_or_else(|| TableAlias {
+        explicit: true,
+        name: quoted(&name),
+        columns: Vec::new(),
+        at: None,
+    });
+    let mut names = vec![quoted(&name); arrays.len()];
+    // The only column has the name of the table. That of the JSON functions is also called `value`.
+    let has_value = name.contains("_array_elements") && alias.columns.is_empty();
+    if arrays.len() == 1 && alias.columns.is_empty() {
+        alias.columns.push(TableAliasColumnDef {
+            name: if has_value { quoted("value") } else { alias.name.clone() },
+            data_type: None,
+        });
+    }
+    if is_numbered {
+        let [array] = &arrays[..] else {
+            return Err(Error::unsupported("WITH ORDINALITY for several arrays"));
+        };
+        check_copy(array)?;
+        arrays.push(template("pg_positions(_)", [array.clone()]));
+        names.push(quoted("ordinality"));
+    }
+    let subquery = query_template("SELECT 1", |select| {
+        let items = arrays.into_iter().zip(names);
+        select.projection = items
+            .map(|(array, alias)| SelectItem::ExprWithAlias { expr: template("unnest(_)", [array]), alias })
+            .collect();
+    });
+    *factor = TableFactor::Derived {
+        lateral: has_left && is_correlated,
+        subquery,
+        alias: Some(alias),
+        sample: None,
+    };
+    Ok(())
+}
+
+pub(super) fn rewrite_from(select: &mut Select) -> Result<()> {
+    for mut from in std::mem::take(&mut select.from) {
+        rewrite_factor(&mut from.relation, !select.from.is_empty())?;
+        from.joins.iter_mut().try_for_each(|join| rewrite_factor(&mut join.relation, true))?;
+        match select.from.last_mut().filter(|_| continues_left(&from)) {
+            Some(left) => {
+                left.joins.push(Join {
+                    relation: from.relation,
+                    global: false,
+                    join_operator: JoinOperator::CrossJoin(JoinConstraint::None),
+                });
+                left.joins.extend(from.joins);
+            }
+            None => select.from.push(from),
+        }
+    }
+    Ok(())
+}
+
+/// `a, LATERAL b JOIN c ON …` is planned as `a CROSS JOIN LATERAL b JOIN c ON …`, in which `b` is next to `a`.
+fn continues_left(from: &TableWithJoins) -> bool {
+    use JoinOperator::{Inner, Join, Left, LeftOuter};
+    matches!(from.relation, TableFactor::Derived { lateral: true, .. })
+        && !from.joins.is_empty()
+        && from.joins.iter().all(|join| matches!(&join.join_operator, Join(on) | Inner(on) | Left(on) | LeftOuter(on) if matches!(on, JoinConstraint::On(_))))
+}
