@@ -34,7 +34,11 @@ impl Server {
             let socket = socket
                 .and_then(TcpListener::from_std)
                 .map_err(|error| failed(&format!("cannot bind {property}={address}: {error}")))?;
-            tracing::info!(address = %socket.local_addr().map_err(|error| failed(&error))?, property, "serving the PostgreSQL protocol");
+            let address = socket.local_addr().map_err(|error| failed(&error))?;
+            tracing::info!(%address, property, "serving the PostgreSQL protocol");
+            if access.has_cluster_users() && access.scheme() == "http" && !address.ip().is_loopback() {
+                tracing::warn!(%address, property, "PostgreSQL clients send their passwords in clear text: serve SQL over HTTPS, which requires TLS on this port too");
+            }
             let socket = access.acceptor(socket).map_err(|error| failed(&error))?;
             self.spawn(postgres::serve(self.clone(), socket, Arc::new(access.clone()), dialect));
         }

@@ -25,6 +25,8 @@ use std::time::Duration;
 use base::sync::Mutex;
 use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::response::ErrorResponse;
+use rustix::net::sockopt;
+use rustix::process::{Resource, getrlimit};
 use service::http::{Acceptor, Access, LoginBudget};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -39,6 +41,9 @@ pub(super) use standard_values::make_readable;
 pub(super) const PROPERTY: &str = "ksql.postgres.listener";
 const SERVER_VERSION: &str = "15.0";
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+/// Connections beyond the limit of sessions, which can cancel a query or are told of that limit.
+const SPARE_CONNECTIONS: usize = 32;
 
 /// An error response.
 #[derive(Debug)]
@@ -105,6 +110,11 @@ impl From<Rejection> for Failure {
 /// The connections, by the process id and secret with which a client cancels their query.
 type Cancellations = Mutex<HashMap<(i32, i32), Arc<Notify>>>;
 
+/// A session is never closed for being idle, so it must leave descriptors for HTTP, brokers and state.
+fn sessions_max() -> usize {
+    (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 8).clamp(1, 10_000) as usize
+}
+
 /// Serves connections until the future is dropped.
 pub(super) async fn serve(server: Server, listener: Acceptor, access: Arc<Access>, dialect: Dialect) {
     let (mut connections, budget, cancellations) =
@@ -112,7 +122,7 @@ pub(super) async fn serve(server: Server, listener: Acceptor, access: Arc<Access
     loop {
         let stream = tokio::select! {
             Some(_) = connections.join_next() => continue,
-            accepted = listener.accept() => accepted,
+            accepted = listener.accept(), if connections.len() < sessions_max() + SPARE_CONNECTIONS => accepted,
         };
         let Ok((stream, _)) = stream else {
             // Probably out of file descriptors.
@@ -120,10 +130,12 @@ pub(super) async fn serve(server: Server, listener: Acceptor, access: Arc<Access
             continue;
         };
         let _ = stream.set_nodelay(true);
+        let _ = sockopt::set_socket_keepalive(&stream, true);
+        let _ = sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE);
         let (server, access, budget, cancellations) =
             (server.clone(), access.clone(), budget.clone(), cancellations.clone());
         connections.spawn(async move {
-            let Ok(Some(client)) = tokio::time::timeout(
+            let Ok(Some(mut client)) = tokio::time::timeout(
                 LOGIN_TIMEOUT,
                 startup::log_in(stream, &access, &budget, &cancellations),
             )
@@ -131,6 +143,10 @@ pub(super) async fn serve(server: Server, listener: Acceptor, access: Arc<Access
             else {
                 return;
             };
+            if cancellations.lock().len() >= sessions_max() {
+                let message = "too many connections: close some, or raise the server's limit of open files";
+                return client.outgoing.fail(&Failure::new("53300", message)).await;
+            }
             let secret = u128::from_str_radix(&security::random_text(), 16).expect("it is hexadecimal");
             let (key, cancel) = (((secret >> 32) as i32 & i32::MAX, secret as i32), Arc::new(Notify::new()));
             cancellations.lock().insert(key, cancel.clone());

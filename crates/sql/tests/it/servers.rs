@@ -18,7 +18,7 @@ const ROW: &str = "SELECT * FROM totals WHERE store = 'store 7';";
 
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
-    process: Process,
+    pub(crate) process: Process,
     folder: tempfile::TempDir,
 }
 

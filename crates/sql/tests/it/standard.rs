@@ -704,3 +704,29 @@ async fn distinct_values_spill_and_queries_borrow_memory() {
         "SELECT count(*), count(DISTINCT lpad((n / 2)::text, 100)) FROM generate_series(1, 200000) n";
     client.expect(distinct, "200000|100001").await;
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_sessions_leave_descriptors_for_http() {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+    let Some(node) = Node::start().await else { return };
+    node.beside.close().await;
+    let port = testkit::free_port();
+    let server = Server::start(&node, &["--set", &format!("postgres.listener=127.0.0.1:{port}")]);
+    let open = async || Connection::open(port, "user=anyone").await;
+    let can_log_in = async || open().await.is_ok();
+    testkit::eventually_async("the port listens", can_log_in, |is_ok| *is_ok).await;
+    let limit = Rlimit { current: Some(200), maximum: Some(200) };
+    prlimit(Pid::from_raw(server.process.id() as i32), Resource::Nofile, limit).unwrap();
+    let mut sessions = Vec::new();
+    for _ in 0..200 {
+        match open().await {
+            Ok(session) => sessions.push(session),
+            Err(error) => assert_eq!(error.code().unwrap().code(), "53300"),
+        }
+    }
+    assert_eq!(sessions.len(), 25);
+    server.execute("SHOW STREAMS;").await;
+    sessions.pop();
+    testkit::eventually_async("a session is free", can_log_in, |is_ok| *is_ok).await;
+}
