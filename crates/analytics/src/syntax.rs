@@ -3,13 +3,13 @@
 mod clauses;
 mod column_names;
 mod complexity;
-mod date_patterns;
 mod dialect;
 mod empty_catalogs;
 mod expressions;
 mod parameters;
 mod relations;
 mod row_comparisons;
+mod row_functions;
 mod scopes;
 mod visitor;
 
@@ -23,8 +23,9 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::catalog::{CatalogUse, PG_CATALOG, PUBLIC};
+use crate::catalog::{CatalogUse, PG_CATALOG};
 use crate::error::{Error, Result};
+use crate::relation::Name;
 use crate::session::Environment;
 pub(crate) use column_names::shown_name;
 pub use parameters::Parameter;
@@ -34,15 +35,17 @@ const TOKENS_MAX: usize = 100_000;
 const NESTING_MAX: usize = 100;
 
 /// A query, or EXPLAIN of one.
+#[derive(Clone)]
 pub struct Statement {
     query: Box<Query>,
     parameters: Vec<Parameter>,
     pub(crate) is_explain: bool,
-    /// Each with its schema.
-    pub(crate) relations: BTreeSet<(String, String)>,
+    pub(crate) relations: BTreeSet<Name>,
+
     pub(crate) hints: parameters::Hints,
     system_columns: Vec<&'static str>,
     names_tables: bool,
+    table_uses: usize,
     functions: BTreeSet<String>,
 }
 
@@ -58,7 +61,16 @@ impl Statement {
         let tokens = tokens(sql)?;
         let has_word = |name: &&str| tokens.iter().any(|one| is_word(&one.token, name));
         let system_columns: Vec<_> = Self::SYSTEM_COLUMNS.into_iter().filter(has_word).collect();
-        let names_tables = ["regclass", "to_regclass", "has_table_privilege"].iter().any(has_word);
+        let names_tables = [
+            "regclass",
+            "to_regclass",
+            "has_table_privilege",
+            "pg_get_viewdef",
+            "obj_description",
+            "col_description",
+        ]
+        .iter()
+        .any(has_word);
         let dialect = dialect::Postgres::default();
         let mut parser =
             Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
@@ -67,7 +79,7 @@ impl Statement {
         while parser.consume_token(&Token::SemiColon) {}
         parser.expect_token(&Token::EOF)?;
         walk(&mut query, complexity::Meter::default())?;
-        let relations::Resolver { found: relations, functions, .. } =
+        let relations::Resolver { found: relations, functions, table_uses, .. } =
             walk(&mut query, relations::Resolver::default())?;
         Ok(Self {
             query,
@@ -77,6 +89,7 @@ impl Statement {
             hints: Default::default(),
             system_columns,
             names_tables,
+            table_uses,
             functions,
         })
     }
@@ -96,8 +109,8 @@ impl Statement {
     }
 
     /// The names of the tables that it reads, other than those of the catalog.
-    pub fn tables(&self) -> impl Iterator<Item = &str> {
-        self.relations.iter().filter(|(schema, _)| schema == PUBLIC).map(|(_, name)| &**name)
+    pub fn tables(&self) -> impl Iterator<Item = &Name> {
+        self.relations.iter().filter(|name| !name.is_system())
     }
 
     /// Those of [`Self::SYSTEM_COLUMNS`] that it names. Each table must have exactly these.
@@ -110,13 +123,39 @@ impl Statement {
         self.functions.iter().map(|name| &**name)
     }
 
+    /// The only table whose columns it needs, if it is a plain query of `information_schema.columns` for one name.
+    pub fn described_table(&self) -> Option<String> {
+        let select = self.query.body.as_select()?;
+        let [from] = &select.from[..] else { return None };
+        if self.table_uses != 1
+            || !from.joins.is_empty()
+            || relations::table_name(&from.relation)?.1 != "columns"
+        {
+            return None;
+        }
+        conjuncts(&mut select.selection.clone()?).into_iter().find_map(|condition| {
+            let Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } = condition else { return None };
+            let text =
+                match right.to_string().strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
+                    Some(number) => match self.parameters.get(number.checked_sub(1)?)? {
+                        Parameter::Typed(_, Some(text)) => text,
+                        _ => "",
+                    },
+                    None => as_string(right)?,
+                };
+            (column_name(left)? == "table_name").then(|| text.to_owned())
+        })
+    }
+
+    /// Whether it needs the [`ViewStatus`](crate::ViewStatus) of materialized views.
+    pub fn reads_view_status(&self) -> bool {
+        self.relations.iter().any(|table| table.is_system() && table.name == crate::catalog::VIEW_STATUS)
+    }
+
     /// What it needs to know of all tables.
     pub fn catalog_use(&self) -> CatalogUse {
-        let uses = self
-            .relations
-            .iter()
-            .filter(|(schema, _)| schema != PUBLIC)
-            .map(|(_, name)| CatalogUse::of(name));
+        let uses =
+            self.relations.iter().filter(|table| table.is_system()).map(|table| CatalogUse::of(&table.name));
         uses.fold(if self.names_tables { CatalogUse::Names } else { CatalogUse::None }, Ord::max)
     }
 }
@@ -150,7 +189,7 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>> {
 /// The tokenizer takes the `>-` of `a>-1` for one operator.
 fn split_sign(whole: &TokenWithSpan) -> Vec<TokenWithSpan> {
     if let Token::CustomBinaryOperator(text) = &whole.token
-        && let Some(operator @ ("<" | "<=" | "<>" | ">" | ">=" | "=" | "+" | "-" | "*" | "/")) =
+        && let Some(operator @ ("<" | "<=" | "<>" | ">" | ">=" | "=" | "+" | "-" | "*" | "/" | "->" | "->>")) =
             text.strip_suffix(['+', '-'])
         && let Ok(parts) = parser().try_with_sql(&format!("{operator} {}", &text[operator.len()..]))
     {
@@ -177,6 +216,19 @@ fn column_name(expression: &Expr) -> Option<String> {
         Expr::Identifier(name) => Some(normalized(name)),
         Expr::CompoundIdentifier(parts) => parts.last().map(normalized),
         _ => None,
+    }
+}
+
+/// The conditions that AND joins.
+fn conjuncts(condition: &mut Expr) -> Vec<&mut Expr> {
+    match condition {
+        Expr::Nested(inner) => conjuncts(inner),
+        Expr::BinaryOp { left, op: ast::BinaryOperator::And, right } => {
+            let mut all = conjuncts(left);
+            all.extend(conjuncts(right));
+            all
+        }
+        other => vec![other],
     }
 }
 

@@ -76,6 +76,8 @@ pub(crate) fn byte_count(bytes: Expr) -> Expr {
 pub(crate) fn without_offset(text: Expr) -> Expr {
     let local = |row: &[Value]| {
         let text = row[0].as_str().unwrap_or_default().trim();
+        let iso = crate::postgres::dates::with_iso_date(text);
+        let text = iso.as_deref().unwrap_or(text);
         let end = text.get(10..).and_then(|time| time.find(['+', '-', 'Z'])).map_or(text.len(), |at| at + 10);
         Ok(Value::text(crate::times::with_seconds(text[..end].trim())))
     };
@@ -108,4 +110,11 @@ pub(crate) fn array_to_text(array: Expr) -> Expr {
     };
     by_row("array_out", 1, SqlType::String, write)
         .call(vec![cast(array, DataType::new_list(DataType::Utf8, true))])
+}
+
+/// Those that only rules call.
+pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
+    [text_to_bytes, bytes_to_text, byte_count, without_offset, with_units, array_to_text]
+        .map(crate::functions::called_by)
+        .into()
 }

@@ -283,6 +283,7 @@ impl Prompt {
 
     /// Prints a message where it cannot end up in an exported file.
     fn say(&self, message: &str) {
+        let message = table::escaped(message);
         if self.output.is_file() { eprintln!("{message}") } else { outln!("{message}") }
     }
 
@@ -296,7 +297,8 @@ impl Prompt {
         // A query in standard SQL is parsed by the server.
         let mut all = Vec::new();
         for piece in pieces {
-            if self.dialect == Dialect::Standard && standard::is_query(&piece) {
+            let is_about_views = standard::is_definition(&piece) || standard::lists_views(&piece);
+            if is_about_views || self.dialect == Dialect::Standard && standard::is_query(&piece) {
                 all.push((None, piece));
                 continue;
             }
@@ -310,6 +312,7 @@ impl Prompt {
         for (statement, text) in all {
             match statement {
                 Some(statement) => self.one(&statement, &text).await?,
+                None if standard::is_definition(&text) => self.define(&text).await?,
                 None => {
                     self.rows("/standard-query", json!({"sql": text, "properties": self.properties}), false)
                         .await?
@@ -374,6 +377,28 @@ impl Prompt {
         Ok(())
     }
 
+    /// Runs a statement that defines a view or a schema. Ctrl-C ends only the wait for a view.
+    async fn define(&self, text: &str) -> Result<()> {
+        let request = json!({"sql": text, "properties": self.properties});
+        let mut answer = tokio::select! {
+            answer = self.server.stream("/standard-query", &request) => answer?,
+            _ = tokio::signal::ctrl_c(), if self.is_interactive => return Err(Error::statement("No longer waiting.")),
+        };
+        while let Some(line) = answer.line().await? {
+            let json: Json = serde_json::from_str(&line).map_err(|error| Error::server(error.to_string()))?;
+            if json["error_code"].is_number() {
+                return Err(refused(&json));
+            } else if let Some(warning) = json["warning"].as_str() {
+                eprintln!("{}", table::escaped(warning));
+            } else if self.output == Output::Json {
+                outln!("{line}");
+            } else if let Some(tag) = json[0].as_str() {
+                self.say(tag);
+            }
+        }
+        Ok(())
+    }
+
     fn query(&self, text: &str) -> Json {
         json!({"sql": text, "properties": self.properties, "sessionVariables": self.variables})
     }
@@ -407,7 +432,7 @@ impl Prompt {
                 return Err(refused(&json));
             }
             if let Some(warning) = json["warning"].as_str() {
-                eprintln!("{warning}");
+                eprintln!("{}", table::escaped(warning));
                 continue;
             }
             match self.output {
@@ -434,7 +459,7 @@ impl Prompt {
                 _ = &mut interrupted => None,
             };
             let Some(line) = line else { return Ok(()) };
-            outln!("{line}");
+            outln!("{}", table::escaped(&line));
             let _ = std::io::stdout().flush();
         }
     }

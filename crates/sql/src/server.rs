@@ -4,6 +4,7 @@
 //! rest, postgres ──► session ──► command_topic ──► command_replay (the engine) ──► persistent_queries
 //!                      ├──► pull_query ──► topic_scan, table_shards (on disk, here or on peers)
 //!                      ├──► standard_query ──► the crate `analytics`, over the same scans
+//!                      ├──► views ──► a task for each materialized view
 //!                      └──► push_query
 //! ```
 //! Invariant: a server starts whatever the command topic contains. A statement that fails on replay is
@@ -36,6 +37,7 @@ mod results;
 mod schema_access;
 mod schema_registry;
 mod session;
+mod shared_memory;
 mod sink_retention;
 #[cfg(feature = "analytics")]
 mod standard_query;
@@ -46,6 +48,8 @@ mod topic_ids;
 mod topic_scan;
 mod topics;
 mod undeclared_topics;
+#[cfg(feature = "analytics")]
+mod views;
 #[cfg(not(feature = "analytics"))]
 mod without_analytics;
 
@@ -171,9 +175,12 @@ struct Inner {
     recent_topics: undeclared_topics::RecentTopics,
     #[cfg(feature = "analytics")]
     sampled_columns: standard_query::SampledColumns,
+    #[cfg(feature = "analytics")]
+    views: views::ViewRuntime,
     /// One for each pull query that has a thread.
     pull_permits: Arc<Semaphore>,
     pull_permits_max: usize,
+    shared_memory: shared_memory::SharedMemory,
     spilled_bytes: AtomicU64,
     /// Whether the cluster has accepted a transactional producer.
     has_transactions: AtomicBool,
@@ -261,6 +268,7 @@ impl Server {
         );
         let pull_permits_max = (properties.limit(limits::CONCURRENCY) as usize).min(Semaphore::MAX_PERMITS);
         let inner = Inner {
+            shared_memory: shared_memory::SharedMemory::new(properties.limit(limits::SHARED_MEMORY)),
             options,
             client,
             properties,
@@ -279,6 +287,8 @@ impl Server {
             recent_topics: Default::default(),
             #[cfg(feature = "analytics")]
             sampled_columns: Default::default(),
+            #[cfg(feature = "analytics")]
+            views: Default::default(),
             pull_permits: Arc::new(Semaphore::new(pull_permits_max)),
             pull_permits_max,
             spilled_bytes: AtomicU64::new(0),
@@ -292,6 +302,8 @@ impl Server {
         server.spawn(server.0.tables.halts.clone().maintain(server.0.state.clone(), server.0.owners.clone()));
         server.spawn(server.0.tenants.clone().maintain());
         server.spawn(topic_ids::maintain(Arc::downgrade(&server.0)));
+        #[cfg(feature = "analytics")]
+        server.start_views();
         server.clear_abandoned_queries();
         if let Err(error) = server.create_processing_log().await {
             tracing::warn!(%error, "cannot create the processing log");
@@ -321,6 +333,8 @@ impl Server {
     pub async fn close(&self) {
         let mut tasks = std::mem::take(&mut *self.0.tasks.lock());
         tasks.shutdown().await;
+        #[cfg(feature = "analytics")]
+        self.close_views().await;
         tokio::join!(self.0.queries.close(), self.0.tables.close());
     }
 

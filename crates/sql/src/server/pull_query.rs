@@ -47,7 +47,7 @@ fn lookup_request(source: &Source, key: &[Value]) -> PageRequest {
     let from = key_prefix(key);
     // A window takes 16 bytes.
     let to = Some([&from[..], &[0xff; 17]].concat());
-    PageRequest { table: source.id, shard: shard_of(&from), from, to, budget: PAGE_BYTES.1 }
+    PageRequest { table: source.id, shard: shard_of(&from), from, to, budget: PAGE_BYTES.1, offset_min: 0 }
 }
 
 fn visit_rows<C: Cursor>(
@@ -183,9 +183,21 @@ impl Server {
         // A session can lower a limit, but not raise it.
         let limit =
             |limit| self.read(|state| state.engine.properties.limit(limit)).min(properties.limit(limit));
-        let (memory, threads) = (limit(limits::MEMORY) as usize, limit(limits::THREADS) as usize);
+        let own = limit(limits::MEMORY);
+        // A limit that someone has set holds as it is.
+        let wanted =
+            properties.get(limits::MEMORY.0).map_or(u64::MAX, |_| properties.limit(limits::MEMORY) - own);
+        let loan = self.0.shared_memory.lend(wanted);
+        let memory = (own + loan.bytes) as usize;
+        let threads = limit(limits::THREADS) as usize;
         let threads = threads.min(std::thread::available_parallelism().map_or(1, usize::from));
-        Ok(Admission { memory, threads, spill_bytes: limit(limits::SPILL), _permits: (slot, permit.ok()) })
+        Ok(Admission {
+            memory,
+            threads,
+            spill_bytes: limit(limits::SPILL),
+            _permits: (slot, permit.ok()),
+            _loan: loan,
+        })
     }
 
     async fn run_on_thread(
@@ -237,6 +249,7 @@ pub(super) struct Admission {
     pub(super) threads: usize,
     pub(super) spill_bytes: u64,
     _permits: (QuerySlot, Option<OwnedSemaphorePermit>),
+    _loan: super::shared_memory::Loan,
 }
 
 /// The error of a query that has panicked.
@@ -293,6 +306,8 @@ pub(super) struct Cluster {
     quotas: Arc<Quotas>,
     /// Those that the topics had when the query started.
     topic_ids: Mutex<BTreeMap<String, String>>,
+    /// See [`PageRequest::offset_min`], by table.
+    offsets_min: Mutex<BTreeMap<i64, i64>>,
 }
 
 impl Cluster {
@@ -303,6 +318,7 @@ impl Cluster {
             sender,
             quotas,
             topic_ids: Mutex::default(),
+            offsets_min: Mutex::default(),
         }
     }
 
@@ -314,6 +330,11 @@ impl Cluster {
             return Err(deleted(format_args!("the topic '{}' was created again", source.topic)));
         }
         Ok(())
+    }
+
+    /// Makes the reads of a table wait for replicas that have reached an offset.
+    pub(super) fn require_offset(&self, table: &Source, offset: i64) {
+        self.offsets_min.lock().insert(table.id, offset);
     }
 
     /// Completes when the client is gone.
@@ -349,7 +370,8 @@ impl Cluster {
     }
 
     pub(super) fn read_table(&self, scan: &Scan, visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome) -> Outcome {
-        let pages = |request| Pages::open(self, &scan.source, request);
+        let offset_min = self.offsets_min.lock().get(&scan.source.id).copied().unwrap_or(0);
+        let pages = |request| Pages::open(self, &scan.source, PageRequest { offset_min, ..request });
         if let Some(keys) = &scan.keys {
             return keys.iter().try_for_each(|key| {
                 visit_rows(pages(lookup_request(&scan.source, key))?, |pages| pages.block.bytes(), visit)
@@ -362,6 +384,7 @@ impl Cluster {
                 from: Vec::new(),
                 to: None,
                 budget: PAGE_BYTES.0,
+                offset_min,
             })
         };
         let merged = Merge::new((0..SHARDS).map(whole).collect::<io::Result<_>>()?);

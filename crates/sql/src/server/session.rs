@@ -43,6 +43,20 @@ pub(super) struct Session {
     pub(super) is_startup: bool,
     /// The query of another user that the current statement may terminate. See [`Server::revoked_reader`].
     pub(super) revoked_reader: Option<String>,
+    /// Those of its open transaction.
+    pub(super) definitions: Vec<Definition>,
+    /// Under REPEATABLE READ, the offsets that each topic had when the transaction first read it.
+    pub(super) snapshot: Option<Arc<base::sync::Mutex<BTreeMap<String, super::topic_scan::Ranges>>>>,
+}
+
+/// A statement that changes views or schemas when its transaction commits.
+#[derive(Clone, Debug)]
+pub(super) struct Definition {
+    /// For the audit log.
+    pub(super) summary: String,
+    pub(super) changes: Vec<crate::views::Change>,
+    /// Whether the commit waits until the view that it creates is current.
+    pub(super) waits: bool,
 }
 
 impl Session {
@@ -125,7 +139,11 @@ impl Server {
     }
 
     fn limit_warning(&self, name: &str, value: &str) -> Option<String> {
-        let warning = self.read(|state| session_limits::warning(&state.engine.properties, name, value))?;
+        let warning = self.read(|state| {
+            let server = &state.engine.properties;
+            session_limits::warning(server, name, value)
+                .or_else(|| session_limits::pull_warning(server, name, value))
+        })?;
         tracing::warn!(warning, "a session has exceeded a maximum");
         Some(warning)
     }

@@ -18,7 +18,7 @@ const ROW: &str = "SELECT * FROM totals WHERE store = 'store 7';";
 
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
-    process: Process,
+    pub(crate) process: Process,
     folder: tempfile::TempDir,
 }
 
@@ -41,7 +41,7 @@ impl Server {
     }
 
     /// Sends SIGKILL, without restarting the server.
-    fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.process.kill();
     }
 

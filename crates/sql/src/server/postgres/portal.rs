@@ -10,6 +10,7 @@ use super::command::{self, Command};
 use super::connection::{self, Connection};
 use super::pg_catalog::{self, Listing};
 use super::rows::{Output, Running, Shape, is_binary};
+use super::settings::{DEFAULT_ISOLATION, ISOLATION};
 use super::standard_command::{self, Destination};
 use super::standard_values::parameter_text;
 use super::values::{self, is_unspecified, kind_of, type_of};
@@ -130,7 +131,7 @@ fn placeholder((index, kind): (usize, &Option<SqlType>)) -> Expression {
 
 impl Connection {
     /// Permissions and passwords can change while a connection is open.
-    async fn authenticate(&mut self) -> Result<()> {
+    pub(super) async fn authenticate(&mut self) -> Result<()> {
         self.session.caller = self.identity.caller().await?;
         Ok(self.session.identify(&self.identity).await?)
     }
@@ -151,7 +152,7 @@ impl Connection {
         StandardRequest {
             sql,
             parameters,
-            user: &self.user,
+            user: self.settings.role().unwrap_or(&self.user),
             settings: self.settings.all(),
             is_run,
             convert: |_, _| (),
@@ -271,6 +272,9 @@ impl Connection {
         self.authenticate().await?;
         let results = match &portal.command {
             Command::Standard(query, _) => {
+                if self.is_in_transaction && self.settings.is_repeatable() {
+                    self.session.snapshot.get_or_insert_default();
+                }
                 let request = self.request(query, &portal.arguments, true);
                 self.server.standard_query(request, &self.session).await?
             }
@@ -344,6 +348,15 @@ impl Connection {
                 let sent = self.send(running, is_resumed, rows, limit).await?;
                 (sent < limit).then(|| format!("SELECT {sent}"))
             }
+            (Command::Define(sql), None) => Some(self.define(sql).await?),
+            (Command::End(tag), None) => {
+                self.swap_lasting();
+                (self.is_in_transaction, self.lasting) = (false, None);
+                self.end_portals();
+                self.settings.reset_isolation();
+                self.session.snapshot = None;
+                Some(self.end_definitions(tag).await?.to_owned())
+            }
             (command, None) => return self.change_session(command),
         };
         self.outgoing.push(match tag {
@@ -385,18 +398,23 @@ impl Connection {
     fn set(&mut self, command: &Command) -> Result<Option<String>> {
         match command {
             Command::Session(statement) => Ok(self.server.set_property(statement, &mut self.session)?),
+            Command::Set(name, value) if super::settings::is_role(name) => {
+                self.set_role(value.as_deref()).map(|()| None)
+            }
+            Command::Set(name, level)
+                if [ISOLATION, DEFAULT_ISOLATION].contains(&&**name) && self.dialect == Dialect::Standard =>
+            {
+                self.settings.set_isolation(name, level.as_deref().unwrap_or_default());
+                if !self.is_in_transaction {
+                    self.settings.reset_isolation();
+                }
+                Ok(None)
+            }
             Command::Set(name, value) => {
                 if name == "all" && value.is_none() {
                     self.session.properties.clear();
                 }
-                match self.settings.set(name, value.clone())? {
-                    Some(reason)
-                        if name.ends_with("transaction_isolation") && self.dialect == Dialect::Standard =>
-                    {
-                        Err(Failure::new(NOT_SUPPORTED, reason))
-                    }
-                    warning => Ok(warning),
-                }
+                self.settings.set(name, value.clone())
             }
             _ => Err(Failure::new(NOT_SUPPORTED, command::ONLY_QUERIES)),
         }
@@ -439,20 +457,15 @@ impl Connection {
                 .warn(Some("SET LOCAL can only be used in transaction blocks".to_owned()))
                 .map(|()| "SET")?,
             Command::Begin { needs_snapshot } => {
+                self.is_in_transaction = true;
                 if *needs_snapshot {
                     let level =
                         Command::Set("transaction_isolation".to_owned(), Some("repeatable read".to_owned()));
                     self.set(&level).and_then(|warning| self.warn(warning))?;
                 }
-                self.is_in_transaction = true;
                 "BEGIN"
             }
-            Command::End(tag) => {
-                self.swap_lasting();
-                (self.is_in_transaction, self.lasting) = (false, None);
-                self.end_portals();
-                tag
-            }
+            Command::Savepoint(command) => self.savepoint(command)?,
             Command::NoOp(tag) => tag,
             Command::Deallocate(name, tag) => {
                 self.statements.retain(|known, _| name.as_ref().is_some_and(|name| name != known));

@@ -18,7 +18,8 @@ pub(super) const FIXED: [(&str, &str); 8] = [
 ];
 
 /// Other values that hold, whatever a client sets.
-const IMPLIED: [(&str, &str); 7] = [
+const IMPLIED: [(&str, &str); 8] = [
+    ("jit", "off"),
     ("default_transaction_isolation", "read committed"),
     ("max_index_keys", "32"),
     ("transaction_isolation", "read committed"),
@@ -28,6 +29,9 @@ const IMPLIED: [(&str, &str); 7] = [
     ("max_identifier_length", "63"),
 ];
 
+pub(super) const ISOLATION: &str = "transaction_isolation";
+pub(super) const DEFAULT_ISOLATION: &str = "default_transaction_isolation";
+const REPEATABLE_READ: &str = "repeatable read";
 const DEFAULTS: [(&str, &str); 2] = [("statement_timeout", "0"), ("application_name", "")];
 
 #[derive(Clone, Default)]
@@ -40,7 +44,50 @@ fn constant(name: &str) -> Option<&'static str> {
     FIXED.iter().chain(&IMPLIED).find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| *value)
 }
 
+/// Whether a parameter chooses the user.
+pub(super) fn is_role(name: &str) -> bool {
+    ["role", "session_authorization", "session-authorization"]
+        .iter()
+        .any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// The settings in the startup parameter `options`: `-c name=value` or `--name=value`.
+pub(super) fn options(text: &str) -> Vec<(String, String)> {
+    // A startup parameter has no NUL, so that can stand for an escaped space.
+    let text = text.replace("\\ ", "\0");
+    let words = text
+        .split_whitespace()
+        .map(|word| word.strip_prefix("-c").or(word.strip_prefix("--")).unwrap_or(word));
+    words
+        .filter_map(|word| word.split_once('='))
+        .map(|(name, value)| (name.to_owned(), value.replace('\0', " ")))
+        .collect()
+}
+
 impl Settings {
+    /// Sets `transaction_isolation` or its default. Nothing is written, so SERIALIZABLE is REPEATABLE READ.
+    pub(super) fn set_isolation(&mut self, name: &str, level: &str) {
+        let is_repeatable = ["repeatable read", "serializable"].contains(&&*level.to_lowercase());
+        self.given.insert(
+            name.to_owned(),
+            if is_repeatable { REPEATABLE_READ } else { "read committed" }.to_owned(),
+        );
+    }
+
+    /// Gives the next transaction the default level.
+    pub(super) fn reset_isolation(&mut self) {
+        let default = self.given.get(DEFAULT_ISOLATION).cloned().unwrap_or_default();
+        self.set_isolation(ISOLATION, &default);
+    }
+
+    pub(super) fn is_repeatable(&self) -> bool {
+        self.given.get(ISOLATION).is_some_and(|level| level == REPEATABLE_READ)
+    }
+
+    pub(super) fn role(&self) -> Option<&str> {
+        self.given.get("role").map(String::as_str)
+    }
+
     /// Returns a warning if the setting has no effect.
     pub(super) fn set(&mut self, name: &str, value: Option<String>) -> Result<Option<String>> {
         let Some(value) = value.filter(|value| !value.eq_ignore_ascii_case("default")) else {
@@ -53,8 +100,11 @@ impl Settings {
             "statement_timeout" => {
                 self.statement_timeout = Some(duration(&value)?).filter(|timeout| !timeout.is_zero())
             }
+            // The connection has checked it.
+            "role" => {}
             // Doubles always have all their digits.
             "application_name" | "extra_float_digits" => {}
+
             _ => {
                 let simple = |text: &str| text.to_lowercase().replace(['-', '\''], "");
                 return Ok(match constant(name) {
