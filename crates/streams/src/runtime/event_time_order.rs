@@ -25,6 +25,8 @@ pub(super) struct Stage {
     pub(super) is_time_sensitive: bool,
     /// Whether that order holds only if its tasks share a thread with those of the other such stages.
     pub(super) needs_one_thread: bool,
+    /// Whether no stage reads what it writes.
+    pub(super) is_last: bool,
 }
 
 impl Stage {
@@ -77,6 +79,8 @@ pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
             is_merged,
             is_time_sensitive: needs_one_thread || output != OutputOrder::Task,
             needs_one_thread,
+            is_last: all.iter().all(|reader| reader.sources.iter().all(|topic| !one.sinks.contains(topic)))
+                && reach[one.id].is_empty(),
         }
     };
     let mut stages: Vec<_> = all.iter().filter(|one| !one.is_global).map(stage).collect();

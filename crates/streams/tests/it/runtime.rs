@@ -99,3 +99,23 @@ async fn new_partitions_are_read_unless_state_depends_on_their_number() {
     let error = tokio::time::timeout(testkit::timeout(), streams.wait()).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("app-n-changelog"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_record_cache_merges_the_updates_of_a_window_after_a_repartition() {
+    let Some((node, state)) = start_node().await else { return };
+    node.write("clicks", (0..5000).map(|_| pair("k", "a"))).await;
+    let builder = StreamsBuilder::new();
+    builder
+        .stream::<String, String>("clicks")
+        .group_by(|_, page| page.clone())
+        .windowed_by(streams::TimeWindows::of_size(Duration::from_secs(1 << 33)))
+        .count()
+        .to_stream()
+        .select_key(|window, _| window.unwrap().key.clone())
+        .to("counts");
+    let options = options(&node, &state).record_cache(1 << 20).commit_interval(Duration::from_millis(500));
+    let streams = options.start(builder.build().unwrap()).await.unwrap();
+    expect_counts(&node, "counts", &[("a", 5000)]).await;
+    streams.close().await.unwrap();
+    assert!(node.records_of("counts").await < 500);
+}

@@ -105,7 +105,8 @@ impl Worker {
         let mut task = topology.task(id, nodes, application, &shared.globals, of, open)?;
         // A cached record is passed on late, which a window or a join after a repartition would notice.
         let is_ordered = self.stages.iter().any(|stage| stage.needs_one_thread);
-        task.state.output_cache_bytes = if is_ordered { 0 } else { self.cache_share() };
+        let is_last = self.stages.iter().any(|stage| stage.subtopology == id.subtopology && stage.is_last);
+        task.state.output_cache_bytes = if is_ordered && !is_last { 0 } else { self.cache_share() };
         task.state.errors = shared.options.errors.clone();
         task.state.partition_count = self.output.partition_count();
         task.state.max_record_size = shared.options.producer()?.max_request_size;
