@@ -11,6 +11,8 @@ pub(crate) mod aggregate;
 pub(crate) mod aggregate_calls;
 mod distinct_values;
 pub(crate) mod explode;
+mod extremes;
+mod idle_timeout;
 mod join;
 mod join_condition;
 mod join_overflow;
@@ -165,13 +167,23 @@ impl Guard {
         outcome
     }
 
+    /// A row that is longer than `width` is that of a [group without records](aggregate_calls::Totals::before_first_record).
     fn condition(
         &self,
         condition: Compiled,
+        width: usize,
     ) -> impl Fn(&Row) -> Result<bool, BoxError> + Send + Sync + use<> {
         let guard = self.clone();
         move |row| {
-            let holds = guard.try_run(|| Ok(condition.holds(&row.0)))?;
+            let holds = guard.try_run(|| {
+                if row.0.len() <= width {
+                    return Ok(condition.holds(&row.0));
+                }
+                guard.problems.collect();
+                let holds = condition.holds(&row.0);
+                drop(crate::expression::problems());
+                Ok(holds)
+            })?;
             Ok(holds.map_err(|exceeded| guard.problems.add(exceeded.into())).unwrap_or(false))
         }
     }

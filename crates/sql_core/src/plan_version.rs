@@ -75,6 +75,12 @@ rules! {
     stores_sequence_numbers since 5;
     /// COUNT_DISTINCT has a store with an entry for each value, except in sessions.
     stores_distinct_values since 6;
+    /// MIN and MAX over a table have a store with an entry for each value.
+    stores_extremes since 6;
+    /// EMIT FINAL can close its windows while no records arrive.
+    has_idle_timeout since 6;
+    /// ROW_NUMBER does not repartition a stream that is in the partitions of its PARTITION BY.
+    ranks_in_place since 6;
     /// The sides of a join may differ in their partition counts.
     joins_any_partition_counts since 6;
     /// A key that the inherited KAFKA format cannot hold is written as JSON.

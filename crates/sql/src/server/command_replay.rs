@@ -14,6 +14,7 @@ use crate::engine::{Effect, Engine, Owner};
 use crate::error::{Error, Result};
 use crate::formats::schema_registry::SchemasRef;
 use crate::settings::Properties;
+use crate::settings::limits::IDLE_TIMEOUT;
 use crate::settings::property_validation::EAGER_OUTER_JOIN;
 use crate::stored_plan::StoredPlan;
 
@@ -134,8 +135,11 @@ impl State {
         let facts = Facts::new(&self.schemas, entry.subjects.clone());
         engine.catalog.schemas = self.restricted(SchemasRef(facts.clone()), entry.owner.as_ref());
         engine.catalog.partitions.extend(entry.partitions.clone());
-        // It changes a plan, so the server's value counts only if it was stored with the statement.
-        engine.properties.0.retain(|name, _| !name.ends_with(EAGER_OUTER_JOIN));
+        // They change a plan, so the server's values count only if they were stored with the statement.
+        engine
+            .properties
+            .0
+            .retain(|name, _| !name.ends_with(EAGER_OUTER_JOIN) && !name.ends_with(IDLE_TIMEOUT.0));
         engine.properties.overlay(entry.properties.clone());
         engine.catalog.replayed_format = Some(entry.format);
         engine.owner = entry.owner.clone();
@@ -371,14 +375,61 @@ mod tests {
         let query = format!(
             "CREATE TABLE a AS SELECT k, SUM(x), COUNT_DISTINCT(x), COUNT_DISTINCT(NULLIF(x % 3, 0)) FROM s {window} GROUP BY k;"
         );
+        let records = input
+            .iter()
+            .enumerate()
+            .map(|(index, (x, time))| record(index % 2, Some(*x)).timestamp(*time as i64));
+        results_and_logged_bytes(format, &[STREAM, &query], records)
+    }
+
+    fn record(key: usize, x: Option<usize>) -> client::Record {
+        let mut record = client::Record::new("t").key((key as i32).to_be_bytes().to_vec());
+        record.value = x.map(|x| format!(r#"{{"x":{x}}}"#).into());
+        record
+    }
+
+    #[test]
+    fn extremes_of_a_table_give_the_results_of_plan_5_with_a_linear_changelog() {
+        let table = STREAM.replace("STREAM", "TABLE").replace("KEY", "PRIMARY KEY");
+        let query = "CREATE TABLE a AS SELECT x % 3 g, SUM(x), MIN(NULLIF(x, 3)), MAX(CAST(x AS STRING)) FROM s WHERE x <> 7 GROUP BY x % 3;";
+        let run = |format, input: &[(usize, Option<usize>)]| {
+            let records = input.iter().zip(0..).map(|((key, x), time)| record(*key, *x).timestamp(time));
+            results_and_logged_bytes(format, &[&table, query], records)
+        };
+        let mut random = testkit::Random::seeded();
+        let updates = Vec::from_iter((0..600).map(|_| (random.below(9), random.below(16).checked_sub(3))));
+        assert_eq!(run(FORMAT, &updates).0, run(10, &updates).0);
+        let bytes = |format, count| run(format, &Vec::from_iter((0..count).map(|x| (x, Some(x))))).1;
+        assert!(bytes(FORMAT, 1000) <= 12 * bytes(FORMAT, 100));
+        assert!(bytes(10, 1000) > 50 * bytes(10, 100));
+    }
+
+    #[test]
+    fn ranking_by_the_key_of_a_join_needs_no_repartition() {
+        let query = "CREATE TABLE a AS SELECT k, x FROM (SELECT l.k k, l.x - r.x x, ROW_NUMBER() OVER (PARTITION BY l.k ORDER BY l.x - r.x) n
+        FROM s l JOIN s r WITHIN 1 HOUR ON l.k = r.k) WHERE n = 1;";
+        let [old, new] = [10, FORMAT].map(|format| {
+            let mut state = State::new(SchemasRef::default(), Properties::default());
+            written(format, &[STREAM, query]).into_iter().for_each(|entry| state.apply(0, "", entry));
+            let topics = state.engine.queries["CTAS_A_1"].planned.topology.internal_topics("test").len();
+            let records = (0..40).map(|x| record(x % 3, Some(x * 7 % 23)).timestamp(x as i64));
+            (topics, results_and_logged_bytes(format, &[STREAM, query], records).0)
+        });
+        assert!(!new.1.is_empty());
+        assert_eq!(new, (old.0 - 1, old.1));
+    }
+
+    fn results_and_logged_bytes(
+        format: u32,
+        statements: &[&str],
+        records: impl Iterator<Item = client::Record>,
+    ) -> (Vec<String>, usize) {
         let mut state = State::new(SchemasRef::default(), Properties::default());
-        written(format, &[STREAM, &query]).into_iter().for_each(|entry| state.apply(0, "", entry));
+        written(format, statements).into_iter().for_each(|entry| state.apply(0, "", entry));
         let topology = &state.engine.queries["CTAS_A_1"].planned.topology;
         let mut driver = streams::TestDriver::new(topology).unwrap();
-        for (index, (x, time)) in input.iter().enumerate() {
-            let record =
-                client::Record::new("t").key(vec![index as u8 % 2; 4]).value(format!(r#"{{"x":{x}}}"#));
-            driver.pipe_record(record.timestamp(*time as i64)).unwrap();
+        for record in records {
+            driver.pipe_record(record).unwrap();
         }
         let results = driver.read_records("A").iter().map(|record| format!("{record:?}")).collect();
         let changelogs =

@@ -18,6 +18,7 @@ use super::{
 use crate::catalog::Source;
 use crate::engine::{Effect, Engine, Owner, Persistent};
 use crate::error::{Error, ErrorKind, Result};
+use crate::settings::limits::IDLE_TIMEOUT;
 use crate::settings::property_validation::EAGER_OUTER_JOIN;
 use crate::settings::{With, property_validation, session_limits};
 use crate::syntax::statement::{Kind, Statement};
@@ -349,6 +350,9 @@ impl Server {
         };
         if self.engine(session).properties.is(EAGER_OUTER_JOIN, false) {
             entry.properties.insert(EAGER_OUTER_JOIN.to_owned(), true.to_string());
+        }
+        if let timeout @ 1.. = self.engine(session).properties.limit(IDLE_TIMEOUT) {
+            entry.properties.insert(IDLE_TIMEOUT.0.to_owned(), timeout.to_string());
         }
         // Topics and schemas must exist before the statement is written.
         let (engine, effects, before) = self.read(|state| {

@@ -16,7 +16,11 @@ pub(crate) const ROW_MEMORY: Limit = (budget::PROPERTY, budget::BYTES_DEFAULT as
 pub(crate) const USER_PERSISTENT: Limit = ("ksql.user.max.persistent.queries", 20, 0);
 pub(crate) const USER_CONCURRENCY: Limit = ("ksql.user.max.concurrent.queries", 16, 1);
 
-pub(super) const ALL: [Limit; 9] = [
+/// In milliseconds. With 0, only records advance the time of EMIT FINAL.
+pub(crate) const IDLE_TIMEOUT: Limit = ("ksql.query.emit.final.idle.timeout.ms", 0, 0);
+
+pub(super) const ALL: [Limit; 10] = [
+    IDLE_TIMEOUT,
     MEMORY,
     SHARED_MEMORY,
     SPILL,

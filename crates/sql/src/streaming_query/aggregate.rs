@@ -13,6 +13,8 @@ use streams::{BoxError, EmitStrategy, KGroupedStream, Materialized, SessionWindo
 
 use super::aggregate_calls::{Input, Totals, Used};
 use super::distinct_values::DistinctValues;
+use super::extremes::Extremes;
+use super::idle_timeout::{IdleTimeout, is_heartbeat};
 use super::partitioning::Partitioning;
 use super::plan::{Changes, Route, Time};
 use super::projection::{Item, Projection, assemble, check_not_reserved, items};
@@ -28,7 +30,7 @@ use crate::data::value::{Key, Row, Value};
 use crate::error::{Error, Result};
 use crate::expression::Compiled;
 use crate::schema::is_window_bound;
-use crate::settings::Properties;
+use crate::settings::{Properties, limits};
 use crate::stored_plan::aggregation;
 use crate::syntax::expression::{At, Comparison, Expression};
 use crate::syntax::statement::{Emit, Query, SelectItem, WindowClause, WindowKind};
@@ -229,6 +231,8 @@ pub(super) struct Aggregation {
     emit: Option<Emit>,
     store: String,
     distinct_values: Option<DistinctValues>,
+    extremes: Option<Extremes>,
+    idle_timeout: Option<IdleTimeout>,
 }
 
 /// The row rule of a query that holds back its results.
@@ -297,7 +301,20 @@ impl Planner<'_> {
         } else {
             None
         };
+        let extremes = if input.is_table() && self.catalog.plan_version().stores_extremes() {
+            Extremes::plan(&mut totals, &name)
+        } else {
+            None
+        };
+        let timeout_ms = self.properties.limit(limits::IDLE_TIMEOUT) as i64;
+        let has_timeout = timeout_ms > 0
+            && query.emit == Some(Emit::Final)
+            && self.catalog.plan_version().has_idle_timeout();
         let operator = Aggregation {
+            idle_timeout: clause
+                .filter(|_| has_timeout)
+                .map(|window| IdleTimeout::new(&name, timeout_ms, window)),
+            extremes,
             distinct_values,
             groups: groups.iter().map(|group| names.compile(group)).collect::<Result<_>>()?,
             totals: Arc::new(totals),
@@ -393,7 +410,7 @@ impl Aggregation {
         let guard = builder.guard.clone();
         let stream = match input {
             Flow::Stream(stream) => stream,
-            Flow::Table(table) => return grouped_table(table, self, guard),
+            Flow::Table(table) => return grouped_table(table, self, builder),
             Flow::Windows(_) => unreachable!("the result of a subquery has its windows in its keys"),
         };
         let copies = match self.window.map(|window| window.kind) {
@@ -414,10 +431,17 @@ impl Aggregation {
             Some(distinct_values) => distinct_values.build(&arguments, builder),
             None => arguments,
         };
+        let has_heartbeats = self.idle_timeout.is_some();
+        let arguments = match self.idle_timeout {
+            Some(idle_timeout) => idle_timeout.build(&arguments, builder),
+            None => arguments,
+        };
         let (grouped, store) = (arguments.group_by_key(), Materialized::named(self.store));
         match &self.window {
             None => all_time(&grouped.materialized(store), self.totals, guard),
-            Some(window) => in_windows(&grouped, store, window, self.emit, self.totals, guard),
+            Some(window) => {
+                in_windows(&grouped, store, window, self.emit, self.totals, guard, has_heartbeats)
+            }
         }
     }
 }
@@ -446,8 +470,10 @@ fn collect(expression: &Expression, visit: &mut dyn FnMut(&Expression) -> Result
 
 fn all_time(grouped: &KGroupedStream<Key, Row>, totals: Arc<Totals>, guard: Guard) -> Flow {
     let (initial, add, own) = (totals.clone(), totals.clone(), guard.clone());
-    let table =
-        grouped.aggregate(move || initial.initial(), move |_, row, states| add.add_within(&own, row, states));
+    let table = grouped.aggregate(
+        move || initial.before_first_record(),
+        move |_, row, states| add.add_within(&own, row, states),
+    );
     Flow::Table(table.try_map_values_with_key(move |key, states| results(&totals, &guard, key, None, states)))
 }
 
@@ -458,11 +484,14 @@ fn in_windows(
     emit: Option<Emit>,
     totals: Arc<Totals>,
     guard: Guard,
+    has_heartbeats: bool,
 ) -> Flow {
     let (initial, add, merge) = (totals.clone(), totals.clone(), totals.clone());
-    let initial = move || initial.initial();
+    let initial = move || initial.before_first_record();
     let own = guard.clone();
-    let add = move |_: &Key, row: &Row, states: Row| add.add_within(&own, row, states);
+    let add = move |key: &Key, row: &Row, states: Row| {
+        if has_heartbeats && is_heartbeat(key) { states } else { add.add_within(&own, row, states) }
+    };
     let is_final = emit == Some(Emit::Final);
     let strategy = if is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
     let grace = grace(clause, emit);
@@ -488,14 +517,16 @@ fn in_windows(
             windowed.aggregate(initial, add)
         }
     };
+    let table = if has_heartbeats { table.filter(|windowed, _| !is_heartbeat(&windowed.key)) } else { table };
     Flow::Windows(table.try_map_values_with_key(move |Windowed { key, window }, states| {
         results(&totals, &guard, key, Some((window.start, window.end)), states)
     }))
 }
 
 /// Groups a table. An updated row is retracted from its old group and added to its new one.
-fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, guard: Guard) -> Flow {
-    let Aggregation { groups, totals, store, .. } = aggregation;
+fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, builder: &Builder) -> Flow {
+    let Aggregation { groups, totals, store, extremes, .. } = aggregation;
+    let guard = builder.guard.clone();
     let (calls, own) = (totals.clone(), guard.clone());
     let entry = Arc::new(move |row: &Row| {
         let mut key = Vec::new();
@@ -519,15 +550,33 @@ fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, gu
     });
     // Only a random function can exceed the budget now, after the filter has passed the row.
     let (width, budget) = (totals.clone(), guard.budget);
-    let grouped = table.group_by(move |_, row| {
+    let entry = move |row: &Row| {
         budget.run(|| entry(row)).flatten().unwrap_or_else(|_| (Key::default(), width.null_arguments()))
-    });
+    };
     let (initial, add, undo, own) = (totals.clone(), totals.clone(), totals.clone(), guard.clone());
-    let grouped = grouped.materialized(Materialized::named(store)).aggregate(
-        move || initial.initial(),
-        move |_, row, states| add.add_within(&own, row, states),
-        move |_, row, states| undo.undo(row, states),
-    );
+    let initial = move || initial.initial();
+    let store = Materialized::named(store);
+    let grouped = match extremes {
+        Some(extremes) => extremes
+            .build(&table, Arc::new(entry), builder)
+            .group_by_key()
+            .materialized(store)
+            .aggregate(initial, move |_, change, mut states| {
+                let [old, new] = super::extremes::unpack(change);
+                if let Some(old) = old {
+                    states = undo.undo(&old, states);
+                }
+                if let Some(new) = new {
+                    states = add.add_within(&own, &new, states);
+                }
+                states
+            }),
+        None => table.group_by(move |_, row| entry(row)).materialized(store).aggregate(
+            initial,
+            move |_, row, states| add.add_within(&own, row, states),
+            move |_, row, states| undo.undo(row, states),
+        ),
+    };
     Flow::Table(
         grouped.try_map_values_with_key(move |key, states| results(&totals, &guard, key, None, states)),
     )

@@ -175,13 +175,21 @@ impl Totals {
             Ok(()) => self.add(arguments, states),
             Err(exceeded) => {
                 guard.problems.add(exceeded.into());
-                states
+                Row(states.0.into_iter().take(self.0.len()).collect())
             }
         }
     }
 
     pub(crate) fn initial(&self) -> Row {
         Row(self.0.iter().map(|used| used.aggregate.initial()).collect())
+    }
+
+    /// The initial states, marked by one more value, which [`Self::results`] keeps and every change removes. HAVING sees them
+    /// as the old row of a new group, and must not report its errors.
+    pub(super) fn before_first_record(&self) -> Row {
+        let mut states = self.initial();
+        states.0.push(Value::Null);
+        states
     }
 
     fn changed(
@@ -230,6 +238,7 @@ impl Totals {
         }
         row.extend(window.into_iter().flat_map(|(start, end)| [Value::Bigint(start), Value::Bigint(end)]));
         row.extend_from_slice(&key.columns);
+        row.extend(states.0.get(self.0.len()).cloned());
         Ok(Row(row))
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct Ranking {
     top: usize,
     input: Changes,
     is_number_in_key: bool,
+    /// Whether the input is a stream that has PARTITION BY as its key, and is in those partitions.
+    is_in_place: bool,
     guard: Guard,
 }
 
@@ -133,6 +135,15 @@ impl Planner<'_> {
         }
         let order_by = over.order_by.iter().map(|key| Ok((compiled(&key.value)?.1, key.order)));
         let order_by = order_by.collect::<Result<Vec<_>>>()?;
+        let source = &input.output;
+        let is_in_place = self.catalog.plan_version().ranks_in_place()
+            && !source.is_table()
+            && source.windowing.is_none()
+            && source.partitioning == Partitioning::ByKey
+            && source.keys.len() == keys.len()
+            && source.keys.iter().zip(&keys).all(|(old, new)| {
+                old.is(&new.candidates[0]) && old.kind == new.kind && old.optional.is_empty()
+            });
         let is_number_in_key = keys.is_empty() || top > 1 && !order_by.is_empty();
         if is_number_in_key {
             keys.push(KeyColumn::new(Expression::Slot(scope.0.len()), SqlType::Bigint));
@@ -146,6 +157,7 @@ impl Planner<'_> {
             top: top as usize,
             input: input.output.changes,
             is_number_in_key,
+            is_in_place,
             guard: self.guard.clone(),
         };
         let changes = if ranking.order_by.is_empty() { Changes::Append } else { Changes::Update };
@@ -176,9 +188,12 @@ impl Ranking {
             builder.streams.add_state_store(StoreBuilder::key_value(store));
         }
         let (ranking, store) = (self.clone(), positions.clone());
-        let changes =
-            records.process(move || Locate { ranking: ranking.clone(), positions: store.clone() }, before);
-        let changes = builder.repartitioned(&changes, Repartitioned::named(&self.name));
+        let locate = move || Locate { ranking: ranking.clone(), positions: store.clone() };
+        let changes = if self.is_in_place {
+            records.process_values(locate, before)
+        } else {
+            builder.repartitioned(&records.process(locate, before), Repartitioned::named(&self.name))
+        };
         let (ranking, names) = (self.clone(), (first.clone(), rest.clone()));
         let rank = move || Rank { ranking: ranking.clone(), first: names.0.clone(), rest: names.1.clone() };
         let rows = match self.is_number_in_key {

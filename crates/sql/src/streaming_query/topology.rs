@@ -55,7 +55,11 @@ impl Builder {
             Node::Materialize(input, Some(store)) => {
                 Flow::Table(self.stream(input)?.materialized(Materialized::named(store)).to_table())
             }
-            Node::Filter(input, condition) => self.flow(input)?.filtered(self.guard.condition(condition)),
+            Node::Filter(input, condition) => {
+                let is_having = matches!(*input.node, Node::Aggregate(..));
+                let width = if is_having { input.output.scope.0.len() } else { usize::MAX };
+                self.flow(input)?.filtered(self.guard.condition(condition, width))
+            }
             Node::Explode(input, explode) => {
                 Flow::Stream(explode.build(&self.stream(input)?, self.guard.clone()))
             }

@@ -258,6 +258,7 @@ corpus! {
     defaults: "defaults.txt", "1";
     no_record_counts_twice_after_kills: "kills.txt", "1";
     windows: "windows.txt", "4";
+    idle_windows: "idle.txt", "4";
     outer_joins: "outer.txt", "4";
     state_stays_exact: "state.txt", "4";
     a_table_is_created_again: "recreate.txt", "2";
