@@ -1,10 +1,18 @@
 //! Replication through the store on real processes.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use base::error_code::ErrorCode;
+use bytes::Bytes;
+use protocol::Message;
+use protocol::api::ApiKey;
+use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::request::RequestHeader;
 use testkit::eventually;
+use wire::output::Output;
 
 use crate::rig::{Rig, batch};
 
@@ -50,6 +58,20 @@ fn await_ways(rig: &Rig, expected: [usize; 2]) {
     eventually(&format!("{expected:?} copies go through the store and directly"), write, |ways| {
         *ways == expected
     });
+}
+
+fn produce_frame(batch: Bytes) -> Vec<u8> {
+    let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch.into()) }];
+    let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+    let mut output = Output::new();
+    RequestHeader { api_key: ApiKey::PRODUCE, api_version: 9, correlation_id: 0, client_id: None }
+        .encode(&mut output)
+        .unwrap();
+    ProduceRequest { acks: -1, timeout_ms: 600_000, topic_data, transactional_id: None }
+        .encode(9, &mut output)
+        .unwrap();
+    let request = output.to_bytes().unwrap();
+    [&(request.len() as u32).to_be_bytes()[..], &request].concat()
 }
 
 #[track_caller]
@@ -101,7 +123,7 @@ fn followers_in_the_leaders_rack_or_without_a_store_fetch_directly() {
 }
 
 #[test]
-fn a_request_that_waits_for_its_followers_leaves_the_memory_to_others() {
+fn requests_that_wait_for_their_followers_block_neither_the_memory_pool_nor_their_connection() {
     let store = tempfile::tempdir().unwrap();
     let patient = "broker.session.timeout.ms=600000 replica.lag.time.max.ms=600000";
     let rig = cluster(
@@ -117,6 +139,11 @@ fn a_request_that_waits_for_its_followers_leaves_the_memory_to_others() {
         let writes =
             [(); 2].map(|()| scope.spawn(|| rig.produce_to(1, &[0], &batch(2_000_000, None), 600_000)));
         eventually("both batches are appended", log_bytes, |bytes| *bytes > before + 4_000_000);
+        let mut connection = TcpStream::connect(rig.address(1)).unwrap();
+        let small = batch(10, None);
+        let expected = before + (2 * batch(2_000_000, None).len() + 1_000 * small.len()) as u64;
+        connection.write_all(&produce_frame(small).repeat(1_000)).unwrap();
+        eventually("all pipelined batches are appended", log_bytes, |bytes| *bytes == expected);
         rig.signal(3, "-CONT");
         assert_eq!(writes.map(|write| write.join().unwrap()), [ErrorCode::NONE; 2]);
     });

@@ -75,6 +75,8 @@ pub struct ConnectionState {
     pub parked: Option<ParkedFetch>,
     /// The batches that wait for the schema registry.
     pub(crate) held: Option<Box<HeldProduce>>,
+    /// Whether it has written to a partition that replicates through the store.
+    pub(crate) has_relayed_produces: bool,
     /// Wakes the connection.
     pub waker: Waker,
 }

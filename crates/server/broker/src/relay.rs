@@ -112,6 +112,10 @@ pub struct RelayCounters {
     pub sent_directly_bytes: AtomicU64,
     /// How often the broker has begun to bypass the store.
     pub bypasses: AtomicU64,
+    /// How long the last stored object took, from the end of its interval, in ms.
+    pub last_upload_ms: AtomicU64,
+    /// How long the downloads for the last Fetch took, in ms.
+    pub last_download_ms: AtomicU64,
     /// Uploads.
     pub puts: Arc<RequestCounters>,
     /// Downloads.

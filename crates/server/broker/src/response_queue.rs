@@ -50,6 +50,8 @@ pub struct Tickets {
     next: u64,
     /// The timeouts of tickets, oldest ticket first. Those of fulfilled tickets are removed lazily.
     expiring: VecDeque<(Ticket, MonoTime, Arc<dyn Expire>)>,
+    /// Whether a later ticket may expire first. Clients use one timeout, so the search is rarely needed.
+    has_unordered_timeouts: bool,
 }
 
 /// The side of the queue that other threads put replies into.
@@ -78,6 +80,10 @@ impl Tickets {
 
     /// Sets the time at which a pending request expires.
     pub fn expire_at(&mut self, ticket: Ticket, at: MonoTime, request: Arc<dyn Expire>) {
+        self.has_unordered_timeouts = match self.expiring.back() {
+            Some((_, last, _)) => self.has_unordered_timeouts || at < *last,
+            None => false,
+        };
         self.expiring.push_back((ticket, at, request));
     }
 
@@ -106,11 +112,18 @@ impl Tickets {
 
     /// Returns the earliest timeout of a pending request.
     pub fn next_expiry(&self) -> Option<MonoTime> {
-        self.expiring.iter().map(|(_, at, _)| *at).min()
+        if self.has_unordered_timeouts {
+            self.expiring.iter().map(|(_, at, _)| *at).min()
+        } else {
+            self.expiring.front().map(|(_, at, _)| *at)
+        }
     }
 
     /// Expires the requests whose timeout has passed.
     pub fn expire(&mut self, now: MonoTime) {
+        if self.next_expiry().is_none_or(|at| now < at) {
+            return;
+        }
         self.expiring.retain(|(_, at, request)| {
             let is_expired = *at <= now;
             if is_expired {

@@ -42,6 +42,9 @@ use crate::shard::ShardOps;
 
 /// The maximum number of Produce requests in flight per connection.
 const MAX_IN_FLIGHT_PRODUCES: usize = 256;
+/// The same once it has written to a relayed partition. librdkafka sends a request for each partition every 5 ms, and
+/// each waits half a second.
+const MAX_IN_FLIGHT_RELAYED_PRODUCES: usize = 4096;
 
 /// The state of one client connection.
 pub struct BrokerSession {
@@ -83,6 +86,7 @@ impl BrokerSession {
                 heard: None,
                 parked: None,
                 held: None,
+                has_relayed_produces: false,
                 waker,
                 caller,
                 login: None,
@@ -233,10 +237,15 @@ impl Session for BrokerSession {
     fn accepts(&self) -> bool {
         let outstanding = self.tickets.outstanding();
         let is_holding = self.deferred.is_some() || self.connection_state.held.is_some();
+        let limit = if self.connection_state.has_relayed_produces {
+            MAX_IN_FLIGHT_RELAYED_PRODUCES
+        } else {
+            MAX_IN_FLIGHT_PRODUCES
+        };
         !is_holding
             && self.audited.is_none()
             && self.muted_until().is_none()
-            && (outstanding == 0 || (!self.is_barrier && outstanding < MAX_IN_FLIGHT_PRODUCES))
+            && (outstanding == 0 || (!self.is_barrier && outstanding < limit))
     }
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {

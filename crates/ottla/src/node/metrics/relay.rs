@@ -41,6 +41,10 @@ pub(super) fn add(page: &mut Page, broker: &Broker) {
         family.add([operation.into()], requests.failed.load(Relaxed) as f64);
     }
 
+    let family =
+        page.gauge("ottla_relay_latency_seconds", "Duration of the last upload and download", &["operation"]);
+    family.add(["put".into()], counters.last_upload_ms.load(Relaxed) as f64 / 1000.0);
+    family.add(["get".into()], counters.last_download_ms.load(Relaxed) as f64 / 1000.0);
     page.gauge(
         "ottla_relay_bypassed",
         "1 while the broker replicates directly because the store has failed",

@@ -88,8 +88,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 (None, Some(_), Err(code)) => Err(AppendRefusal::of(*code)),
                 (None, Some(acks), Ok(id)) => {
                     validate(&pending, *id, data).map(|validated| {
+                        let is_relayed = validated.handle.shared.is_relayed();
+                        connection_state.has_relayed_produces |= is_relayed;
                         // Otherwise each leader change would lose the acknowledged records of an interval.
-                        if matches!(acks, Acks::Leader) && validated.handle.shared.is_relayed() {
+                        if is_relayed && acks == Acks::Leader {
                             waits_for_followers = true;
                             return (validated, Acks::All);
                         }

@@ -5,6 +5,7 @@
 use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
 use bytes::Bytes;
@@ -65,8 +66,10 @@ impl Relay {
 }
 
 pub(super) async fn run(context: Context, mut response: FetchResponse, on_downloaded: OnDownloaded) {
-    let deadline = context.now().plus_ms(TIMEOUT_MS);
+    let began = context.now();
+    let deadline = began.plus_ms(TIMEOUT_MS);
     let result = context.clock.until(deadline, replace_extents(&context, &mut response)).await;
+    context.relay.counters.last_download_ms.store(context.now().since(began).as_millis() as u64, Relaxed);
     match result.unwrap_or(Err(Failure::SlowDownload)) {
         Ok(()) => on_downloaded(Some(response)),
         Err(failure) => {

@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
 use base::ids::Offset;
@@ -37,7 +38,7 @@ pub(super) struct Uploader {
 struct Round {
     spans: VecDeque<Span>,
     bytes: usize,
-    deadline: MonoTime,
+    taken_at: MonoTime,
 }
 
 struct Upload {
@@ -45,7 +46,7 @@ struct Upload {
     /// `None` if its spans have no extents, and only wait for their turn.
     request: Option<Call<()>>,
     bytes: usize,
-    deadline: MonoTime,
+    taken_at: MonoTime,
 }
 
 /// Consecutive records of one partition.
@@ -69,7 +70,7 @@ impl Uploader {
     }
 
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
-        let deadline = self.uploads.front().map(|upload| upload.deadline);
+        let deadline = self.uploads.front().map(Upload::deadline);
         deadline.into_iter().chain(self.due_at).min()
     }
 
@@ -104,7 +105,7 @@ impl Uploader {
         self.rounds.push_back(Round {
             spans: spans.filter(|span| !span.offsets.is_empty()).collect(),
             bytes: held.bytes,
-            deadline: context.now().plus_ms(TIMEOUT_MS),
+            taken_at: context.now(),
         });
     }
 
@@ -115,7 +116,7 @@ impl Uploader {
             return false;
         };
         let settings = &context.relay.settings;
-        let mut upload = Upload { spans: Vec::new(), request: None, bytes: 0, deadline: round.deadline };
+        let mut upload = Upload { spans: Vec::new(), request: None, bytes: 0, taken_at: round.taken_at };
         if round.bytes < settings.min_bytes.min(settings.object_bytes) {
             upload.spans.extend(round.spans.drain(..));
         } else {
@@ -139,13 +140,16 @@ impl Uploader {
         task: &mut std::task::Context<'_>,
     ) -> Result<(), Failure> {
         while let Some(upload) = self.uploads.front_mut() {
+            let deadline = upload.deadline();
             if let Some(request) = &mut upload.request {
-                let is_late = upload.deadline <= context.now();
+                let is_late = deadline <= context.now();
                 match request.as_mut().poll(task) {
                     Poll::Ready(result) => result?,
                     Poll::Pending if is_late => return Err(Failure::SlowUpload),
                     Poll::Pending => break,
                 }
+                let elapsed = context.now().since(upload.taken_at);
+                context.relay.counters.last_upload_ms.store(elapsed.as_millis() as u64, Relaxed);
             }
             release(context, upload.spans.drain(..));
             self.uploads.pop_front();
@@ -158,6 +162,12 @@ impl Uploader {
         let uploading = self.uploads.drain(..).flat_map(|upload| upload.spans);
         let unread = self.rounds.drain(..).flat_map(|round| round.spans);
         release(context, uploading.chain(unread).map(|span| Span { extent: None, ..span }));
+    }
+}
+
+impl Upload {
+    fn deadline(&self) -> MonoTime {
+        self.taken_at.plus_ms(TIMEOUT_MS)
     }
 }
 
