@@ -229,7 +229,7 @@ def send(bootstrap, topic, mode):
 
 def create(bootstrap, topic):
     admin = AdminClient({"bootstrap.servers": bootstrap})
-    admin.create_topics([NewTopic(topic, PARTITIONS, 1)], operation_timeout=30)[topic].result(STALLED_S)
+    admin.create_topics([NewTopic(topic, PARTITIONS, -1)], operation_timeout=30)[topic].result(STALLED_S)
 
 
 def delete(bootstrap, topic):

@@ -172,7 +172,7 @@ func administer(verb, bootstrap, topic string) {
 	admin := kadm.NewClient(connect(bootstrap))
 	defer admin.Close()
 	if verb == "create" {
-		_, err := admin.CreateTopic(ctx, records.Partitions, 1, nil, topic)
+		_, err := admin.CreateTopic(ctx, records.Partitions, -1, nil, topic)
 		check(err)
 	} else {
 		_, err := admin.DeleteTopic(ctx, topic)

@@ -150,7 +150,7 @@ final class Compat {
 
     private static void administer(String verb, String bootstrap, String topic) throws Exception {
         try (Admin admin = Admin.create(Map.<String, Object>of("bootstrap.servers", bootstrap))) {
-            if (verb.equals("create")) admin.createTopics(List.of(new NewTopic(topic, Records.PARTITIONS, (short) 1))).all().get();
+            if (verb.equals("create")) admin.createTopics(List.of(new NewTopic(topic, Records.PARTITIONS, (short) -1))).all().get();
             else admin.deleteTopics(List.of(topic)).all().get();
         }
     }

@@ -118,7 +118,7 @@ class Load(threading.Thread):
         lost, twice = len(self.acked.keys() - set(keys)), len(keys) - len(set(keys))
         print(f"{len(self.acked)} acknowledged, {lost} lost, {twice} twice")
         if lost or twice or len(self.acked) < self.partitions:
-            raise Wrong("the topic differs from what was acknowledged")
+            raise Wrong(f"the topic differs from what was acknowledged; lost keys: {sorted(self.acked.keys() - set(keys))[:10]}")
 
 
 def descriptors(home: Path) -> None:

@@ -51,7 +51,7 @@ def other_broker(home: Path) -> Iterator[None]:
     elif OTHER == "apache":
         oracle = os.environ["OTTLA_ORACLE"]
         run(oracle, "node", str(folder), str(OTHER_ID), str(OTHER_PORT), "broker", f"voters:{voters}", "authorizer.class.name=",
-            more={"KAFKA_HEAP": "-Xmx400m -XX:TieredStopAtLevel=1"}, seconds=180)
+            more={"KAFKA_VERSION": "4.4.0", "KAFKA_HEAP": "-Xmx400m -XX:TieredStopAtLevel=1"}, seconds=180)
         try:
             yield
         finally:
@@ -85,6 +85,8 @@ def test(home: Path, pause_seconds: int = 60) -> str:
     with running_store(home) as store, three_nodes(home, settings, own_settings) as nodes, other_broker(home):
         create = f"kafka-topics --create --topic t --partitions {PARTITIONS} --replication-factor {replicas}"
         nodes.await_tool(f"{create} --config ottla.replication.mode=store", "Created")
+        # While Apache Kafka becomes a leader, a new producer's second batch can overtake its first, which librdkafka then drops.
+        nodes.await_tool("kafka-get-offsets --topic t", "\n".join(f"t:{partition}:0" for partition in range(PARTITIONS)))
         load = Load(nodes.servers, PARTITIONS)
         await_store_traffic()
         store.process.send_signal(signal.SIGSTOP)
