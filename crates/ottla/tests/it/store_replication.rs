@@ -125,12 +125,10 @@ fn followers_in_the_leaders_rack_or_without_a_store_fetch_directly() {
 #[test]
 fn requests_that_wait_for_their_followers_block_neither_the_memory_pool_nor_their_connection() {
     let store = tempfile::tempdir().unwrap();
+    let limits =
+        "queued.max.request.bytes=3000000 socket.request.max.bytes=3000000 message.max.bytes=3000000";
     let patient = "broker.session.timeout.ms=600000 replica.lag.time.max.ms=600000";
-    let rig = cluster(
-        &store,
-        ["a", "b", "c"],
-        &format!("{STORE} queued.max.request.bytes=1000000 message.max.bytes=3000000 {patient}"),
-    );
+    let rig = cluster(&store, ["a", "b", "c"], &format!("{STORE} {limits} {patient}"));
     await_ways(&rig, [4, 0]);
     let log_bytes = || fs::metadata(&rig.files(1, "t-0", ".log")[0]).unwrap().len();
     let before = log_bytes();
