@@ -42,6 +42,7 @@ mod startup_shutdown;
 mod systemd;
 mod thread_wakers;
 mod tiered_storage;
+mod worker_thread;
 mod write_back;
 
 use std::collections::BTreeSet;

@@ -3,8 +3,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 
 use base::config::remote::RemoteSettings;
 use broker::broker::Broker;
@@ -13,7 +11,7 @@ use net::clock::SystemClock;
 use recovery::ObjectStorage;
 use tokio::runtime::Runtime;
 
-use super::thread_wakers::Parking;
+use super::worker_thread::WorkerThread;
 use crate::error::StartError;
 
 /// A request that the relay has abandoned frees its memory before the store is used again.
@@ -22,9 +20,7 @@ const CALL_TIMEOUT_MS: u64 = BYPASS_MS.unsigned_abs();
 /// The relay on this machine.
 pub struct RelayThreads {
     runtime: Runtime,
-    parking: Parking,
-    is_stopped: Arc<AtomicBool>,
-    worker: Option<JoinHandle<()>>,
+    thread: WorkerThread,
 }
 
 impl RelayThreads {
@@ -47,9 +43,9 @@ impl RelayThreads {
         store.call_timeout_ms = store.call_timeout_ms.min(CALL_TIMEOUT_MS);
         let store = ObjectStorage::open_for_transit(&store, runtime.handle().clone())
             .map_err(|error| StartError::ObjectStore(error.into()))?;
-        let parking = Parking::default();
-        let relay = Relay::new(Arc::new(store), settings, parking.waker());
-        Ok((Self { runtime, parking, is_stopped: Arc::default(), worker: None }, relay))
+        let thread = WorkerThread::default();
+        let relay = Relay::new(Arc::new(store), settings, thread.waker());
+        Ok((Self { runtime, thread }, relay))
     }
 
     /// Starts the worker.
@@ -58,26 +54,16 @@ impl RelayThreads {
     /// The thread cannot be created.
     pub fn start(&mut self, broker: &Arc<Broker>, clock: SystemClock) -> io::Result<()> {
         let mut worker =
-            RelayWorker::new(broker.clone(), self.parking.waker()).expect("the broker has this relay");
-        let parking = self.parking.clone();
-        let is_stopped = self.is_stopped.clone();
-        let run = move || {
-            parking.take_place();
-            while !is_stopped.load(Ordering::Acquire) {
-                worker.run(clock.now());
-                parking.park(worker.next_timeout().map(|at| at.since(clock.now().mono)));
-            }
-        };
-        self.worker = Some(std::thread::Builder::new().name("relay".to_owned()).spawn(run)?);
-        Ok(())
+            RelayWorker::new(broker.clone(), self.thread.waker()).expect("the broker has this relay");
+        self.thread.start("relay", clock, move |now| {
+            worker.run(now);
+            worker.next_timeout()
+        })
     }
 
     /// Abandons the requests in flight. A later sweep deletes this broker's objects.
     pub fn stop(self) {
-        self.is_stopped.store(true, Ordering::Release);
-        self.parking.wake();
-        // A thread that panicked has aborted the process already.
-        let _ = self.worker.map(JoinHandle::join);
+        self.thread.stop();
         self.runtime.shutdown_background();
     }
 }

@@ -2,8 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use base::config::Properties;
@@ -15,7 +13,7 @@ use operations::{Session, Target};
 use recovery::{Backup, ObjectStorage};
 use tokio::runtime::Runtime;
 
-use super::thread_wakers::Parking;
+use super::worker_thread::WorkerThread;
 use crate::error::StartError;
 
 /// Tiered storage on this machine.
@@ -24,9 +22,7 @@ pub struct RemoteThreads {
     store: ObjectStorage,
     key_prefix: String,
     orphan_grace_ms: i64,
-    parking: Parking,
-    is_stopped: Arc<AtomicBool>,
-    worker: Option<JoinHandle<()>>,
+    thread: WorkerThread,
 }
 
 impl RemoteThreads {
@@ -58,11 +54,9 @@ impl RemoteThreads {
             store,
             key_prefix: settings.key_prefix.clone(),
             orphan_grace_ms: settings.orphan_grace_ms,
-            parking: Parking::default(),
-            is_stopped: Arc::default(),
-            worker: None,
+            thread: WorkerThread::default(),
         };
-        let tiers = TieredStorage::new(Arc::new(own.store.clone()), settings, own.parking.waker());
+        let tiers = TieredStorage::new(Arc::new(own.store.clone()), settings, own.thread.waker());
         let (store, prefix) = (own.store.clone(), own.key_prefix.clone());
         tiers.read_saved_ends_with(super::saved_ends::reader(store, prefix, own.runtime.handle().clone()));
         Ok((own, tiers))
@@ -73,18 +67,13 @@ impl RemoteThreads {
     /// # Errors
     /// The thread cannot be created, or the client settings are invalid.
     pub fn start(&mut self, broker: &Arc<Broker>, clock: SystemClock, client: &Properties) -> io::Result<()> {
-        let Some(mut worker) = TieringWorker::new(broker.clone(), self.parking.waker()) else {
+        let Some(mut worker) = TieringWorker::new(broker.clone(), self.thread.waker()) else {
             return Ok(());
         };
-        let (parking, is_stopped) = (self.parking.clone(), self.is_stopped.clone());
-        let run = move || {
-            parking.take_place();
-            while !is_stopped.load(Ordering::Acquire) {
-                worker.run(clock.now());
-                parking.park(worker.next_timeout().map(|at| at.since(clock.now().mono)));
-            }
-        };
-        self.worker = Some(std::thread::Builder::new().name("tiering".to_owned()).spawn(run)?);
+        self.thread.start("tiering", clock, move |now| {
+            worker.run(now);
+            worker.next_timeout()
+        })?;
         let config = broker.config();
         if let Ok(interval_ms @ 1..) = u64::try_from(config.ottla_backup_interval_ms) {
             let backup = Backup::new(
@@ -106,10 +95,7 @@ impl RemoteThreads {
 
     /// Abandons the requests in flight. The next leader repeats an unfinished upload.
     pub fn stop(self) {
-        self.is_stopped.store(true, Ordering::Release);
-        self.parking.wake();
-        // A thread that panicked has aborted the process already.
-        let _ = self.worker.map(JoinHandle::join);
+        self.thread.stop();
         self.runtime.shutdown_timeout(Duration::from_secs(1));
     }
 }
