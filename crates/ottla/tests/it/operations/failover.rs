@@ -75,9 +75,12 @@ fn a_dead_brokers_leaderships_spread_over_all_others() {
     let mut rig = Rig::new(1, 6, "").started();
     rig.tool("kafka-topics --create --topic t --partitions 60 --replication-factor 3");
     rig.end(6, "-KILL");
-    let led = |id: i32| rig.partitions("t").iter().filter(|partition| partition.leader_id == id).count();
-    eventually("broker 6 is replaced", || (led(6), led(1)), |&(old, new)| old == 0 && new > 0);
-    assert_eq!([1, 2, 3, 4, 5].map(led), [12; 5]);
+    let led = || {
+        let partitions = rig.partitions("t");
+        [1, 2, 3, 4, 5].map(|id| partitions.iter().filter(|partition| partition.leader_id == id).count())
+    };
+    let counts = eventually("broker 6 is replaced", led, |counts| counts.iter().sum::<usize>() == 60);
+    assert_eq!(counts, [12; 5]);
 }
 
 #[test]
