@@ -206,6 +206,12 @@ impl Broker {
         self.node
     }
 
+    /// Returns whether this is one of the `count` unfenced brokers with the lowest ids.
+    pub(crate) fn is_among_first_brokers(&self, count: usize) -> bool {
+        let image = self.image();
+        image.brokers().filter(|broker| !broker.fenced).take(count).any(|broker| broker.id == self.node)
+    }
+
     /// Returns the current effective broker configs.
     pub fn config(&self) -> Arc<BrokerConfig> {
         self.configs.values()

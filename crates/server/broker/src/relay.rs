@@ -77,6 +77,26 @@ pub struct Relay {
 struct Held {
     logs: Vec<Arc<RelayedLog>>,
     bytes: usize,
+    /// Bytes of this interval that were released at once, because the broker is quiet.
+    passed_bytes: usize,
+    /// Whether the last interval with appends had enough of them for an upload.
+    is_busy: bool,
+}
+
+impl Held {
+    fn has_appends(&self) -> bool {
+        !self.logs.is_empty() || self.passed_bytes > 0
+    }
+
+    fn stays_quiet_with(&self, bytes: usize, upload_bytes_min: usize) -> bool {
+        !self.is_busy && self.bytes + self.passed_bytes + bytes < upload_bytes_min
+    }
+
+    /// Ends the interval, and returns its appends.
+    fn take(&mut self, upload_bytes_min: usize) -> Self {
+        let is_busy = self.bytes + self.passed_bytes >= upload_bytes_min;
+        std::mem::replace(self, Self { is_busy, ..Self::default() })
+    }
 }
 
 /// A failure leads to `Bypassed`, and only the probe that it starts leads back.
@@ -153,7 +173,8 @@ impl RelaySettings {
             folder: format!("{key_prefix}ottla-relay/"),
             interval_ms: config.ottla_relay_interval_ms.into(),
             object_bytes: config.ottla_relay_object_bytes.unsigned_abs() as usize,
-            min_bytes: config.ottla_relay_min_bytes.unsigned_abs() as usize,
+            min_bytes: config.ottla_relay_min_bytes.min(config.ottla_relay_object_bytes).unsigned_abs()
+                as usize,
         }
     }
 }
@@ -219,10 +240,23 @@ impl Relay {
         assert!(matches!(before, Status::Bypassed(_)), "each bypass has one probe");
     }
 
+    /// Returns whether an append goes to the followers at once, because it would wait for an upload that does not pay.
+    fn pass_if_quiet(&self, bytes: usize) -> bool {
+        let mut held = self.held.lock();
+        if !held.stays_quiet_with(bytes, self.settings.min_bytes) {
+            return false;
+        }
+        if !held.has_appends() {
+            self.jobs.wake();
+        }
+        held.passed_bytes += bytes;
+        true
+    }
+
     /// Adds an append to the next upload. `log` is set for a partition's first one.
     fn hold(&self, log: Option<Arc<RelayedLog>>, bytes: usize) {
         let mut held = self.held.lock();
-        let is_first = held.logs.is_empty();
+        let is_first = !held.has_appends();
         held.logs.extend(log);
         held.bytes += bytes;
         if is_first || held.bytes >= self.settings.object_bytes {
@@ -276,4 +310,22 @@ pub(crate) fn configured_mode(broker: &Broker, image: &Image, topic: &str) -> Re
 /// Returns the mode in which this broker replicates a topic.
 pub fn mode_of(broker: &Broker, image: &Image, topic: &str) -> ReplicationMode {
     if broker.relay().is_some() { configured_mode(broker, image, topic) } else { ReplicationMode::Direct }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_is_quiet_until_an_interval_fills_an_upload_and_again_after_one_that_does_not() {
+        let mut held = Held { passed_bytes: 60, ..Held::default() };
+        assert!(held.stays_quiet_with(39, 100));
+        assert!(!held.stays_quiet_with(40, 100));
+        held.bytes = 40;
+        held.take(100);
+        assert!(!held.stays_quiet_with(1, 100));
+        held.bytes = 99;
+        held.take(100);
+        assert!(held.stays_quiet_with(99, 100));
+    }
 }

@@ -21,8 +21,7 @@ pub(super) async fn run_sweeps(context: Context) {
     let settings = &context.relay.settings;
     context.clock.sleep_ms(settings.object_lifetime_ms).await;
     loop {
-        let first = context.broker.image().brokers().find(|broker| !broker.fenced).map(|broker| broker.id);
-        if first == Some(context.broker.node())
+        if context.broker.is_among_first_brokers(1)
             && let Err(error) = sweep(&context).await
         {
             tracing::warn!("cannot look for objects that replication has left in the store: {error}");

@@ -93,10 +93,13 @@ impl RelayedLog {
         content: Content,
     ) {
         let uses_store = partition.has_store_readers() && !relay.is_bypassed();
+        // Only the shard, which calls this, moves the end.
+        let start = self.state.lock().end;
+        let bytes = partition.reader().bytes_between(start, end);
         let mut state = self.state.lock();
-        let start = std::mem::replace(&mut state.end, end);
-        let are_markers_alone = content == Content::Markers && state.released == start;
-        if !uses_store || are_markers_alone {
+        state.end = end;
+        let is_next = state.released == start;
+        if !uses_store || is_next && (content == Content::Markers || relay.pass_if_quiet(bytes as usize)) {
             state.released = end;
             drop(state);
             partition.written(start, end);
@@ -104,7 +107,6 @@ impl RelayedLog {
         }
         let was_held = std::mem::replace(&mut state.is_held, true);
         drop(state);
-        let bytes = partition.reader().bytes_between(start, end);
         relay.hold((!was_held).then(|| self.clone()), bytes as usize);
         partition.written_and_held(bytes);
     }

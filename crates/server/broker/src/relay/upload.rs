@@ -78,7 +78,7 @@ impl Uploader {
         let settings = &context.relay.settings;
         let now = context.now();
         let held = context.relay.held.lock();
-        if held.logs.is_empty() {
+        if !held.has_appends() {
             return;
         }
         // The intervals are fixed, so that a producer that waits for its acknowledgements still sends in each one.
@@ -92,7 +92,7 @@ impl Uploader {
 
     fn take_held(&mut self, context: &Context) {
         self.due_at = None;
-        let mut held = std::mem::take(&mut *context.relay.held.lock());
+        let mut held = context.relay.held.lock().take(context.relay.settings.min_bytes);
         let image = context.broker.image();
         // Partitions with the same followers are adjacent, so that each follower needs few requests.
         held.logs.sort_by_cached_key(|log| {
@@ -117,7 +117,7 @@ impl Uploader {
         };
         let settings = &context.relay.settings;
         let mut upload = Upload { spans: Vec::new(), request: None, bytes: 0, taken_at: round.taken_at };
-        if round.bytes < settings.min_bytes.min(settings.object_bytes) {
+        if round.bytes < settings.min_bytes {
             upload.spans.extend(round.spans.drain(..));
         } else {
             let object = context.next_object();

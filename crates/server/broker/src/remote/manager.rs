@@ -75,7 +75,7 @@ impl Context {
             .store(tiered.values().filter(|replica| replica.shared().leads()).count(), Relaxed);
         tiers.cleanup_failures.lock().retain(|activity, _| match activity {
             Activity::Cleanup(index) => rounds.contains_key(index),
-            Activity::ReviewTopicFolders => self.is_among_first_brokers(1),
+            Activity::ReviewTopicFolders => self.broker.is_among_first_brokers(1),
             _ => true,
         });
         tiers.suspects.lock().retain(|partition, _| tiered.contains_key(partition));
@@ -225,7 +225,7 @@ impl Context {
         self.tiers.spawn_once(Activity::RecordDeletions, |context| async move {
             context.record_cleanup(Activity::RecordDeletions, context.record_deletions().await);
         });
-        if self.is_among_first_brokers(1) {
+        if self.broker.is_among_first_brokers(1) {
             self.tiers.spawn_once(Activity::ReviewTopicFolders, |context| async move {
                 context.record_cleanup(Activity::ReviewTopicFolders, context.review_topic_folders().await);
             });

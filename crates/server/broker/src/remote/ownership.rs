@@ -86,7 +86,7 @@ pub(super) async fn run_heartbeats(context: Context) {
         let mut pause_ms = interval_ms.min(HEARTBEAT_RETRY_MS);
         let has_identity = !identity(&context.broker.image()).topics.is_empty();
         if has_identity
-            && context.is_among_first_brokers(HEARTBEAT_BROKERS)
+            && context.broker.is_among_first_brokers(HEARTBEAT_BROKERS)
             && context.check_owner().await.is_ok()
         {
             let (tiers, beat) = (&context.tiers, Heartbeat::new(context.now().wall, interval_ms));
@@ -105,16 +105,6 @@ pub(super) fn backup_folder(prefix: &str, incarnation: base::ids::TopicId) -> St
 }
 
 impl Context {
-    /// Returns whether this is one of the `count` unfenced brokers with the lowest ids.
-    pub(super) fn is_among_first_brokers(&self, count: usize) -> bool {
-        let image = self.broker.image();
-        image
-            .brokers()
-            .filter(|broker| !broker.fenced)
-            .take(count)
-            .any(|broker| broker.id == self.broker.node())
-    }
-
     /// Fails unless the store's marker names this cluster. Claims a store that has no marker, if it may.
     pub(super) async fn check_owner(&self) -> Result<(), Failure> {
         let asked = self.now().mono;
