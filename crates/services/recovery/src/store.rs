@@ -222,7 +222,21 @@ fn cause(error: &object_store::Error) -> String {
     while let Some(source) = cause.source() {
         cause = source;
     }
-    cause.to_string().split_whitespace().collect::<Vec<_>>().join(" ").chars().take(400).collect()
+    let text = cause.to_string();
+    let text = without_xml(&text).unwrap_or(text);
+    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(400).collect()
+}
+
+/// Replaces the error document of S3, GCS or Azure with its code and its explanations.
+fn without_xml(text: &str) -> Option<String> {
+    let element = |name| {
+        let (_, rest) = text.split_once(&format!("<{name}>"))?;
+        Some(rest.split_once('<')?.0)
+    };
+    let (status, _) = text.split_once('<')?;
+    let explanations = ["Message", "Details", "AuthenticationErrorDetail", "Endpoint"].map(element);
+    let explanations = Vec::from_iter(explanations.into_iter().flatten());
+    Some(format!("{status}{}: {}", element("Code")?, explanations.join(" ")))
 }
 
 impl RemoteStore for ObjectStorage {
@@ -330,5 +344,17 @@ impl Drop for Parts {
                 }),
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_error_document_becomes_its_code_and_message() {
+        let cause =
+            |text: &str| super::cause(&object_store::Error::Generic { store: "S3", source: text.into() });
+        let document = "404: <?xml version=\"1.0\"?>\n<Error><Code>NoSuchBucket</Code><Message>It is\ngone</Message><Key>k</Key></Error>";
+        assert_eq!(cause(document), "404: NoSuchBucket: It is gone");
+        assert_eq!(cause("502: <html>Bad Gateway"), "502: <html>Bad Gateway");
     }
 }
