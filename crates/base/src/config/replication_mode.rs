@@ -13,8 +13,8 @@ pub const NEEDS_STORE: &str = "ottla.replication.mode=store needs an object stor
     remote.log.storage.system.enable=true and the store, such as rsm.config.storage.s3.bucket.name=BUCKET, to the \
     configuration of every broker and controller.";
 
-/// Kafka has reserved this name for topics without local logs (KIP-1150).
-const DISKLESS: &str = "diskless.enable";
+/// The names of Kafka (KIP-1150) and Redpanda for topics without local logs.
+const DISKLESS: [&str; 2] = ["diskless.enable", "redpanda.storage.mode"];
 
 /// How records travel from a leader to its followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,9 +66,9 @@ pub fn check_topic(topic: &str, overrides: &Properties) -> Result<(), ConfigErro
 }
 
 pub(super) fn check(overrides: &Properties, has_store: bool) -> Result<(), ConfigError> {
-    if overrides.contains_key(DISKLESS) {
+    if let Some(name) = DISKLESS.into_iter().find(|name| overrides.contains_key(*name)) {
         return Err(ConfigError::Rule(format!(
-            "Unknown topic config name: {DISKLESS}. Brokers need disks; {MODE}=store removes the replication traffic \
+            "Unknown topic config name: {name}. Brokers need disks; {MODE}=store removes the replication traffic \
              between zones."
         )));
     }

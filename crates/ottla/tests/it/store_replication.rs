@@ -88,6 +88,7 @@ fn a_topic_changes_its_mode_and_outlives_its_store() {
     let rig = cluster(&store, ["a", "b", "c"], "");
     rig.tool(&format!("kafka-configs --alter --topic t --add-config {STORE}"));
     await_ways(&rig, [4, 0]);
+    assert!(rig.metric(1, "ottla_relay_latency_seconds{operation=\"put\"}").is_some());
 
     fs::rename(store.path(), rig.path("away")).unwrap();
     await_ways(&rig, [0, 4]);
@@ -150,9 +151,11 @@ fn requests_that_wait_for_their_followers_block_neither_the_memory_pool_nor_thei
 #[test]
 fn without_a_store_the_refusal_names_the_setting() {
     let rig = Rig::new(1, 1, "").started();
-    for (config, expected) in
-        [(STORE, "remote.log.storage.system.enable=true"), ("diskless.enable=true", STORE)]
-    {
+    for (config, expected) in [
+        (STORE, "remote.log.storage.system.enable=true"),
+        ("diskless.enable=true", STORE),
+        ("redpanda.storage.mode=cloud", STORE),
+    ] {
         let (is_ok, output) = rig.try_tool(&format!("kafka-topics --create --topic t --config {config}"));
         assert!(!is_ok && output.contains(expected), "{output}");
     }
