@@ -4,6 +4,9 @@
 //! l or r | key | row → count | its matches, if the kind of join needs them
 //! ```
 
+use std::collections::HashMap;
+use std::rc::Rc;
+
 use analytics::views::{Join, JoinKind};
 use bytes::Bytes;
 
@@ -24,11 +27,20 @@ enum Pending {
     End { delta: Delta, key: Option<Vec<u8>> },
 }
 
+/// A stored row of the side that does not change.
+struct Partner {
+    key: Bytes,
+    row: Vec<Value>,
+    count: i64,
+}
+
 struct Joiner<'a, 'b> {
     context: &'a mut Context<'b>,
     join: &'a Join,
     /// The side that changes.
     side: usize,
+    /// Caches the keys that have at most one row on the other side, as foreign keys do. A batch changes only its own side's rows.
+    sole_partners: HashMap<Vec<u8>, Option<Rc<Partner>>>,
     pending: Vec<Pending>,
     pairs: Vec<Delta>,
     pair_bytes: usize,
@@ -37,8 +49,16 @@ struct Joiner<'a, 'b> {
 }
 
 pub(super) fn apply(context: &mut Context<'_>, join: &Join, side: usize, deltas: Vec<Delta>) -> Result<()> {
-    let mut joiner =
-        Joiner { context, join, side, pending: Vec::new(), pairs: Vec::new(), pair_bytes: 0, matches: 0 };
+    let mut joiner = Joiner {
+        context,
+        join,
+        side,
+        sole_partners: HashMap::new(),
+        pending: Vec::new(),
+        pairs: Vec::new(),
+        pair_bytes: 0,
+        matches: 0,
+    };
     for delta in deltas {
         joiner.add(delta)?;
     }
@@ -95,23 +115,46 @@ impl Joiner<'_, '_> {
                 return Ok(());
             }
         }
-        let mut cursor = Cursor::new(prefix.clone(), state::after(&prefix));
-        while let Some((other_key, entry)) = cursor.next(self.context.store)? {
-            let other_count = if !self.returns_pairs() && self.side == LEFT { 1 } else { number(&entry, 0) };
-            let row = side_by_side(self.side, &delta.row, &state::decode(&other_key[prefix.len()..])?);
-            let count = delta
-                .count
-                .checked_mul(other_count)
-                .ok_or_else(|| inconsistent("a count is out of range"))?;
-            self.pair_bytes += memory_size(&row);
-            self.pairs.push(Delta { row, count });
-            self.pending.push(Pending::Pair { count: delta.count, other_key, other_count });
-            if self.pairs.len() >= BATCH_ROWS || self.pair_bytes >= BATCH_BYTES {
-                self.settle()?;
+        if let Some(partner) = self.sole_partners.get(&prefix).cloned() {
+            if let Some(partner) = partner {
+                self.pair(&delta, &partner)?;
             }
+        } else {
+            self.pair_with_stored(&delta, prefix)?;
         }
         self.pending.push(Pending::End { delta, key });
         Ok(())
+    }
+
+    fn pair_with_stored(&mut self, delta: &Delta, prefix: Vec<u8>) -> Result<()> {
+        let mut cursor = Cursor::new(prefix.clone(), state::after(&prefix));
+        let mut last = None;
+        let mut is_cacheable = true;
+        while let Some((key, entry)) = cursor.next(self.context.store)? {
+            is_cacheable = last.is_none() && key.len() <= BATCH_BYTES / BATCH_ROWS;
+            let count = if !self.returns_pairs() && self.side == LEFT { 1 } else { number(&entry, 0) };
+            let partner = Partner { row: state::decode(&key[prefix.len()..])?, key, count };
+            self.pair(delta, &partner)?;
+            last = Some(partner);
+        }
+        if is_cacheable {
+            self.sole_partners.insert(prefix, last.map(Rc::new));
+        }
+        Ok(())
+    }
+
+    fn pair(&mut self, delta: &Delta, partner: &Partner) -> Result<()> {
+        let row = side_by_side(self.side, &delta.row, &partner.row);
+        let count =
+            delta.count.checked_mul(partner.count).ok_or_else(|| inconsistent("a count is out of range"))?;
+        self.pair_bytes += memory_size(&row);
+        self.pairs.push(Delta { row, count });
+        self.pending.push(Pending::Pair {
+            count: delta.count,
+            other_key: partner.key.clone(),
+            other_count: partner.count,
+        });
+        if self.pairs.len() >= BATCH_ROWS || self.pair_bytes >= BATCH_BYTES { self.settle() } else { Ok(()) }
     }
 
     fn settle(&mut self) -> Result<()> {

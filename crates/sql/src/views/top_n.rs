@@ -25,17 +25,33 @@ struct Winner {
     number: usize,
 }
 
-fn winners(context: &Context<'_>, top: &TopN, prefix: &[u8]) -> Result<BTreeSet<Winner>> {
+#[derive(Clone, Copy, PartialEq)]
+struct Entry {
+    count: i64,
+    row_start: usize,
+}
+
+type Entries = BTreeMap<Bytes, Entry>;
+
+/// Returns enough entries of a partition for all its winners.
+fn first_entries(context: &Context<'_>, top: &TopN, prefix: &[u8]) -> Result<Entries> {
+    let mut entries = Entries::new();
+    for (key, value) in context.store.range(prefix, &state::after(prefix), top.limit)? {
+        let values = state::decode(&value)?;
+        entries.insert(key, Entry { count: number(&values, 0), row_start: number(&values, 1) as usize });
+    }
+    Ok(entries)
+}
+
+fn winners(top: &TopN, entries: &Entries) -> BTreeSet<Winner> {
     let mut winners = BTreeSet::new();
-    for (key, entry) in context.store.range(prefix, &state::after(prefix), top.limit)? {
-        let entry = state::decode(&entry)?;
-        let row_start = number(&entry, 1) as usize;
-        for copy in 0..(top.limit - winners.len()).min(number(&entry, 0) as usize) {
+    for (key, entry) in entries {
+        for copy in 0..(top.limit - winners.len()).min(entry.count as usize) {
             let number = if top.is_numbered { winners.len() + 1 } else { copy };
-            winners.insert(Winner { key: key.clone(), row_start, number });
+            winners.insert(Winner { key: key.clone(), row_start: entry.row_start, number });
         }
     }
-    Ok(winners)
+    winners
 }
 
 pub(super) fn apply(context: &mut Context<'_>, top: &TopN, deltas: Vec<Delta>) -> Result<()> {
@@ -47,8 +63,13 @@ pub(super) fn apply(context: &mut Context<'_>, top: &TopN, deltas: Vec<Delta>) -
     // A row can move to another partition, so all retractions come first.
     let mut added = Vec::new();
     for (prefix, deltas) in partitions {
-        let old = winners(context, top, &prefix)?;
-        let new = update(context, top, &prefix, deltas, &old)?;
+        let stored = first_entries(context, top, &prefix)?;
+        let old = winners(top, &stored);
+        let new = if context.input(0).only_appends {
+            keep_winners(context, top, &prefix, deltas, &stored)?
+        } else {
+            keep_all(context, top, &prefix, deltas)?
+        };
         for winner in old.difference(&new) {
             emit(context, top, winner, -1)?;
         }
@@ -57,39 +78,55 @@ pub(super) fn apply(context: &mut Context<'_>, top: &TopN, deltas: Vec<Delta>) -
     added.iter().try_for_each(|winner| emit(context, top, winner, 1))
 }
 
-/// Stores the changes of a partition, and returns its new winners.
-fn update(
+/// Returns the key of a row's entry, and where the row starts in it.
+fn key_of(top: &TopN, prefix: &[u8], row: &[Value]) -> (Vec<u8>, usize) {
+    let mut key = prefix.to_vec();
+    for sort in &top.order {
+        let order = Order { is_descending: sort.is_descending, nulls_first: sort.nulls_first };
+        sort_key::put_ordered(&mut key, &row[sort.column], order);
+    }
+    let row_start = key.len();
+    key.extend(codec::encode(row));
+    (key, row_start)
+}
+
+/// Stores all changes of a partition, and returns its new winners.
+fn keep_all(
     context: &mut Context<'_>,
     top: &TopN,
     prefix: &[u8],
     deltas: Vec<Delta>,
-    old: &BTreeSet<Winner>,
 ) -> Result<BTreeSet<Winner>> {
-    let only_appends = context.input(0).only_appends;
-    let mut written = Vec::new();
     for Delta { row, count } in deltas {
-        let mut key = prefix.to_vec();
-        for sort in &top.order {
-            sort_key::put_ordered(
-                &mut key,
-                &row[sort.column],
-                Order { is_descending: sort.is_descending, nulls_first: sort.nulls_first },
-            );
-        }
-        let row_start = Value::Bigint(key.len() as i64);
-        key.extend(codec::encode(&row));
-        let cannot_win =
-            only_appends && old.len() == top.limit && old.last().is_none_or(|last| last.key <= key);
-        if !cannot_win {
-            context.store.count(key.clone(), count, row_start)?;
-            written.push(key);
-        }
+        let (key, row_start) = key_of(top, prefix, &row);
+        context.store.count(key, count, Value::Bigint(row_start as i64))?;
     }
-    let new = winners(context, top, prefix)?;
-    if let Some(last) = new.last().filter(|_| only_appends) {
-        let stored = written.iter().map(|key| &key[..]).chain(old.iter().map(|winner| &winner.key[..]));
-        for loser in stored.filter(|key| **key > last.key[..]) {
-            context.store.put(loser.to_vec(), None)?;
+    Ok(winners(top, &first_entries(context, top, prefix)?))
+}
+
+/// Replaces the `stored` entries of a partition that only grows with those of its new winners, and returns these.
+fn keep_winners(
+    context: &mut Context<'_>,
+    top: &TopN,
+    prefix: &[u8],
+    deltas: Vec<Delta>,
+    stored: &Entries,
+) -> Result<BTreeSet<Winner>> {
+    let mut entries = stored.clone();
+    for Delta { row, count } in deltas {
+        let (key, row_start) = key_of(top, prefix, &row);
+        let entry = entries.entry(key.into()).or_insert(Entry { count: 0, row_start });
+        entry.count = state::plus(entry.count, count)?.min(top.limit as i64);
+    }
+    let new = winners(top, &entries);
+    for (key, entry) in entries {
+        let before = stored.get(&key);
+        let wins = new.last().is_some_and(|last| key <= last.key);
+        if wins && before != Some(&entry) {
+            let values = [Value::Bigint(entry.count), Value::Bigint(entry.row_start as i64)];
+            context.store.write(key.to_vec(), &values)?;
+        } else if !wins && before.is_some() {
+            context.store.put(key.to_vec(), None)?;
         }
     }
     Ok(new)
