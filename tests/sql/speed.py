@@ -1,4 +1,4 @@
-"""Measures SQL: a scan against DuckDB, a large table on three servers, lookups during updates, many groups, and Nexmark against Flink."""
+"""Measures SQL: a scan against DuckDB, a large table on three servers, lookups during updates, many groups, views, and Nexmark against Flink."""
 import collections
 import json
 import multiprocessing
@@ -10,12 +10,13 @@ import statistics
 import subprocess
 import sys
 import time
+import uuid
 from pathlib import Path
 
 import duckdb
 import harness
 import local
-from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
 PARTITIONS = "PARTITIONS=4"
 
@@ -125,11 +126,11 @@ def lookup(home, broker, _):
     print("lookups, p50 and p99 in ms:", measure_lookups([server], broker, "visits", "totals", keys))
 
 
-def cpu_of_query(server, sql, broker_pid):
+def cpu_of_query(server, sql, broker_pid, execute=None):
     """Starts a query, and waits until the server is idle again. Returns the CPU seconds of the server and of the broker."""
     pids = server.process.pid, broker_pid
     before, recent = [harness.cpu_seconds(pid) for pid in pids], collections.deque(maxlen=7)
-    server.execute(sql)
+    (execute or server.execute)(sql)
     # A checkpoint can follow 2 s after the last record.
     while len(recent) < recent.maxlen or recent[-1] - recent[0] > 0.06:
         time.sleep(0.5)
@@ -152,6 +153,70 @@ def groups(home, broker, broker_pid):
         print(f"{keys:,} keys: {rates[-1]:,.0f} records per CPU-second, {count / (ours + brokers):,.0f} with the broker; "
               f"peak RSS {harness.peak_mib(server.process.pid):.0f} MiB", flush=True)
     print(f"ratio {rates[1] / rates[0]:.2f}")
+
+
+def view_groups(home, broker, _):
+    """Each key has one record, and they arrive out of order."""
+    keys = int(os.environ.get("KEYS", "20000000"))
+    server = harness.Server(home, "sql", broker)
+    server.execute(f"CREATE STREAM visits (id STRING, n BIGINT) WITH (KAFKA_TOPIC='visits', VALUE_FORMAT='JSON', {PARTITIONS});")
+    harness.produce(broker, "visits", ((None, f'{{"id":"{account(number)}","n":2}}') for number in range(keys)))
+    connection = server.connect_standard()
+    connection.execute("CREATE MATERIALIZED VIEW totals AS SELECT id, count(*) AS visits, sum(n) AS total FROM visits GROUP BY id")
+    rate = keys / harness.cpu_seconds(server.process.pid)
+    assert connection.execute("SELECT count(*), sum(visits), sum(total) FROM totals").fetchone() == (keys, keys, 2 * keys)
+    state_bytes = connection.execute("SELECT state_bytes FROM ottla_views").fetchone()[0]
+    print(f"{keys:,} groups: {rate:,.0f} records per CPU-second, {state_bytes / 2**20:.0f} MiB of state, peak RSS {harness.peak_mib(server.process.pid):.0f} MiB")
+
+
+def view_latency(home, broker, _):
+    """From a probe's send until a lookup has it. A probe is sent every 10 ms, beside 30,000 updates a second of 100,000 groups."""
+    server = harness.Server(home, "sql", broker)
+    server.execute(f"CREATE STREAM visits (id STRING KEY, n BIGINT) WITH (KAFKA_TOPIC='visits', VALUE_FORMAT='JSON', {PARTITIONS});")
+    connection = server.connect_standard()
+    start = time.monotonic()
+    connection.execute("CREATE MATERIALIZED VIEW totals AS SELECT id, count(*) AS visits, sum(n) AS total FROM visits GROUP BY id")
+    print(f"created in {time.monotonic() - start:.1f} s")
+    updater = multiprocessing.Process(target=update_steadily, args=(broker, "visits", 100_000), daemon=True)
+    updater.start()
+    producer = Producer({"bootstrap.servers": broker})
+    for probe in ("warming up", "round 1", "round 2", "round 3"):
+        start = time.monotonic()
+        due = [start + number / 100 for number in range(1000)]
+        sent = 0
+        latencies = []
+        while len(latencies) < len(due):
+            while sent < len(due) and due[sent] <= time.monotonic():
+                producer.produce("visits", '{"n":1}', probe)
+                sent += 1
+            row = connection.execute("SELECT visits FROM totals WHERE id = %s", [probe]).fetchone()
+            latencies += [1000 * (time.monotonic() - at) for at in due[len(latencies):row[0] if row else 0]]
+            time.sleep(0.005)
+        percentiles = statistics.quantiles(latencies, n=100)
+        print(f"{probe}: p50 {percentiles[49]:.0f} ms, p99 {percentiles[98]:.0f} ms", flush=True)
+    updater.kill()
+
+
+def distinct(home, broker, broker_pid):
+    """The changelog of a daily count of UUIDs on one page."""
+    server = harness.Server(home, "sql", broker)
+    statements = {
+        "table": "CREATE TABLE t{0} AS SELECT page, COUNT_DISTINCT(uid) AS users FROM s{0} WINDOW TUMBLING (SIZE 1 DAY) GROUP BY page;",
+        "view": "CREATE MATERIALIZED VIEW v{0} AS SELECT page, date_trunc('day', at) AS day, count(DISTINCT uid) AS users FROM s{0} GROUP BY 1, 2;",
+    }
+
+    def changelog_bytes():
+        return sum(file.stat().st_size for file in home.glob("**/*changelog-*/*.log"))
+
+    for count in (20_000, 200_000):
+        server.execute(f"CREATE STREAM s{count} (page STRING, uid STRING, `AT` TIMESTAMP) WITH (KAFKA_TOPIC='s{count}', VALUE_FORMAT='JSON', {PARTITIONS});")
+        harness.produce(broker, f"s{count}", ((None, json.dumps({"page": "/", "uid": str(uuid.uuid4()), "at": 0})) for _ in range(count)))
+        connection = server.connect_standard()
+        for kind, sql in statements.items():
+            before = changelog_bytes()
+            cpu_of_query(server, sql.format(count), broker_pid, connection.execute if kind == "view" else None)
+            assert connection.execute(f"SELECT sum(users) FROM {kind[0]}{count}").fetchone() == (count,)
+            print(f"{kind}, {count:,} values: {changelog_bytes() - before:,} bytes of changelog", flush=True)
 
 
 SOURCES = {
@@ -181,6 +246,12 @@ NEXMARK = {
 # The key columns of Ottla's results.
 TABLE_KEYS = {"q4": ["category"], "q9": ["id"], "q17": ["auction"], "q18": ["bidder", "auction"], "q19": ["auction", "n"]}
 STREAM_KEYS = {"q3": ["seller"], "q20": ["auction"]}
+WITHIN = "WITHIN 1 DAY GRACE PERIOD 1 DAY"
+
+
+def in_standard_sql(sql):
+    sql = sql.replace(WITHIN, "").replace("AS DOUBLE", "AS DOUBLE PRECISION")
+    return re.sub(r"SPLIT\((.*?)\)\[(\d)]", r"split_part(\1, \2)", sql)
 
 
 def nexmark_events(count):
@@ -203,8 +274,9 @@ def nexmark_events(count):
 def results(broker, topic, key_columns, is_table):
     """The rows of a stream, or the final rows of a table, with lower-case column names."""
     consumer, records, ends = Consumer({"bootstrap.servers": broker, "group.id": "speed", "enable.partition.eof": True, "fetch.queue.backoff.ms": 10}), [], 0
-    consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(4)])
-    while ends < 4:
+    partitions = consumer.list_topics(topic).topics[topic].partitions
+    consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in partitions])
+    while ends < len(partitions):
         batch = consumer.consume(10_000, 0.1)
         ends += sum(1 for message in batch if message.error())
         records += [(message.key(), message.value()) for message in batch if not message.error()]
@@ -238,28 +310,44 @@ def nexmark(home, broker, broker_pid):
         harness.produce(broker, name, events[name])
         in_flink(f"CREATE TABLE {name} ({columns.replace('BIGINT', 'BIGINT NOT NULL')}) WITH ('connector'='kafka', 'topic'='{name}', {kafka}, "
                  "'scan.startup.mode'='earliest-offset', 'scan.bounded.mode'='latest-offset')")
-    ratios = []
+    standard = server.connect_standard()
+    ratios = collections.defaultdict(list)
     for name in sys.argv[2:] or NEXMARK:
         (sql, in_their_dialect), keys = NEXMARK[name], TABLE_KEYS.get(name)
         count = sum(len(events.get(source, [])) for source in re.findall(r"(?:FROM|JOIN) (\w+)", sql))
         primary_key = f"(PRIMARY KEY ({', '.join(keys)}) NOT ENFORCED)" if keys else ""
         connector = "'upsert-kafka', 'key.format'='json'" if keys else "'kafka'"
-        for topic in (f"{name}_warm", f"{name}_flink"):
-            server.execute(f"CREATE STREAM {topic} (x INT) WITH (KAFKA_TOPIC='{topic}', VALUE_FORMAT='JSON', {PARTITIONS});")
-            theirs = in_flink(f"CREATE TABLE {topic} {primary_key} WITH ('connector'={connector}, 'topic'='{topic}', {kafka}) "
-                              f"AS {in_their_dialect or sql.replace('WITHIN 1 DAY GRACE PERIOD 1 DAY', '')}")
+        seconds = {}
+        # A view folds the updates of a key, and so does Flink with mini-batches.
+        for engine in ("flink", "mini_batches") if keys else ("flink",):
+            in_flink(f"SET table.exec.mini-batch.enabled={engine == 'mini_batches'}")
+            for topic in (f"{name}_{engine}_warm", f"{name}_{engine}"):
+                server.execute(f"CREATE STREAM {topic} (x INT) WITH (KAFKA_TOPIC='{topic}', VALUE_FORMAT='JSON', {PARTITIONS});")
+                seconds[engine] = in_flink(f"CREATE TABLE {topic} {primary_key} WITH ('connector'={connector}, 'topic'='{topic}', {kafka}) "
+                                           f"AS {in_their_dialect or sql.replace(WITHIN, '')}")
+        expected = results(broker, f"{name}_flink", None, bool(keys))
+        assert expected
+
         kind = "TABLE" if keys else "STREAM"
-        ours = cpu_of_query(server, f"CREATE {kind} {name} AS {sql};", broker_pid)
+        seconds["ksql"] = cpu_of_query(server, f"CREATE {kind} {name} AS {sql};", broker_pid)
         server.execute(f"DROP {kind} {name};")
-        found = results(broker, name.upper(), keys or STREAM_KEYS.get(name), bool(keys))
-        assert found and found == results(broker, f"{name}_flink", None, bool(keys)), f"the results of {name} differ"
-        ratios.append((theirs[0] / ours[0], sum(theirs) / sum(ours)))
-        print(f"{name}: {found.total():,} equal rows; records per CPU-second: Ottla {count / ours[0]:,.0f}, Flink {count / theirs[0]:,.0f}; "
-              f"ratio {ratios[-1][0]:.2f}, with the broker {ratios[-1][1]:.2f}", flush=True)
+        assert results(broker, name.upper(), keys or STREAM_KEYS.get(name), bool(keys)) == expected, f"the results of {name} differ"
+
+        seconds["view"] = cpu_of_query(server, f"CREATE MATERIALIZED VIEW {name}_view AS {in_standard_sql(sql)}", broker_pid, standard.execute)
+        assert results(broker, f"view.public.{name}_view", None, bool(keys)) == expected, f"the results of {name} as a view differ"
+        standard.execute(f"DROP MATERIALIZED VIEW {name}_view")
+
+        for engine in ("view", "ksql"):
+            ratios[engine].append((seconds["flink"][0] / seconds[engine][0], sum(seconds["flink"]) / sum(seconds[engine])))
+        rates = ", ".join(f"{engine} {count / own:,.0f}" for engine, (own, _) in seconds.items())
+        print(f"{name}: {expected.total():,} equal rows; records per CPU-second: {rates}", flush=True)
     flink.kill()
-    print("geometric mean {:.2f}, with the broker {:.2f}".format(*map(statistics.geometric_mean, zip(*ratios, strict=True))))
+    for engine, pairs in ratios.items():
+        alone, with_broker = map(statistics.geometric_mean, zip(*pairs, strict=True))
+        print(f"{engine} against Flink: slowest {min(pairs)[0]:.2f}, geometric mean {alone:.2f}, with the broker {with_broker:.2f}")
 
 
 if __name__ == "__main__":
     with harness.node() as started:
-        {"scan": scan, "table": table, "lookup": lookup, "groups": groups, "nexmark": nexmark}[sys.argv[1]](*started)
+        {"scan": scan, "table": table, "lookup": lookup, "groups": groups, "nexmark": nexmark,
+         "view_groups": view_groups, "view_latency": view_latency, "distinct": distinct}[sys.argv[1]](*started)
