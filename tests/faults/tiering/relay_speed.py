@@ -1,6 +1,7 @@
 """Replication through the store against direct replication: three nodes in three racks, and 100 partitions under Java clients.
 
 A proxy counts the store's requests, and adds 100 ms to a PUT and 30 ms to a GET. nftables counts the bytes of the inter-broker listener.
+CLIENT has further settings of the clients whose latency is measured.
 """
 import asyncio
 import json
@@ -25,7 +26,7 @@ from store import PORT, SETTINGS, running_store
 
 PROXY_PORT, INTERNAL_PORT = PORT + 1, 19100
 DELAYS = {"PUT": 0.1, "GET": 0.03}
-JAVA_SETTINGS = ["batch.size=1000000", "max.request.size=16000000", "buffer.memory=256000000"]
+JAVA_SETTINGS = ["batch.size=1000000", "max.request.size=16000000", "buffer.memory=256000000", "linger.ms=100"]
 requests: Counter[str] = Counter()
 
 
@@ -72,7 +73,7 @@ def set_mode(nodes: Nodes, mode: str) -> None:
 @contextmanager
 def java_clients(nodes: Nodes) -> Iterator[subprocess.Popen[str]]:
     file = nodes.home / "client.properties"
-    file.write_text("\n".join([f"bootstrap.servers={nodes.servers}", *JAVA_SETTINGS]))
+    file.write_text("\n".join([f"bootstrap.servers={nodes.servers}", *JAVA_SETTINGS, *os.environ.get("CLIENT", "").split()]))
     command = ["java", "-Xmx2g", COMPAT / "speed/ladder/Load.java", file, "100", str(1 << 30)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
         if load.stdout.readline() != "ready\n":
@@ -132,7 +133,7 @@ def test(home: Path, megabytes_per_second: int = 20, seconds: int = 20) -> str:
         print("one Java producer:", run(
             "java", "org.apache.kafka.tools.ProducerPerformance", "--bootstrap-server", nodes.servers, "--topic", "single",
             "--record-size", "1024", "--num-records", str(megabytes_per_second * seconds * 1000), "--throughput", "-1",
-            "--command-property", "linger.ms=100", *JAVA_SETTINGS, seconds=300).splitlines()[-1])
+            "--command-property", *JAVA_SETTINGS, seconds=300).splitlines()[-1])
         print(f"one librdkafka producer: {librdkafka_rate(nodes, seconds // 4):.1f} MB/s; {metric('bypasses_total'):.0f} bypasses so far")
         set_mode(nodes, "direct")
         store.process.send_signal(signal.SIGSTOP)

@@ -74,7 +74,8 @@ public class Load {
             var configs = Map.of("min.insync.replicas", "2", "segment.bytes", arguments[2]);
             admin.createTopics(List.of(new NewTopic(TOPIC, partitions, (short) 3).configs(configs))).all().get();
         }
-        settings.putAll(Map.of("group.id", TOPIC, "auto.offset.reset", "earliest", "acks", "all", "linger.ms", "1"));
+        settings.putAll(Map.of("group.id", TOPIC, "auto.offset.reset", "earliest", "acks", "all"));
+        settings.putIfAbsent("linger.ms", "1");
         List<KafkaConsumer<byte[], byte[]>> consumers = new ArrayList<>();
         int[] assigned = new int[CONSUMERS];
         for (int number = 0; number < CONSUMERS; number++) {
