@@ -23,9 +23,11 @@ mod partitioning;
 mod placement;
 mod plan;
 pub(crate) mod projection;
+mod ranked_rows;
 mod ranking;
 mod repartition;
 mod sequence_numbers;
+mod session_values;
 mod sink;
 mod source;
 mod topology;
@@ -126,6 +128,8 @@ struct Planner<'a> {
     notes: BTreeSet<String>,
     /// Whether the updates of one key can come from several partitions, which must be merged by timestamp.
     merges_partitions: bool,
+    /// How many joins the enclosing queries have.
+    joins_above: usize,
     guard: Guard,
 }
 
@@ -226,6 +230,7 @@ pub(crate) fn plan(
         pins_row_rules: false,
         notes: BTreeSet::new(),
         merges_partitions: false,
+        joins_above: 0,
         guard: Guard {
             budget: properties.row_budget(),
             problems: Arc::default(),
@@ -322,7 +327,9 @@ impl Planner<'_> {
         if let Some((_, clause)) = batch_only.iter().find(|(is_used, _)| *is_used) {
             return Err(Error::statement(format!("{clause} is only supported in a SELECT without EMIT.")));
         }
+        self.joins_above += query.joins.len();
         let mut relation = self.joined(query, &[named, &query.named].concat())?;
+        self.joins_above -= query.joins.len();
         // Its store would hold a second copy of the first rows, only so that WHERE could see what they replace.
         if let Node::Materialize(_, store) = &mut *relation.node
             && self.catalog.plan_version().skips_first_rows_store()

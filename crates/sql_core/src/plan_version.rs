@@ -73,7 +73,7 @@ rules! {
 
     /// The rows of sessions are numbered from a store, not from the clock.
     stores_sequence_numbers since 5;
-    /// COUNT_DISTINCT has a store with an entry for each value, except in sessions.
+    /// COUNT_DISTINCT has a store with an entry for each value.
     stores_distinct_values since 6;
     /// MIN and MAX over a table have a store with an entry for each value.
     stores_extremes since 6;
@@ -81,6 +81,10 @@ rules! {
     has_idle_timeout since 6;
     /// ROW_NUMBER does not repartition a stream that is in the partitions of its PARTITION BY.
     ranks_in_place since 6;
+    /// ROW_NUMBER stores its rows one by one, with the columns that its subquery selects.
+    stores_ranked_rows since 6;
+    /// GROUP BY and ROW_NUMBER do not repartition for a key that only gets more columns.
+    extends_keys_in_place since 6;
     /// The sides of a join may differ in their partition counts.
     joins_any_partition_counts since 6;
     /// A key that the inherited KAFKA format cannot hold is written as JSON.

@@ -45,6 +45,8 @@ mod topology;
 mod window_definitions;
 
 #[doc(hidden)]
+pub use dsl::session_windows::SessionSideStore;
+#[doc(hidden)]
 pub use file_lock::FileLock;
 #[doc(hidden)]
 pub use runtime::history;

@@ -419,14 +419,110 @@ mod tests {
         assert_eq!(new, (old.0 - 1, old.1));
     }
 
+    fn topology(format: u32, statements: &[&str]) -> streams::Topology {
+        let mut state = State::new(SchemasRef::default(), Properties::default());
+        written(format, statements).into_iter().for_each(|entry| state.apply(0, "", entry));
+        state.engine.queries["CTAS_A_1"].planned.topology.clone()
+    }
+
+    #[test]
+    fn the_values_of_sessions_merge_and_expire() {
+        let query = "CREATE TABLE a AS SELECT k, COUNT_DISTINCT(x) n FROM s WINDOW SESSION (1 SECOND, GRACE PERIOD 1 MINUTE) GROUP BY k;";
+        let mut driver = streams::TestDriver::new(&topology(FORMAT, &[STREAM, query])).unwrap();
+        for (values, time, count) in
+            [(0..250, 0, 250), (200..500, 2000, 300), (0..1, 1000, 500), (0..5, 600_000, 5)]
+        {
+            values.for_each(|x| driver.pipe_record(record(0, Some(x)).timestamp(time)).unwrap());
+            assert_eq!(driver.read_records("A").pop().unwrap().value.unwrap(), format!(r#"{{"N":{count}}}"#));
+        }
+        let logged = driver.read_records("test-Aggregate-1-Distinct-changelog");
+        let entries = std::collections::BTreeMap::from_iter(
+            logged.into_iter().map(|record| (record.key, record.value)),
+        );
+        // The last session's values and end, and the last id.
+        assert_eq!(entries.values().flatten().count(), 7);
+    }
+
+    fn ranking(over: &str, top: usize) -> String {
+        format!(
+            "CREATE TABLE a WITH (KEY_FORMAT='JSON') AS SELECT * FROM (SELECT k % 2 g, x, ROW_NUMBER() OVER ({over}) n FROM s) WHERE n <= {top};"
+        )
+    }
+
+    #[test]
+    fn ranking_gives_the_results_of_plan_5_and_logs_no_lists() {
+        let mut random = testkit::Random::seeded();
+        for source in [STREAM, &STREAM.replace("STREAM", "TABLE").replace("KEY", "PRIMARY KEY")] {
+            let run = |format, query: &str, input: &[(usize, Option<usize>)]| {
+                let records = input.iter().zip(0..).map(|((key, x), time)| record(*key, *x).timestamp(time));
+                results_and_logged_bytes(format, &[source, query], records)
+            };
+            let mut input =
+                Vec::from_iter((0..200).map(|_| (random.below(14), random.below(60).checked_sub(12))));
+            input.retain(|(_, x)| x.is_some() || source != STREAM);
+            for over in [
+                "PARTITION BY k % 2 ORDER BY x / 4",
+                "PARTITION BY k % 2 ORDER BY x / 4 DESC",
+                "ORDER BY CAST(x AS STRING)",
+            ] {
+                for query in [1, 4].map(|top| ranking(over, top)) {
+                    assert_eq!(run(FORMAT, &query, &input).0, run(10, &query, &input).0, "{source} {query}");
+                }
+            }
+            let query = ranking("ORDER BY x", 1000);
+            let bytes =
+                |format, count| run(format, &query, &Vec::from_iter((0..count).map(|x| (x, Some(x))))).1;
+            assert!(bytes(FORMAT, 300) <= 12 * bytes(FORMAT, 30));
+            assert!(bytes(10, 300) > 50 * bytes(10, 30));
+        }
+    }
+
+    #[test]
+    fn ranking_stores_only_the_columns_that_it_may_return() {
+        let source =
+            "CREATE STREAM s (k INT KEY, x INT, wide STRING) WITH (KAFKA_TOPIC='t', VALUE_FORMAT='JSON');";
+        for (columns, top, is_stored) in
+            [("k, x", 2, false), ("*", 1, false), ("*", 2, true), ("k, x, LEN(wide) l", 2, true)]
+        {
+            let query = format!(
+                "CREATE TABLE a AS SELECT k, n, x FROM (SELECT {columns}, ROW_NUMBER() OVER (PARTITION BY k ORDER BY x) n FROM s) WHERE n <= {top};"
+            );
+            let wide = record(0, None).value(format!(r#"{{"x":1,"wide":"{:1000}"}}"#, "")).timestamp(0);
+            let (results, bytes) = results_and_logged_bytes(FORMAT, &[source, &query], [wide].into_iter());
+            assert_eq!((results.len(), bytes > 1000), (1, is_stored), "{query}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_gets_more_columns_is_repartitioned_only_for_a_join() {
+        let pairs = "FROM s l JOIN s r WITHIN 1 HOUR ON l.k = r.k";
+        let ranked = "(SELECT x, ROW_NUMBER() OVER (ORDER BY x) n FROM s)";
+        for (select, saved) in [
+            (
+                format!(
+                    "x, SUM(n) FROM (SELECT l.k k, r.x x, COUNT(*) n {pairs} GROUP BY l.k, r.x) GROUP BY x"
+                ),
+                1,
+            ),
+            (format!("l.x, r.x, COUNT(*) {pairs} GROUP BY l.x, r.x"), 0),
+            (format!("* FROM {ranked} WHERE n < 3"), 1),
+            (format!("* FROM {ranked} l JOIN {ranked} r ON l.n = r.n WHERE l.n < 3 AND r.n < 3"), 0),
+        ] {
+            let query = format!("CREATE TABLE a WITH (KEY_FORMAT='JSON') AS SELECT {select};");
+            let [old, new] = [10, FORMAT].map(|format| {
+                let topics = topology(format, &[STREAM, &query]).internal_topics("test");
+                topics.iter().filter(|topic| topic.ends_with("repartition")).count()
+            });
+            assert_eq!(old - new, saved, "{query}");
+        }
+    }
+
     fn results_and_logged_bytes(
         format: u32,
         statements: &[&str],
         records: impl Iterator<Item = client::Record>,
     ) -> (Vec<String>, usize) {
-        let mut state = State::new(SchemasRef::default(), Properties::default());
-        written(format, statements).into_iter().for_each(|entry| state.apply(0, "", entry));
-        let topology = &state.engine.queries["CTAS_A_1"].planned.topology;
+        let topology = &topology(format, statements);
         let mut driver = streams::TestDriver::new(topology).unwrap();
         for record in records {
             driver.pipe_record(record).unwrap();
@@ -450,6 +546,8 @@ mod tests {
             "",
             "WINDOW TUMBLING (SIZE 5 SECONDS, GRACE PERIOD 2 SECONDS)",
             "WINDOW HOPPING (SIZE 6 SECONDS, ADVANCE BY 4 SECONDS, GRACE PERIOD 3 SECONDS)",
+            "WINDOW SESSION (700 MILLISECONDS, GRACE PERIOD 6 SECONDS)",
+            "WINDOW SESSION (1 SECOND, RETENTION 20 SECONDS, GRACE PERIOD 2 SECONDS)",
         ] {
             let disordered =
                 Vec::from_iter((0..600).map(|index| (random.below(12), index * 200 + random.below(12_000))));

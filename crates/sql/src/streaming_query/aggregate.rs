@@ -9,7 +9,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streams::{BoxError, EmitStrategy, KGroupedStream, Materialized, SessionWindows, TimeWindows, Windowed};
+use streams::{
+    BoxError, EmitStrategy, KGroupedStream, Materialized, SessionSideStore, SessionWindows, StoreBuilder,
+    TimeWindows, Windowed,
+};
 
 use super::aggregate_calls::{Input, Totals, Used};
 use super::distinct_values::DistinctValues;
@@ -20,6 +23,7 @@ use super::plan::{Changes, Route, Time};
 use super::projection::{Item, Projection, assemble, check_not_reserved, items};
 use super::repartition::NULL_GROUP;
 use super::sequence_numbers;
+use super::session_values::SessionValues;
 use super::topology::{Builder, Flow};
 use super::{Guard, KeyColumn, Node, Part, Planner, Relation, Scope, Slot};
 use crate::aggregates;
@@ -231,6 +235,9 @@ pub(super) struct Aggregation {
     emit: Option<Emit>,
     store: String,
     distinct_values: Option<DistinctValues>,
+    session_values: Option<Arc<dyn SessionSideStore<Row>>>,
+    /// Whether the records of each group are in one partition, although they have a new key.
+    is_in_place: bool,
     extremes: Option<Extremes>,
     idle_timeout: Option<IdleTimeout>,
 }
@@ -301,6 +308,12 @@ impl Planner<'_> {
         } else {
             None
         };
+        let has_sessions = matches!(window, Some(WindowKind::Session { .. }));
+        let session_values = if has_sessions && self.catalog.plan_version().stores_distinct_values() {
+            SessionValues::plan(&mut totals, format!("{name}-Distinct"))
+        } else {
+            None
+        };
         let extremes = if input.is_table() && self.catalog.plan_version().stores_extremes() {
             Extremes::plan(&mut totals, &name)
         } else {
@@ -310,7 +323,9 @@ impl Planner<'_> {
         let has_timeout = timeout_ms > 0
             && query.emit == Some(Emit::Final)
             && self.catalog.plan_version().has_idle_timeout();
-        let operator = Aggregation {
+        let mut operator = Aggregation {
+            is_in_place: false,
+            session_values,
             idle_timeout: clause
                 .filter(|_| has_timeout)
                 .map(|window| IdleTimeout::new(&name, timeout_ms, window)),
@@ -332,12 +347,21 @@ impl Planner<'_> {
         } else {
             keyed
         };
+        operator.is_in_place =
+            !keyed.output.is_table() && keyed.output.partitioning == Partitioning::ByPartOfKey;
+        let partitioning = if is_gathered {
+            Partitioning::Unknown
+        } else if operator.is_in_place {
+            Partitioning::ByPartOfKey
+        } else {
+            Partitioning::ByKey
+        };
         let mut result = keyed.then(|input| Node::Aggregate(input, operator));
         let output = &mut result.output;
         (output.scope, output.keys, output.changes, output.time) =
             (scope, keys, Changes::Update, Time::Derived);
-        (output.partitioning, output.is_partitioned) =
-            (if is_gathered { Partitioning::Unknown } else { Partitioning::ByKey }, false);
+        output.partitioning = partitioning;
+        output.is_partitioned = false;
         output.windowing = window.map(|kind| match kind {
             WindowKind::Session { .. } => Windowing::Session,
             WindowKind::Tumbling { size } => Windowing::Time { size, hops: false },
@@ -409,6 +433,7 @@ impl Aggregation {
     pub(super) fn build(self, input: &Flow, builder: &Builder) -> Flow {
         let guard = builder.guard.clone();
         let stream = match input {
+            Flow::Stream(stream) if self.is_in_place => &stream.mark_as_partitioned(),
             Flow::Stream(stream) => stream,
             Flow::Table(table) => return grouped_table(table, self, builder),
             Flow::Windows(_) => unreachable!("the result of a subquery has its windows in its keys"),
@@ -427,21 +452,21 @@ impl Aggregation {
             true => sequence_numbers::append(builder, stream, &self.store, arguments),
             false => stream.try_map_values(arguments),
         };
-        let arguments = match self.distinct_values {
+        let arguments = match self.distinct_values.clone() {
             Some(distinct_values) => distinct_values.build(&arguments, builder),
             None => arguments,
         };
-        let has_heartbeats = self.idle_timeout.is_some();
-        let arguments = match self.idle_timeout {
+        if let Some(values) = &self.session_values {
+            builder.streams.add_state_store(StoreBuilder::key_value(values.name()));
+        }
+        let arguments = match self.idle_timeout.clone() {
             Some(idle_timeout) => idle_timeout.build(&arguments, builder),
             None => arguments,
         };
-        let (grouped, store) = (arguments.group_by_key(), Materialized::named(self.store));
-        match &self.window {
+        let (grouped, store) = (arguments.group_by_key(), Materialized::named(self.store.clone()));
+        match self.window {
             None => all_time(&grouped.materialized(store), self.totals, guard),
-            Some(window) => {
-                in_windows(&grouped, store, window, self.emit, self.totals, guard, has_heartbeats)
-            }
+            Some(window) => in_windows(&grouped, store, &window, self, guard),
         }
     }
 }
@@ -481,11 +506,11 @@ fn in_windows(
     grouped: &KGroupedStream<Key, Row>,
     store: Materialized,
     clause: &WindowClause,
-    emit: Option<Emit>,
-    totals: Arc<Totals>,
+    aggregation: Aggregation,
     guard: Guard,
-    has_heartbeats: bool,
 ) -> Flow {
+    let Aggregation { emit, totals, session_values, idle_timeout, .. } = aggregation;
+    let has_heartbeats = idle_timeout.is_some();
     let (initial, add, merge) = (totals.clone(), totals.clone(), totals.clone());
     let initial = move || initial.before_first_record();
     let own = guard.clone();
@@ -505,7 +530,7 @@ fn in_windows(
             let windows = SessionWindows::of_inactivity_gap(ms(gap)).grace(ms(grace));
             let windowed = grouped.windowed_by(windows).emit_strategy(strategy).materialized(kept(gap));
             let merge = move |_: &Key, earlier: Row, later: Row| merge.merge(earlier, later);
-            windowed.aggregate(initial, add, merge)
+            windowed.aggregate_with_side_store(initial, add, merge, session_values)
         }
         WindowKind::Tumbling { size } | WindowKind::Hopping { size, .. } => {
             let advance = match clause.kind {

@@ -41,7 +41,8 @@ fn greatest_common_divisor(a: i64, b: i64) -> i64 {
 }
 
 impl DistinctValues {
-    /// Replaces each COUNT_DISTINCT, and returns the step that they then need. Sessions merge, so they keep their values.
+    /// Replaces each COUNT_DISTINCT, and returns the step that they then need. Sessions merge, so they have
+    /// [another store](super::session_values).
     pub(super) fn plan(totals: &mut Totals, window: Option<WindowClause>, store: String) -> Option<Self> {
         let grace_ms = window.and_then(|window| window.grace).unwrap_or(0);
         let panes = match window.map(|window| window.kind) {
@@ -147,7 +148,7 @@ impl Aggregate for CountNew {
     }
 
     fn merge(&self, _: Value, _: Value) -> Value {
-        unreachable!("sessions keep their values")
+        unreachable!("sessions have another aggregate")
     }
 
     fn result(&self, state: &Value) -> Value {

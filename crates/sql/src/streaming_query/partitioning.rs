@@ -16,13 +16,20 @@ pub(super) enum Partitioning {
     Unknown,
     /// In that of its key, in a repartition topic of this query.
     ByKey,
+    /// In that of some columns of its key. That serves a store, but not a join, so no input of a join has it.
+    ByPartOfKey,
 }
 
 impl Planner<'_> {
+    /// Whether the current SELECT may leave its records [`Partitioning::ByPartOfKey`].
+    pub(super) fn extends_keys_in_place(&self) -> bool {
+        self.joins_above == 0 && self.catalog.plan_version().extends_keys_in_place()
+    }
+
     /// Repartitions records by the key that they have, unless they are in its partition.
     pub(super) fn in_partition_of_key(&mut self, relation: Relation, route: Route) -> Relation {
         let route = if self.catalog.plan_version().routes_repartitions() { route } else { Route::ByKey };
-        if relation.output.partitioning == Partitioning::ByKey && route != Route::OnePartition
+        if relation.output.partitioning != Partitioning::Unknown && route != Route::OnePartition
             || !self.catalog.plan_version().repartitions_store_inputs()
         {
             return relation;
@@ -62,7 +69,17 @@ impl Planner<'_> {
             stream.count_null_values();
             return Ok(stream);
         }
-        rekeyed(stream, groups, NullKeys::Dropped, &self.guard)
+        let is_in_place = self.extends_keys_in_place()
+            && is_exact
+            && output.partitioning == Partitioning::ByKey
+            && output.windowing.is_none()
+            && !output.keys.is_empty()
+            && output.keys.iter().all(|key| groups.iter().any(|group| key.is(group)));
+        let mut keyed = rekeyed(stream, groups, NullKeys::Dropped, &self.guard)?;
+        if is_in_place {
+            keyed.output.partitioning = Partitioning::ByPartOfKey;
+        }
+        Ok(keyed)
     }
 
     /// Prepares one side of a join. `new_keys` are given unless it is joined by its key.

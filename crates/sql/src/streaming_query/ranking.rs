@@ -15,9 +15,10 @@ use streams::{BoxError, KStream, Processor, ProcessorContext, Record, Repartitio
 use super::partitioning::Partitioning;
 use super::plan::{Changes, KeyColumn, Node, Relation, Time};
 use super::projection::GENERATED;
+use super::ranked_rows::RankedRows;
 use super::repartition::NULL_VALUE;
 use super::topology::{Builder, Flow};
-use super::{Guard, Part, Planner, Slot};
+use super::{Guard, Part, Planner, Scope, Slot};
 use crate::data::sort_key::{self, Order};
 use crate::data::types::SqlType;
 use crate::data::value::{Key, Row, Value};
@@ -26,7 +27,7 @@ use crate::expression::Compiled;
 use crate::syntax::expression::{At, Comparison, Expression, Over};
 use crate::syntax::statement::{From, Query, SelectItem};
 
-/// The first rows of a partition are one record of a changelog.
+/// Each change reads the first rows of its partition, and can renumber them all.
 const TOP_MAX: i64 = 1000;
 /// The name of the slot with the row number. No user can write it.
 const NUMBER: &str = "\u{0}number";
@@ -36,8 +37,12 @@ pub(super) struct Ranking {
     name: String,
     partition_by: Vec<Compiled>,
     order_by: Vec<(Compiled, Order)>,
-    top: usize,
-    input: Changes,
+    pub(super) top: usize,
+    pub(super) input: Changes,
+    /// The slots that it sets to null.
+    unused: Vec<usize>,
+    /// That of its results.
+    partitioning: Partitioning,
     is_number_in_key: bool,
     /// Whether the input is a stream that has PARTITION BY as its key, and is in those partitions.
     is_in_place: bool,
@@ -150,7 +155,16 @@ impl Planner<'_> {
         }
         let detail = format!("{over} up to {top}");
         self.state.push(format!("{detail} {:?}", scope.kinds()));
+        let partitioning = if is_number_in_key && self.extends_keys_in_place() {
+            Partitioning::ByPartOfKey
+        } else {
+            Partitioning::ByKey
+        };
+        // With ORDER BY the subquery is a table, whose columns CREATE OR REPLACE cannot change.
+        let can_prune = !order_by.is_empty() && self.catalog.plan_version().stores_ranked_rows();
         let ranking = Ranking {
+            unused: if can_prune { self.unused_slots(scope, select).unwrap_or_default() } else { Vec::new() },
+            partitioning,
             name: self.next_name("Rank"),
             partition_by,
             order_by,
@@ -170,20 +184,41 @@ impl Planner<'_> {
             part: Part::Pseudo,
         });
         (output.keys, output.changes, output.time) = (keys, changes, Time::Derived);
-        (output.windowing, output.partitioning, output.is_partitioned) = (None, Partitioning::ByKey, false);
+        (output.windowing, output.partitioning, output.is_partitioned) = (None, partitioning, false);
         Ok(ranked.labeled("Rank", detail))
+    }
+
+    /// The value columns that a SELECT does not read, if it names the others.
+    fn unused_slots(&self, scope: &Scope, select: &[SelectItem]) -> Option<Vec<usize>> {
+        let mut used = Vec::new();
+        for item in select {
+            match item {
+                SelectItem::All { .. } => return None,
+                SelectItem::One { value: Expression::Column { name, .. }, .. } if name == NUMBER => {}
+                SelectItem::One { value, .. } | SelectItem::AllFields { value } => {
+                    used.extend(scope.resolve(value, "SELECT", self.catalog).ok()?.slots())
+                }
+            }
+        }
+        Some(
+            (0..scope.0.len())
+                .filter(|slot| scope.0[*slot].part == Part::Value && !used.contains(slot))
+                .collect(),
+        )
     }
 }
 
 impl Ranking {
     pub(super) fn build(self: Arc<Self>, input: &Flow, builder: &Builder) -> Flow {
-        let [positions, first, rest] =
-            ["Positions", "First", "Rest"].map(|part| format!("{}-{part}", self.name));
+        let [positions, first, rest, rows] =
+            ["Positions", "First", "Rest", "Rows"].map(|part| format!("{}-{part}", self.name));
         let (records, [before, after]): (KStream<Key, Row>, [&[&str]; 2]) = match input {
             Flow::Stream(stream) => (stream.clone(), [&[], &[&first]]),
             Flow::Table(table) => (table.to_stream(), [&[&positions], &[&first, &rest]]),
             Flow::Windows(_) => unreachable!("a SELECT with aggregates has no ranking"),
         };
+        let stores_rows = self.guard.plan_version.stores_ranked_rows();
+        let after = if stores_rows { &[&*rows][..] } else { after };
         for store in before.iter().chain(after) {
             builder.streams.add_state_store(StoreBuilder::key_value(store));
         }
@@ -194,16 +229,58 @@ impl Ranking {
         } else {
             builder.repartitioned(&records.process(locate, before), Repartitioned::named(&self.name))
         };
-        let (ranking, names) = (self.clone(), (first.clone(), rest.clone()));
-        let rank = move || Rank { ranking: ranking.clone(), first: names.0.clone(), rest: names.1.clone() };
-        let rows = match self.is_number_in_key {
-            true => builder.repartitioned(
-                &changes.process(rank, after),
-                Repartitioned::named(format!("{}-Number", self.name)),
-            ),
-            false => changes.process_values(rank, after),
+        let numbered = if stores_rows {
+            self.numbered(&changes, RankedRows { ranking: self.clone(), store: rows.clone() }, after, builder)
+        } else {
+            self.numbered(
+                &changes,
+                Rank { ranking: self.clone(), first: first.clone(), rest: rest.clone() },
+                after,
+                builder,
+            )
         };
-        if self.order_by.is_empty() { Flow::Stream(rows) } else { Flow::Table(rows.to_table()) }
+        if self.order_by.is_empty() { Flow::Stream(numbered) } else { Flow::Table(numbered.to_table()) }
+    }
+
+    fn numbered(
+        &self,
+        changes: &KStream<Key, Row>,
+        rank: impl Processor<Key, Row, Key, Row> + Clone + Sync,
+        stores: &[&str],
+        builder: &Builder,
+    ) -> KStream<Key, Row> {
+        if !self.is_number_in_key {
+            return changes.process_values(move || rank.clone(), stores);
+        }
+        let rows = changes.process(move || rank.clone(), stores);
+        if self.partitioning == Partitioning::ByPartOfKey {
+            return rows.mark_as_partitioned();
+        }
+        builder.repartitioned(&rows, Repartitioned::named(format!("{}-Number", self.name)))
+    }
+
+    /// Compares the positions of two rows of a stream. Among equal rows, the latest is first in a descending order.
+    pub(super) fn stays_before(&self, old: &[u8], new: &[u8]) -> bool {
+        if self.order_by.first().is_some_and(|(_, order)| order.is_descending) {
+            old < new
+        } else {
+            old <= new
+        }
+    }
+
+    /// Passes on the entry that a change has put in this place of its partition.
+    pub(super) fn forward(
+        &self,
+        change: Record<'_, Key, Row>,
+        place: usize,
+        entry: Option<&[Value]>,
+        context: &mut ProcessorContext<'_, Key, Row>,
+    ) -> Result<(), BoxError> {
+        let number = Value::Bigint(place as i64 + 1);
+        let mut key = change.key.cloned().unwrap_or_default();
+        key.columns.extend(self.is_number_in_key.then(|| number.clone()));
+        let row = entry.map(|entry| Row(entry[1..].iter().cloned().chain([number]).collect()));
+        context.forward(Record { key: Some(&key), value: row.as_ref(), ..change })
     }
 
     /// Returns a row's partition and position. The rows of a table are told apart by their keys.
@@ -269,11 +346,16 @@ impl Processor<Key, Row, Key, Row> for Locate {
             context.forward(record.with_key(&partition).with_value(&Row(vec![position, Value::Null])))?;
         }
         let Some(((partition, position), row)) = new else { return Ok(()) };
-        let change = Row([replaced, position].into_iter().chain(row.0.iter().cloned()).collect());
+        let mut change = Row([replaced, position].into_iter().chain(row.0.iter().cloned()).collect());
+        for slot in &self.ranking.unused {
+            change.0[2 + slot] = Value::Null;
+        }
         context.forward(record.with_key(&partition).with_value(&change))
     }
 }
 
+/// The state of the plans before [`RankedRows`].
+#[derive(Clone)]
 struct Rank {
     ranking: Arc<Ranking>,
     /// For each partition, its first entries in order. An entry is `position | row`.
@@ -299,17 +381,12 @@ impl Rank {
         first: &mut Vec<Value>,
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
-        let Ranking { top, order_by, input, .. } = &*self.ranking;
+        let Ranking { top, input, .. } = &*self.ranking;
         let (old, new) = change.0.split_first().ok_or("an empty change")?;
         let new = (!new[0].is_null()).then(|| Value::Struct(new.into()));
         if *input == Changes::Append {
-            // Among equal rows, the latest is first in a descending order.
-            let is_descending = order_by.first().is_some_and(|(_, order)| order.is_descending);
             if let Some(new) = new {
-                let is_before = |entry: &Value| match is_descending {
-                    true => position(entry) < position(&new),
-                    false => position(entry) <= position(&new),
-                };
+                let is_before = |entry: &Value| self.ranking.stays_before(position(entry), position(&new));
                 first.insert(first.partition_point(is_before), new);
                 first.truncate(*top);
             }
@@ -360,14 +437,9 @@ impl Processor<Key, Row, Key, Row> for Rank {
             .put(partition, Some(&after).filter(|after| !after.0.is_empty()))?;
         let places = 0..before.len().max(after.0.len());
         for place in places.filter(|place| before.get(*place) != after.0.get(*place)) {
-            let number = Value::Bigint(place as i64 + 1);
-            let mut key = partition.clone();
-            key.columns.extend(self.ranking.is_number_in_key.then(|| number.clone()));
-            let row = match after.0.get(place) {
-                Some(Value::Struct(entry)) => Some(Row(entry[1..].iter().cloned().chain([number]).collect())),
-                _ => None,
-            };
-            context.forward(Record { key: Some(&key), value: row.as_ref(), ..record })?;
+            let entry =
+                if let Some(Value::Struct(entry)) = after.0.get(place) { Some(&entry[..]) } else { None };
+            self.ranking.forward(record, place, entry, context)?;
         }
         Ok(())
     }

@@ -259,7 +259,7 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
         name: &str,
     ) -> Result<KeyValueStore<'_, SK, SV>, BoxError> {
         let (store, topic) = self.store(name)?;
-        Ok(KeyValueStore { context: self.context.reborrow(), store, topic, types: PhantomData })
+        Ok(KeyValueStore::new(self.context.reborrow(), store, topic))
     }
 
     /// Returns the named window store.
@@ -281,6 +281,12 @@ pub struct KeyValueStore<'a, K, V> {
     store: usize,
     topic: Arc<str>,
     types: PhantomData<fn(K, V)>,
+}
+
+impl<'a, K, V> KeyValueStore<'a, K, V> {
+    pub(super) fn new(context: Context<'a>, store: usize, topic: Arc<str>) -> Self {
+        Self { context, store, topic, types: PhantomData }
+    }
 }
 
 impl<K, V> fmt::Debug for KeyValueStore<'_, K, V> {
@@ -320,15 +326,27 @@ impl<K: DefaultSerde, V: DefaultSerde> KeyValueStore<'_, K, V> {
     /// # Errors
     /// Fails on a storage or serde error.
     pub fn first_with_prefix(&mut self, prefix: &K) -> Result<Option<(K, V)>, BoxError> {
-        let (prefix, mut first) = (self.key(prefix)?, None);
+        Ok(self.entries_with_prefix(prefix, 1)?.pop())
+    }
+
+    /// Like [`Self::first_with_prefix`], for the first `limit` entries. That must be positive.
+    #[doc(hidden)]
+    pub fn entries_with_prefix(&mut self, prefix: &K, limit: usize) -> Result<Vec<(K, V)>, BoxError> {
+        let prefix = self.key(prefix)?;
+        let mut found = Vec::new();
         let store = self.context.state.stores[self.store].key_value();
         store.scan(&prefix, after_prefix(&prefix).as_deref(), Order::Ascending, &mut |key, value| {
-            first = Some((key.clone(), value.clone()));
-            false
+            found.push((key.clone(), value.clone()));
+            found.len() < limit
         })?;
-        let Some((key, value)) = first else { return Ok(None) };
-        let key = K::default_serde().deserialize(&self.topic, &key)?;
-        Ok(Some((key, V::default_serde().deserialize(&self.topic, &value)?)))
+        let keys = K::default_serde();
+        let values = V::default_serde();
+        found
+            .iter()
+            .map(|(key, value)| {
+                Ok((keys.deserialize(&self.topic, key)?, values.deserialize(&self.topic, value)?))
+            })
+            .collect()
     }
 
     /// Returns all entries, ordered by serialized key.

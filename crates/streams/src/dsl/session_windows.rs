@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::aggregate::{Fold, KGroupedStream};
 use super::graph::{GraphNode, stores};
+use super::processor_api::KeyValueStore;
 use super::store_request::StoreUse;
 use super::table::{Getter, KTable, TableNode, View};
 use super::time_windows::{Closing, IntoWindowed, WindowSpec};
@@ -45,6 +46,22 @@ impl<K, V> fmt::Debug for SessionWindowedKStream<K, V> {
 /// Merges the aggregates of two sessions.
 pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> A + Send + Sync>;
 
+/// Keeps the large parts of session aggregates in a key-value store, so that they are not logged with each record.
+#[doc(hidden)]
+pub trait SessionSideStore<A>: Send + Sync {
+    /// The name of a store that was added to the builder.
+    fn name(&self) -> &str;
+
+    /// Changes the aggregate of a session before it is stored. No session that ends before `expired_before` is merged again.
+    fn settle(
+        &self,
+        aggregate: &mut A,
+        session_end: i64,
+        expired_before: i64,
+        store: &mut KeyValueStore<'_, Bytes, A>,
+    ) -> Result<(), BoxError>;
+}
+
 impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
     /// Sets when results are emitted: on each update, or once when the session closes.
     pub fn emit_strategy(mut self, emit: EmitStrategy) -> Self {
@@ -68,7 +85,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
         self.stream.burn_number_of_count();
         let merge = |_: &K, one: Option<i64>, other| one.unwrap_or_default() + other;
-        self.fold("KSTREAM-AGGREGATE-", Fold::count(), Arc::new(merge))
+        self.fold("KSTREAM-AGGREGATE-", Fold::count(), Arc::new(merge), None)
     }
 
     /// Combines the values per key and session.
@@ -84,7 +101,12 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
                 Some(one) => reduce(one, &other),
             }
         };
-        self.fold("KSTREAM-REDUCE-", Fold::reduce(move |one, other| reduce(one, other)), Arc::new(merge))
+        self.fold(
+            "KSTREAM-REDUCE-",
+            Fold::reduce(move |one, other| reduce(one, other)),
+            Arc::new(merge),
+            None,
+        )
     }
 
     /// Aggregates the values per key and session, starting from `initial`. `merge` combines the aggregates of
@@ -95,11 +117,23 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         add: impl Fn(&K, &V, A) -> A + Send + Sync + 'static,
         merge: impl Fn(&K, A, A) -> A + Send + Sync + 'static,
     ) -> KTable<Windowed<K>, A> {
+        self.aggregate_with_side_store(initial, add, merge, None)
+    }
+
+    /// Like [`Self::aggregate`].
+    #[doc(hidden)]
+    pub fn aggregate_with_side_store<A: DefaultSerde>(
+        &self,
+        initial: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> A + Send + Sync + 'static,
+        merge: impl Fn(&K, A, A) -> A + Send + Sync + 'static,
+        side: Option<Arc<dyn SessionSideStore<A>>>,
+    ) -> KTable<Windowed<K>, A> {
         let merge = move |key: &K, one: Option<A>, other| match one {
             Some(one) => merge(key, one, other),
             None => other,
         };
-        self.fold("KSTREAM-AGGREGATE-", Fold::aggregate(initial, add), Arc::new(merge))
+        self.fold("KSTREAM-AGGREGATE-", Fold::aggregate(initial, add), Arc::new(merge), side)
     }
 
     fn fold<A: DefaultSerde>(
@@ -107,6 +141,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         prefix: &str,
         fold: Fold<K, V, A>,
         merge: Merge<K, A>,
+        side: Option<Arc<dyn SessionSideStore<A>>>,
     ) -> KTable<Windowed<K>, A> {
         let place = &self.stream.place;
         let retention = self.windows.gap.saturating_add(self.windows.grace);
@@ -115,9 +150,10 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         let store = graph.store_name(&materialized, prefix);
         let name = graph.name(place.next.name.as_deref(), prefix);
         let spec = session_spec(&materialized, store, self.windows, self.emit, self.stream.keys.clone());
-        let table = SessionTable { spec, sends_old_values: Arc::default() };
+        let connected = side.iter().map(|side| side.name().to_owned()).collect();
+        let table = SessionTable { spec, side, sends_old_values: Arc::default() };
         let make = table.make(self.windows, self.emit, fold, merge);
-        let mut node = GraphNode::processor(&name, make, stores(vec![table.spec.store.clone()]), Vec::new());
+        let mut node = GraphNode::processor(&name, make, stores(vec![table.spec.store.clone()]), connected);
         node.is_versioned = Some(false);
         // A session includes its end, so it closes a millisecond later than a time window.
         node.grace = Some(retention.saturating_add(1));
@@ -144,6 +180,7 @@ pub(crate) fn session_spec<K, A: DefaultSerde>(
 
 pub(crate) struct SessionTable<K, A> {
     pub(crate) spec: WindowSpec<K, A>,
+    pub(crate) side: Option<Arc<dyn SessionSideStore<A>>>,
     pub(crate) sends_old_values: Arc<AtomicBool>,
 }
 
@@ -219,8 +256,10 @@ impl<K: Clone + 'static, A: 'static> SessionTable<K, A> {
         merge: Merge<K, A>,
     ) -> Make {
         let (spec, old) = (self.spec.clone(), self.sends_old_values.clone());
+        let side = self.side.clone();
         Arc::new(move |setup| {
             let mut aggregator = Aggregator {
+                side: side.clone().map(|side| OpenSideStore::open(side, &spec.store, setup)).transpose()?,
                 store: TypedSessions::open(&spec, setup)?,
                 windows,
                 fold: fold.clone(),
@@ -233,7 +272,27 @@ impl<K: Clone + 'static, A: 'static> SessionTable<K, A> {
     }
 }
 
+struct OpenSideStore<A> {
+    owner: Arc<dyn SessionSideStore<A>>,
+    store: usize,
+    topic: Arc<str>,
+    session_retention: i64,
+}
+
+impl<A> OpenSideStore<A> {
+    fn open(owner: Arc<dyn SessionSideStore<A>>, sessions: &StoreSpec, setup: &Setup<'_>) -> Result<Self> {
+        let Layout::Session { retention, .. } = sessions.layout else { unreachable!("it stores sessions") };
+        Ok(Self {
+            store: setup.store(owner.name())?,
+            topic: setup.changelog(owner.name()),
+            session_retention: retention,
+            owner,
+        })
+    }
+}
+
 struct Aggregator<K, V, A> {
+    side: Option<OpenSideStore<A>>,
     store: TypedSessions<K, A>,
     windows: SessionWindows,
     fold: Fold<K, V, A>,
@@ -284,7 +343,12 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
                     self.forward(context, flow, key, other, None, old.as_ref())?;
                 }
             }
-            let aggregate = self.fold.add(key, flow.value::<V>(), aggregate);
+            let mut aggregate = self.fold.add(key, flow.value::<V>(), aggregate);
+            if let Some(side) = &self.side {
+                let mut store = KeyValueStore::new(context.reborrow(), side.store, side.topic.clone());
+                let expired_before = time.saturating_sub(side.session_retention);
+                side.owner.settle(&mut aggregate, session.end, expired_before, &mut store)?;
+            }
             self.store.put(context, &bytes, session, Some(&aggregate), time)?;
             self.forward(context, flow, key, session, Some(&aggregate), None)?;
         }

@@ -69,6 +69,13 @@ impl<K, V> KStream<K, V> {
         Self::new(self.place.clone(), self.repartition_required, Some(keys), self.values.clone())
     }
 
+    /// Declares that the records of each key are in one partition, so that aggregates and tables need no repartition. A join
+    /// would be wrong, unless that is the partition of the key.
+    #[doc(hidden)]
+    pub fn mark_as_partitioned(&self) -> Self {
+        Self::new(self.place.clone(), false, self.keys.clone(), self.values.clone())
+    }
+
     /// Configures the next operator's state store. A named store can be queried.
     pub fn materialized(&self, materialized: impl Into<Materialized>) -> Self {
         let mut next = self.clone();
