@@ -27,7 +27,7 @@ pub mod logging;
 mod metadata;
 mod metrics;
 mod mirrors;
-mod open_file_limit;
+pub mod open_file_limit;
 mod parent;
 mod relay;
 mod remover;

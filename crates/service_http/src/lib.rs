@@ -32,5 +32,7 @@ pub use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url, hea
 pub use revocation::abort_when;
 pub use security::Settings;
 pub use security::acl::{Operation, ResourceType};
+#[doc(hidden)]
+pub use server::sessions_max;
 pub use server::{ChangedNothing, bind, error, serve};
 pub use trailing_slash::ignore_trailing_slash;

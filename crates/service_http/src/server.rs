@@ -22,6 +22,7 @@ use super::listener::Peer;
 use super::{Access, revocation};
 use connection::Port;
 use connection_limit::Limits;
+pub use connection_limit::sessions_max;
 
 const SMALL_BODY_MAX: usize = 16 << 10;
 const SMALL_BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);

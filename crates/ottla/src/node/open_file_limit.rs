@@ -18,15 +18,20 @@ pub struct Budget {
     pub controller_connections: usize,
 }
 
+/// Raises the soft limit to the hard limit, as a JVM does.
+pub fn raise() {
+    let hard = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) =
+        setrlimit(Resource::Nofile, Rlimit { current: hard.or(Some(WITHOUT_HARD_LIMIT)), maximum: hard })
+    {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
+}
+
 impl Budget {
-    /// Raises the soft limit to the hard limit, as a JVM does, and divides the result.
+    /// Raises the limit, and divides the result.
     pub fn claim() -> Self {
-        let hard = getrlimit(Resource::Nofile).maximum;
-        if let Err(error) =
-            setrlimit(Resource::Nofile, Rlimit { current: hard.or(Some(WITHOUT_HARD_LIMIT)), maximum: hard })
-        {
-            tracing::warn!(%error, "cannot raise the limit of open files");
-        }
+        raise();
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let share = |divisor: u64| usize::try_from(limit / divisor).unwrap_or(usize::MAX);
         let budget =

@@ -96,6 +96,7 @@ fn parse(
 
 fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
     crate::node::logging::start();
+    crate::node::open_file_limit::raise();
     let mut context = Context::new("127.0.0.1:9092", DATA, false);
     context.has_companions = services.len() > 1;
     let cluster = services

@@ -44,6 +44,12 @@ impl Limits {
     }
 }
 
+/// The most sessions of a protocol whose clients may stay idle forever, on all its ports together. The other descriptors keep
+/// HTTP, brokers and state reachable.
+pub fn sessions_max() -> usize {
+    descriptors() / 4 * 3
+}
+
 fn descriptors() -> usize {
     getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
 }

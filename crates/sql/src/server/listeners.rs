@@ -22,6 +22,7 @@ impl Server {
         let failed = |error: &dyn std::fmt::Display| Error::server(error.to_string());
         self.0.owners.set_access(&access);
         self.0.queries.reconcile();
+        let sessions = Arc::<postgres::Cancellations>::default();
         for (property, dialect) in
             [(STANDARD_LISTENER, Dialect::Standard), (postgres::PROPERTY, Dialect::Ksql)]
         {
@@ -40,7 +41,13 @@ impl Server {
                 tracing::warn!(%address, property, "PostgreSQL clients send their passwords in clear text: serve SQL over HTTPS, which requires TLS on this port too");
             }
             let socket = access.acceptor(socket).map_err(|error| failed(&error))?;
-            self.spawn(postgres::serve(self.clone(), socket, Arc::new(access.clone()), dialect));
+            self.spawn(postgres::serve(
+                self.clone(),
+                socket,
+                Arc::new(access.clone()),
+                dialect,
+                sessions.clone(),
+            ));
         }
         let address = listener.local_addr().map_err(|error| failed(&error))?;
         let url = match self.0.properties.get("ksql.advertised.listener") {

@@ -26,8 +26,7 @@ use base::sync::Mutex;
 use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::response::ErrorResponse;
 use rustix::net::sockopt;
-use rustix::process::{Resource, getrlimit};
-use service::http::{Acceptor, Access, LoginBudget};
+use service::http::{Acceptor, Access, LoginBudget, sessions_max};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -108,17 +107,18 @@ impl From<Rejection> for Failure {
 }
 
 /// The connections, by the process id and secret with which a client cancels their query.
-type Cancellations = Mutex<HashMap<(i32, i32), Arc<Notify>>>;
+pub(super) type Cancellations = Mutex<HashMap<(i32, i32), Arc<Notify>>>;
 
-/// A session is never closed for being idle, so it must leave descriptors for HTTP, brokers and state.
-fn sessions_max() -> usize {
-    (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 8).clamp(1, 10_000) as usize
-}
-
-/// Serves connections until the future is dropped.
-pub(super) async fn serve(server: Server, listener: Acceptor, access: Arc<Access>, dialect: Dialect) {
-    let (mut connections, budget, cancellations) =
-        (JoinSet::new(), LoginBudget::default(), Arc::<Cancellations>::default());
+/// Serves connections until the future is dropped. The ports of a server share `cancellations`, which counts their sessions.
+pub(super) async fn serve(
+    server: Server,
+    listener: Acceptor,
+    access: Arc<Access>,
+    dialect: Dialect,
+    cancellations: Arc<Cancellations>,
+) {
+    let mut connections = JoinSet::new();
+    let budget = LoginBudget::default();
     loop {
         let stream = tokio::select! {
             Some(_) = connections.join_next() => continue,
