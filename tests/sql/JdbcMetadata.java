@@ -33,15 +33,16 @@ public class JdbcMetadata {
             show("getSQLKeywords", () -> data.getSQLKeywords().contains("ilike"));
             show("getMaxColumnNameLength", data::getMaxColumnNameLength);
             show("getDefaultTransactionIsolation", data::getDefaultTransactionIsolation);
-            show("getPrimaryKeys", () -> data.getPrimaryKeys(null, null, "sales"));
+            show("getPrimaryKeys", () -> data.getPrimaryKeys(null, null, "totals"), "COLUMN_NAME", "KEY_SEQ");
             show("getIndexInfo", () -> data.getIndexInfo(null, null, "sales", false, true));
             show("getImportedKeys", () -> data.getImportedKeys(null, null, "sales"));
             show("getExportedKeys", () -> data.getExportedKeys(null, null, "sales"));
-            show("getBestRowIdentifier", () -> data.getBestRowIdentifier(null, null, "sales", 0, true));
+            show("getBestRowIdentifier", () -> data.getBestRowIdentifier(null, null, "totals", 0, true), "COLUMN_NAME");
             show("getFunctions", () -> data.getFunctions(null, "public", "%"));
             show("getProcedures", () -> data.getProcedures(null, "public", "%"));
             show("getUDTs", () -> data.getUDTs(null, "public", "%", null));
             show("getTablePrivileges", () -> data.getTablePrivileges(null, null, "sales").next());
+            show("zone", () -> connection.createStatement().executeQuery("SELECT to_timestamp(0)::text AS t"), "t");
             PreparedStatement sale = connection.prepareStatement("SELECT * FROM sales WHERE n = ANY (?) AND sold = ? LIMIT ?");
             sale.setArray(1, connection.createArrayOf("int4", new Integer[] {7, 8}));
             sale.setTimestamp(2, Timestamp.valueOf("2026-05-04 09:15:00.5"));

@@ -1,6 +1,6 @@
 """Runs seeded random queries over random data in Ottla and DuckDB, and compares the results.
 
-Each query is generated in both dialects. DuckDB's text differs only in the ways that docs/sql.md lists, each marked DIALECT here.
+Each query is generated in both dialects. DuckDB's text differs only in the ways that docs/reference/sql-semantics.md lists, each marked DIALECT here.
 """
 import json
 import random

@@ -19,6 +19,7 @@ import local
 import pandas as pd
 import polars as pl
 import sqlalchemy
+from sqlalchemy.ext.automap import automap_base
 
 SOLD = datetime.datetime.fromisoformat("2026-05-04T09:15:00.500")
 ROWS = [("b", Decimal("3.40"), None, None, None), ("it's", Decimal("1.20"), SOLD, 7, ["x", "y z"])]
@@ -94,6 +95,9 @@ def with_sqlalchemy(server):
         check("SQLAlchemy, types", [str(column.type) for column in sales.c], ["TEXT", "NUMERIC(10, 2)", "TIMESTAMP", "INTEGER", "ARRAY"])
         with engine.connect() as connection:
             check("SQLAlchemy, LIMIT", connection.execute(sales.select().order_by(sales.c.store).limit(1)).all(), ROWS[:1])
+        mapped = automap_base(metadata=metadata)
+        mapped.prepare()
+        check("SQLAlchemy, automap", {name: own.__table__.primary_key.columns.keys() for name, own in mapped.classes.items()}, {"totals": ["store"]})
         check("pandas", sorted(pd.read_sql_table("sales", engine)["store"]), ["b", "it's"])
 
 
@@ -113,9 +117,10 @@ def with_jdbc(server):
     command = ["java", "-cp", f"{jars}/*", Path(__file__).with_name("JdbcMetadata.java"), f"jdbc:postgresql://127.0.0.1:{server.standard}/ottla"]
     expected = {"getCatalogs": "ottla", "getSchemas": "information_schema pg_catalog public", "getTables": " ".join(TABLES),
                 "getColumns": "text numeric timestamp int4 _text", "getTypeInfo": "true", "getSQLKeywords": "true", "getTablePrivileges": "true",
-                "getMaxColumnNameLength": "63", "getDefaultTransactionIsolation": "2", "query": "1.20 2026-05-04 09:15:00.5"}
+                "getMaxColumnNameLength": "63", "getDefaultTransactionIsolation": "2", "query": "1.20 2026-05-04 09:15:00.5",
+                "getPrimaryKeys": "store 1", "getBestRowIdentifier": "store", "zone": "1970-01-01 05:30:00+05:30"}
     calls = [line.split("=", 1) for line in subprocess.check_output(command, text=True, timeout=300).splitlines()]
-    check("JDBC", (len(calls), [(name, found) for name, found in calls if found != expected.get(name, "")]), (24, []))
+    check("JDBC", (len(calls), [(name, found) for name, found in calls if found != expected.get(name, "")]), (25, []))
 
 
 def with_superset(server):

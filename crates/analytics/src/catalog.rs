@@ -3,6 +3,7 @@
 //! The layouts, and the rows that describe PostgreSQL's types and keywords, are those of `datafusion-pg-catalog`.
 
 mod functions;
+mod keys;
 mod layouts;
 mod rows;
 
@@ -19,6 +20,7 @@ use crate::relation::Name;
 use crate::session::Environment;
 use crate::views::TypedColumn;
 pub(crate) use functions::functions;
+pub(crate) use keys::describes_keys;
 pub(crate) use layouts::{has_table, is_null_array};
 
 pub(crate) const DATABASE: &str = "ottla";
@@ -81,6 +83,8 @@ pub struct Listing {
     pub status: Option<ViewStatus>,
     /// Empty if they are unknown or not needed.
     pub columns: Vec<TypedColumn>,
+    /// How many of the first columns are its primary key.
+    pub key_columns: usize,
     /// Whether the user may read it.
     pub is_readable: bool,
 }
@@ -101,6 +105,7 @@ impl Listing {
             definition: None,
             depends_on: Vec::new(),
             status: None,
+            key_columns: 0,
             columns: TypedColumn::of_source(columns),
             is_readable,
         }

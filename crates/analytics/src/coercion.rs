@@ -169,6 +169,15 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
             }
             unify(vec![&mut own.left, &mut own.right], true, schema)
         }
+        // DataFusion would subtract local times.
+        Expr::BinaryExpr(own)
+            if own.op == datafusion::logical_expr::Operator::Minus
+                && [&own.left, &own.right]
+                    .iter()
+                    .any(|side| matches!(side.get_type(schema), Ok(DataType::Timestamp(_, Some(_))))) =>
+        {
+            unify(vec![&mut own.left, &mut own.right], false, schema)
+        }
         Expr::Between(own) => unify(vec![&mut own.expr, &mut own.low, &mut own.high], true, schema),
         Expr::InList(own) => unify(own.list.iter_mut().chain([&mut *own.expr]).collect(), true, schema),
         Expr::InSubquery(InSubquery { expr, subquery, .. })

@@ -123,7 +123,7 @@ fn to_char(call: &Arguments<'_>) -> Result<Value> {
         Type::Interval | Type::Duration(_) => date_patterns::format_interval(call.interval(0)?, pattern)?,
         kind => date_patterns::format(
             call.time(0)?,
-            matches!(kind, Type::Date | Type::Timestamp(_, Some(_))),
+            matches!(kind, Type::Date | Type::Timestamp(_, Some(_))).then_some(&call.zone(2)?),
             pattern,
         )?,
     };
@@ -168,7 +168,7 @@ fn typed_like() -> ScalarUDF {
 
 pub(crate) fn functions(bytes_max: usize) -> Vec<ScalarUDF> {
     let others = vec![
-        strict("pg_to_char", 2..=2, |_| DataType::Utf8, to_char),
+        strict("pg_to_char", 2..=3, |_| DataType::Utf8, to_char),
         strict(
             "pg_to_number",
             2..=2,

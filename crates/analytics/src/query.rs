@@ -15,6 +15,7 @@ use crate::batch::Batch;
 use crate::cancellation;
 use crate::error::{Error, Result};
 use crate::memory::RowWidth;
+use crate::notes::Note;
 use crate::session::{self, Environment, Goal};
 use crate::syntax::{Statement, shown_name};
 use crate::types::{Column, oid_of, source_type};
@@ -50,6 +51,29 @@ pub(crate) fn logical_plan(
     Ok(plan)
 }
 
+fn optimized(statement: &mut Statement, environment: &Environment) -> Result<(SessionState, LogicalPlan)> {
+    let mut state = session::state(statement, environment, Goal::Speed, RowWidth::DEFAULT)?;
+    state.mark_start_execution();
+    let logical = logical_plan(statement, environment, &state)?;
+    crate::size_limits::inlined_sizes(&logical)?;
+    let logical = state.optimize(&logical)?;
+    Ok((state, logical))
+}
+
+fn is_supported(statement: &mut Statement, environment: &Environment) -> bool {
+    optimized(statement, environment).is_ok_and(|(state, logical)| {
+        !matches!(state.query_planner().create_physical_plan(&logical, &state).now_or_never(), Some(Err(_)))
+    })
+}
+
+/// Tools ask for keys in rare syntax, which needs no plan if there are none. They work better without keys than with an error.
+fn without_keys(environment: &Environment) -> Environment {
+    let mut environment = environment.clone();
+    environment.listings.iter_mut().for_each(|listing| listing.key_columns = 0);
+    environment.notes.add(Note::KeysLeftOut);
+    environment
+}
+
 impl Query {
     /// Resolves the names and types of a statement, and optimizes it.
     ///
@@ -57,14 +81,14 @@ impl Query {
     /// An invalid or unsupported statement.
     pub fn plan(
         mut statement: Statement,
-        environment: Environment,
+        mut environment: Environment,
         is_canceled: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Result<Self> {
-        let mut state = session::state(&statement, &environment, Goal::Speed, RowWidth::DEFAULT)?;
-        state.mark_start_execution();
-        let logical = logical_plan(&mut statement, &environment, &state)?;
-        crate::size_limits::inlined_sizes(&logical)?;
-        let logical = cancellation::check_in_conditions(state.optimize(&logical)?, is_canceled)?;
+        if statement.reads_keys(&environment) && !is_supported(&mut statement, &environment) {
+            environment = without_keys(&environment);
+        }
+        let (state, logical) = optimized(&mut statement, &environment)?;
+        let logical = cancellation::check_in_conditions(logical, is_canceled)?;
         let execution =
             Execution { statement, environment, state, logical, running: None, has_returned_rows: false };
         Ok(Self { execution, runtime: None })
@@ -79,6 +103,9 @@ impl Query {
         // If it cannot be planned like this, any error comes with the query.
         let plan = session::state(statement, environment, Goal::Speed, RowWidth::DEFAULT)
             .and_then(|state| logical_plan(statement, environment, &state));
+        if plan.is_err() && statement.reads_keys(environment) {
+            return Self::infer_parameters(statement, &without_keys(environment), count);
+        }
         let types = plan.ok().and_then(|plan| plan.get_parameter_types().ok()).unwrap_or_default();
         let oid = |name: String| {
             let inferred = types.get(&name).cloned().flatten().filter(|kind| !kind.is_null());

@@ -15,6 +15,7 @@ use crate::memory::RowWidth;
 use crate::scan::{Provider, Table};
 use crate::session::{self, Environment, Goal};
 use crate::syntax::Statement;
+use crate::time_zone::TimeZone;
 
 /// The name of a table or view, without quotes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,6 +70,8 @@ pub struct PlainView {
     pub tables: BTreeMap<Name, Relation>,
     /// The names of its first columns. It shows no others.
     pub columns: Vec<String>,
+    /// That of its creator.
+    pub time_zone: TimeZone,
 }
 
 impl Relation {
@@ -90,9 +93,16 @@ impl Relation {
             Self::Table(table) => return Ok(Arc::new(Provider(table.clone()))),
             Self::View(view) => view,
         };
-        let environment = Environment { tables: view.tables.clone(), ..outer.clone() };
+        // Until the outer query is analyzed, it only matters whether a zone other than UTC may apply.
+        let time_zone = if outer.time_zone.is_utc() { &view.time_zone } else { &outer.time_zone }.clone();
+        let environment = Environment { tables: view.tables.clone(), time_zone, ..outer.clone() };
         let state = session::state(&view.statement, &environment, Goal::Speed, RowWidth::DEFAULT)?;
         let plan = crate::query::logical_plan(&mut view.statement.clone(), &environment, &state)?;
+        let plan = if environment.time_zone.is_utc() {
+            plan
+        } else {
+            crate::local_times::pin_literals(plan, &view.time_zone)?
+        };
         let columns = plan.schema().columns().into_iter().zip(&view.columns);
         let renamed = columns.map(|(column, name)| Expr::Column(column).alias(name)).collect();
         let plan = LogicalPlan::Projection(Projection::try_new(renamed, Arc::new(plan))?);

@@ -23,11 +23,14 @@ use crate::dependencies::{ForgetDependencies, optimizer_rules};
 use crate::error::{Error, Result};
 use crate::functions::Function;
 use crate::joins::SpillingJoins;
+use crate::local_times::LocalTimes;
 use crate::memory::{Pool, RowWidth};
+use crate::notes::Notes;
 use crate::relation::{Name, Relation};
 use crate::size_limits::{self, BoundedConcatenation};
 use crate::subqueries::Subqueries;
 use crate::syntax::Statement;
+use crate::time_zone::TimeZone;
 use crate::times::TypedOperators;
 use crate::types::{TypeNames, UTC};
 
@@ -65,6 +68,10 @@ pub struct Environment {
     pub user: String,
     /// The rows of `pg_settings`.
     pub settings: BTreeMap<String, String>,
+    /// That of its session.
+    pub time_zone: TimeZone,
+    /// Filled while it is planned.
+    pub notes: Notes,
     /// What it may use.
     pub limits: Limits,
 }
@@ -152,12 +159,13 @@ pub(crate) fn state(
         .build_arc()?;
     runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;
     let mut analyzer = Analyzer::new().rules;
-    analyzer.insert(0, Arc::new(crate::time_texts::TimeTexts));
+    analyzer.insert(0, Arc::new(crate::time_texts::TimeTexts { is_utc: environment.time_zone.is_utc() }));
     analyzer.insert(1, Arc::new(CommonTypes));
     analyzer.insert(0, Arc::new(crate::laterals::Laterals));
     analyzer.extend([
         Arc::new(Subqueries) as _,
         Arc::new(TypeCoercion::new()) as _,
+        Arc::new(LocalTimes { zone: environment.time_zone.clone(), notes: environment.notes.clone() }) as _,
         Arc::new(CheckedArithmetic) as _,
         Arc::new(Corrections) as _,
         Arc::new(BoundedConcatenation(limits.value_bytes)) as _,

@@ -12,6 +12,7 @@ mod row_comparisons;
 mod row_functions;
 mod scopes;
 mod visitor;
+mod whole_rows;
 
 use std::collections::BTreeSet;
 
@@ -99,13 +100,19 @@ impl Statement {
         let mut query = self.query.clone();
         let is_catalog = !self.relations.is_empty() && self.tables().next().is_none();
         if is_catalog {
-            walk(&mut query, empty_catalogs::Pruner)?;
+            walk(&mut query, empty_catalogs::Pruner { has_keys: self.reads_keys(environment) })?;
         }
-        walk(&mut query, clauses::Rewriter)?;
+        walk(&mut query, clauses::Rewriter { is_utc: environment.time_zone.is_utc() })?;
         walk(&mut query, scopes::Expander::new(environment))?;
         self.hints = walk(&mut query, parameters::Binder::new(&self.parameters))?.hints;
         walk(&mut query, expressions::Rewriter { is_catalog, environment })?;
         Ok(query)
+    }
+
+    /// Whether it reads a row of the catalog that describes a primary key.
+    pub(crate) fn reads_keys(&self, environment: &Environment) -> bool {
+        self.relations.iter().any(|table| table.is_system() && crate::catalog::describes_keys(&table.name))
+            && environment.listings.iter().any(|listing| listing.key_columns > 0)
     }
 
     /// The names of the tables that it reads, other than those of the catalog.

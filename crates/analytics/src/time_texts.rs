@@ -10,10 +10,11 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{DFSchema, Result};
+use datafusion::functions::expr_fn::nullif;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    ColumnarValue, Distinct, Expr, ExprSchemable, LogicalPlan, Operator, Projection, ScalarUDF, SortExpr,
+    ColumnarValue, Distinct, Expr, ExprSchemable, LogicalPlan, Operator, Projection, ScalarUDF, SortExpr, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 use formats::data::types::SqlType;
@@ -21,8 +22,9 @@ use formats::data::value::Value;
 
 use crate::error::Error;
 use crate::functions::{by_row, columnar};
+use crate::origins::{Origin, origin};
 use crate::scan::table_of;
-use crate::times::with_seconds;
+use crate::times::{in_zone, with_seconds};
 use crate::types::{TIMESTAMP, UTC};
 use crate::values::cast;
 
@@ -82,29 +84,13 @@ pub(crate) fn without_sort_prefix() -> ScalarUDF {
 
 /// Whether a column of a plan, or the field at `path` in it, has the times of a source unchanged.
 pub(crate) fn has_times(plan: &LogicalPlan, index: usize, path: &[&str]) -> bool {
-    let inputs = plan.inputs();
-    let computed =
-        |expression: Option<&Expr>| expression.is_some_and(|expression| is_time(expression, &inputs, path));
-    match plan {
-        LogicalPlan::TableScan(scan) => {
+    match origin(plan, index) {
+        Origin::Scan(scan) => {
             let path = [&[&**plan.schema().field(index).name()], path].concat();
             table_of(scan).is_some_and(|table| table.has_time_texts(&path))
         }
-        LogicalPlan::Projection(projection) => computed(projection.expr.get(index)),
-        LogicalPlan::Distinct(Distinct::On(distinct)) => computed(distinct.select_expr.get(index)),
-        LogicalPlan::Aggregate(aggregate) => {
-            computed(aggregate.group_expr.iter().chain(&aggregate.aggr_expr).nth(index))
-        }
-        LogicalPlan::Window(window)
-            if let Some(call) = index.checked_sub(window.input.schema().fields().len()) =>
-        {
-            computed(window.window_expr.get(call))
-        }
-        LogicalPlan::SubqueryAlias(_) | LogicalPlan::Union(_) => {
-            inputs.iter().all(|input| has_times(input, index, path))
-        }
-        LogicalPlan::Unnest(unnest) => has_times(&unnest.input, unnest.dependency_indices[index], path),
-        _ => computed(Some(&Expr::from(plan.schema().qualified_field(index)))),
+        Origin::Inputs(index) => plan.inputs().iter().all(|input| has_times(input, index, path)),
+        Origin::Computed(value) => value.is_some_and(|value| is_time(&value, &plan.inputs(), path)),
     }
 }
 
@@ -162,6 +148,7 @@ fn wrap(value: &mut Expr, function: ScalarUDF) {
 struct Scope<'a> {
     inputs: Vec<&'a LogicalPlan>,
     schema: DFSchema,
+    is_utc: bool,
 }
 
 impl Scope<'_> {
@@ -173,6 +160,14 @@ impl Scope<'_> {
         self.has_type(value, DataType::is_string) && is_time(value, &self.inputs, &[])
     }
 
+    /// Outside UTC, a later rule gives the cast the session's zone.
+    fn read(&self, text: &mut Expr) {
+        if self.is_utc {
+            return wrap(text, to_instant());
+        }
+        *text = datafusion::logical_expr::cast(nullif(std::mem::take(text), lit("")), in_zone(UTC));
+    }
+
     /// A comparison with other text, such as `'2025-03'`, stays one of text.
     fn compare(&self, mut operands: Vec<&mut Expr>) {
         if !operands.iter().any(|operand| self.is_time(operand)) {
@@ -181,7 +176,7 @@ impl Scope<'_> {
         operands.retain(|operand| !self.has_type(operand, |kind| kind.is_temporal() || kind.is_null()));
         if operands.iter().all(|operand| self.is_time(operand) || is_literal_time(operand)) {
             for operand in operands {
-                wrap(operand, to_instant());
+                self.read(operand);
             }
         }
     }
@@ -221,7 +216,11 @@ impl Scope<'_> {
                 ("date_trunc" | "date_part" | "date_bin", [_, time, ..]) | ("pg_to_char", [time, _])
                     if self.has_type(time, DataType::is_string) && literal_text(time).is_none() =>
                 {
-                    wrap(time, to_instant())
+                    self.read(time);
+                    // The type of a result does not depend on the zone.
+                    if !self.is_utc && matches!(call.func.name(), "date_trunc" | "date_bin") {
+                        *time = datafusion::logical_expr::cast(std::mem::take(time), TIMESTAMP);
+                    }
                 }
                 ("greatest" | "least", values) if values.iter().all(|value| self.is_time(value)) => {
                     self.make_sortable(values);
@@ -271,8 +270,8 @@ fn remove_sort_prefixes(plan: LogicalPlan) -> Result<LogicalPlan> {
     Projection::try_new(columns, Arc::new(plan)).map(LogicalPlan::Projection)
 }
 
-fn rewrite_operator(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    let scope = Scope { inputs: plan.inputs(), schema: merge_schema(&plan.inputs()) };
+fn rewrite_operator(plan: LogicalPlan, is_utc: bool) -> Result<Transformed<LogicalPlan>> {
+    let scope = Scope { inputs: plan.inputs(), schema: merge_schema(&plan.inputs()), is_utc };
     let names = NamePreserver::new(&plan);
     let rewritten = plan.clone().map_expressions(|expression| {
         let name = names.save(&expression);
@@ -293,11 +292,13 @@ fn rewrite_operator(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 }
 
 #[derive(Debug)]
-pub(crate) struct TimeTexts;
+pub(crate) struct TimeTexts {
+    pub(crate) is_utc: bool,
+}
 
 impl AnalyzerRule for TimeTexts {
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(rewrite_operator).data()
+        plan.transform_up_with_subqueries(|plan| rewrite_operator(plan, self.is_utc)).data()
     }
 
     fn name(&self) -> &str {

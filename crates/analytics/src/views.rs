@@ -26,6 +26,7 @@ pub use types::{Type, TypedColumn, Unit};
 
 use crate::error::{Error, Result};
 use crate::memory::RowWidth;
+use crate::notes::Note;
 use crate::query::logical_plan;
 use crate::session::{self, Environment, Goal};
 use crate::syntax::{Statement, shown_name};
@@ -96,6 +97,9 @@ pub fn plan(
     let mut rules = crate::dependencies::optimizer_rules();
     rules.retain(|rule| !SKIPPED_RULES.contains(&rule.name()));
     let state = SessionStateBuilder::new_from_existing(state).with_optimizer_rules(rules).build();
-    let optimized = state.optimize(&checks::prepare(written.clone())?)?;
+    let optimized = state.optimize(&checks::prepare(written.clone(), environment)?)?;
+    if environment.notes.has(Note::UsesTimeZone) {
+        environment.notes.add(Note::KeepsTimeZone);
+    }
     Ok((columns(&written, &optimized, names)?, lowering::lower(&optimized)?))
 }

@@ -57,6 +57,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+#[cfg(feature = "analytics")]
+use analytics::TimeZone;
 use base::sync::Mutex;
 use client::{Admin, ClientOptions, Producer, Secured, Security};
 use registry::{SchemaRegistry, Shared};
@@ -76,6 +78,8 @@ use table_shards::Tables;
 use tenants::Tenants;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+#[cfg(not(feature = "analytics"))]
+use without_analytics::TimeZone;
 
 /// The configuration of a server.
 #[derive(Clone, Debug)]

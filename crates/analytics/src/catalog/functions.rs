@@ -18,10 +18,8 @@ use crate::relation::Name;
 use crate::types::{PG_TYPES, PgType};
 
 /// These describe what no table here has, so they return null.
-const DEFINITIONS: [&str; 9] = [
-    "pg_get_constraintdef",
+const DEFINITIONS: [&str; 7] = [
     "pg_get_expr",
-    "pg_get_indexdef",
     "pg_get_partkeydef",
     "pg_get_serial_sequence",
     "pg_get_triggerdef",
@@ -98,7 +96,11 @@ static REGCLASS: Reference = Reference {
     },
     name_of: |own, oid| {
         let system = || system_tables().find(|(known, _)| *known == oid).map(|(_, name)| name.to_owned());
-        own.tables.get(&oid).map(|table| table.name.to_string()).or_else(system)
+        own.tables
+            .get(&oid)
+            .map(|table| table.name.to_string())
+            .or_else(system)
+            .or_else(|| Some(super::quote_identifier(&own.key(oid)?.name())))
     },
 };
 static REGTYPE: Reference = Reference {
@@ -221,6 +223,13 @@ pub(crate) fn functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
         }),
         catalog.function("pg_get_viewdef", 1, SqlType::String, move |own, row| {
             text(own.listing(&row[0]).and_then(|view| view.definition.clone()))
+        }),
+        catalog.function("pg_get_constraintdef", 1, SqlType::String, move |own, row| {
+            text(as_oid(&row[0]).and_then(|oid| own.key(oid)).map(|key| key.constraint_definition()))
+        }),
+        catalog.function("pg_get_indexdef", 1, SqlType::String, move |own, row| {
+            let position = row.get(1).and_then(Value::as_i64).unwrap_or(0) as usize;
+            text(as_oid(&row[0]).and_then(|oid| own.key(oid)).map(|key| key.index_definition(position)))
         }),
         catalog.function("pg_table_is_visible", 1, SqlType::Boolean, |own, row| {
             Ok(Value::Boolean(own.listing(&row[0]).is_none_or(|table| table.name.is_public())))

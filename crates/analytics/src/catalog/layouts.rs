@@ -140,7 +140,13 @@ pub(super) fn table(schema: &str, name: &str) -> Option<RecordBatch> {
         });
     let names = batch.schema_ref().fields().iter().map(|field| &**field.name());
     let columns = names.zip(batch.columns().iter().cloned()).chain(own).map(|(name, array)| {
-        let array = if is_null_array(name) { nulls(DataType::new_list(DataType::Utf8, true)) } else { array };
+        let array = match name {
+            _ if is_null_array(name) => nulls(DataType::new_list(DataType::Utf8, true)),
+            "conkey" | "confkey" | "indkey" | "indclass" | "indoption" => {
+                nulls(DataType::new_list(DataType::Int16, true))
+            }
+            _ => array,
+        };
         (Field::new(name, array.data_type().clone(), true), array)
     });
     let (fields, columns): (Vec<_>, _) = columns.unzip();

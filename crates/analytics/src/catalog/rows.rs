@@ -13,6 +13,7 @@ pub(super) type Row = Vec<(&'static str, ScalarValue)>;
 macro_rules! row {
     ($($column:ident: $value:expr),* $(,)?) => { vec![$((stringify!($column), ScalarValue::from($value))),*] };
 }
+pub(super) use row;
 
 const UTF8_ENCODING: i32 = 6;
 const DEFAULT_TABLESPACE_OID: i32 = 1663;
@@ -129,7 +130,7 @@ pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
     use ListingKind::{MaterializedView, Table, View};
     Some(match table {
         "pg_class" => |own| {
-            own.each(&[Table, View, MaterializedView], |oid, table| {
+            let tables = own.each(&[Table, View, MaterializedView], |oid, table| {
                 let kind = match table.kind {
                     Table => "r",
                     View => "v",
@@ -146,8 +147,11 @@ pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
                     relnatts: table.columns.len() as i32,
                     relispopulated: true,
                     relreplident: "d",
+                    relhasindex: table.key_columns > 0,
+                    relam: 0,
                 }
-            })
+            });
+            tables.into_iter().chain(own.keys().map(|key| key.pg_class())).collect()
         },
         "pg_description" => Catalog::descriptions,
         "pg_depend" => Catalog::dependencies,
@@ -234,6 +238,6 @@ pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
         "pg_settings" => {
             |own| own.settings.iter().map(|(name, value)| row! { name: &**name, setting: &**value }).collect()
         }
-        _ => return None,
+        _ => return super::keys::rows_of(table),
     })
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use chrono::{Datelike, NaiveDate, NaiveDateTime, Weekday};
+use chrono::{Datelike, NaiveDate, NaiveDateTime, TimeDelta, Weekday};
 
 use super::dates::micros;
 use crate::error::{Error, Result};
+use crate::time_zone::{TimeZone, show_offset};
 use crate::times::DAY_MICROS;
 
 const MONTHS: [&str; 12] = [
@@ -182,12 +183,20 @@ fn write(pattern: &str, text_of: impl Fn(&Field<'_>) -> Option<String>) -> Resul
     parts(pattern).into_iter().map(text).collect()
 }
 
-pub(super) fn format(time: NaiveDateTime, has_zone: bool, pattern: &str) -> Result<String> {
+pub(super) fn format(time: NaiveDateTime, zone: Option<&TimeZone>, pattern: &str) -> Result<String> {
+    let instant = micros(time);
+    let offset = zone.map_or(0, |zone| zone.offset_seconds(instant));
+    let time = time
+        .checked_add_signed(TimeDelta::seconds(offset.into()))
+        .ok_or_else(|| Error::out_of_range("timestamp"))?;
     write(pattern, |field| {
         Some(match field.name {
-            "TZ" => in_case_of(field.written, if has_zone { "UTC" } else { "" }),
-            "OF" | "TZH" => "+00".to_owned(),
-            "TZM" => "00".to_owned(),
+            "TZ" => {
+                in_case_of(field.written, &zone.map(|zone| zone.abbreviation(instant)).unwrap_or_default())
+            }
+            "OF" => show_offset(offset / 60 * 60),
+            "TZH" => show_offset(offset)[..3].to_owned(),
+            "TZM" => format!("{:02}", offset.abs() / 60 % 60),
             name => field.write(
                 clock_field(name, micros(time).rem_euclid(DAY_MICROS))
                     .or_else(|| date_field(field, time.date()))?,

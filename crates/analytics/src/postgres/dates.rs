@@ -1,17 +1,33 @@
 //! Calendar arithmetic, and dates in other spellings than ISO 8601.
 
-use chrono::{DateTime, Datelike, NaiveDate, NaiveDateTime};
+use chrono::{DateTime, Datelike, Months, NaiveDate, NaiveDateTime};
 use datafusion::arrow::datatypes::DataType;
 use formats::data::value::Value;
 
 use super::{Arguments, Definition, date_patterns, strict};
 use crate::error::{Error, Result};
+use crate::time_zone::TimeZone;
 use crate::times::{DAY_MICROS, in_zone};
 use crate::types::{TIMESTAMP, UTC};
 use crate::views::{Type, interval_parts};
 
 pub(super) fn micros(time: NaiveDateTime) -> i64 {
     time.and_utc().timestamp_micros()
+}
+
+/// Months and days are those of the local calendar.
+pub(crate) fn add_interval(mut instant: i64, [months, days, time]: [i64; 3], zone: &TimeZone) -> Option<i64> {
+    if months != 0 {
+        let local = DateTime::from_timestamp_micros(zone.local(instant))?;
+        let count = Months::new(months.unsigned_abs() as u32);
+        let moved =
+            if months < 0 { local.checked_sub_months(count) } else { local.checked_add_months(count) }?;
+        instant = zone.instant(moved.timestamp_micros());
+    }
+    if days != 0 {
+        instant = zone.instant(zone.local(instant).checked_add(days.checked_mul(DAY_MICROS)?)?);
+    }
+    instant.checked_add(time)
 }
 
 /// Rewrites a date such as `1/18/1995` or `January 18, 1995` at the start of a text.
@@ -55,6 +71,14 @@ impl Arguments<'_> {
         Ok(DateTime::from_timestamp_micros(micros)
             .ok_or_else(|| Error::out_of_range("timestamp"))?
             .naive_utc())
+    }
+
+    /// The zone that a rule has added to the call, or UTC.
+    pub(super) fn zone(&self, index: usize) -> Result<TimeZone> {
+        match self.text(index)? {
+            "" => Ok(TimeZone::default()),
+            name => TimeZone::parse(name).ok_or_else(|| self.mismatch()),
+        }
     }
 
     pub(super) fn interval(&self, index: usize) -> Result<[i64; 3]> {

@@ -1,11 +1,10 @@
 //! `generate_series` as an array, for bounds that are not constant.
 
-use chrono::{Months, NaiveDateTime, TimeDelta};
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::datatypes::{DataType, Field};
 use formats::data::decimal::Decimal;
 use formats::data::value::Value;
 
-use super::dates::{micros, timestamp_like};
+use super::dates::{add_interval, micros, timestamp_like};
 use super::{Arguments, Definition, list_of, strict};
 use crate::arithmetic::scale;
 use crate::error::{Error, Result};
@@ -13,8 +12,8 @@ use crate::views::Type;
 
 fn returns(kinds: &[DataType]) -> DataType {
     list_of(match kinds {
-        [_, last @ DataType::Timestamp(_, Some(_)), _] => timestamp_like(last),
-        [first, last, step] if crate::times::is_interval(step) => {
+        [_, last @ DataType::Timestamp(_, Some(_)), _, ..] => timestamp_like(last),
+        [first, last, step, ..] if crate::times::is_interval(step) => {
             timestamp_like(if matches!(first, DataType::Timestamp(..)) { first } else { last })
         }
         // EXTRACT is a double here, and a number in PostgreSQL.
@@ -46,25 +45,20 @@ fn collect<T: Ord>(
     Ok(Value::Array(items.into()))
 }
 
-fn add(time: NaiveDateTime, [months, days, micros]: [i64; 3]) -> Option<NaiveDateTime> {
-    let count = Months::new(months.unsigned_abs() as u32);
-    let time = if months < 0 { time.checked_sub_months(count) } else { time.checked_add_months(count) }?;
-    time.checked_add_signed(TimeDelta::try_days(days)?)?.checked_add_signed(TimeDelta::microseconds(micros))
-}
-
 fn series(call: &Arguments<'_>) -> Result<Value> {
     let Type::Array(item) = call.result else { unreachable!("it returns an array") };
     if let Type::Timestamp(..) = **item {
         let step = call.interval(2)?;
+        let zone = call.zone(3)?;
         return collect(
             call,
-            call.time(0)?,
-            call.time(1)?,
-            |time| add(*time, step),
-            |time| Value::Bigint(micros(time)),
+            micros(call.time(0)?),
+            micros(call.time(1)?),
+            |time| add_interval(*time, step, &zone),
+            Value::Bigint,
         );
     }
-    if !call.types.iter().all(|kind| kind.arrow().is_numeric()) {
+    if call.types.len() > 3 || !call.types.iter().all(|kind| kind.arrow().is_numeric()) {
         return Err(call.mismatch());
     }
     let number = |index: usize| {
@@ -83,9 +77,29 @@ fn positions(call: &Arguments<'_>) -> Result<Value> {
     Ok(Value::Array((1..=count as i64).map(Value::Bigint).collect()))
 }
 
+/// The elements of an array as `x`, with their positions as `n`.
+fn numbered(call: &Arguments<'_>) -> Result<Value> {
+    let items = call.values[0].as_array().ok_or_else(|| call.mismatch())?;
+    Ok(Value::Array(
+        items
+            .iter()
+            .zip(1..)
+            .map(|(item, n)| Value::Struct([item.clone(), Value::Integer(n)].into()))
+            .collect(),
+    ))
+}
+
+fn numbered_type(kinds: &[DataType]) -> DataType {
+    let item = if let DataType::List(item) = &kinds[0] { item.data_type().clone() } else { DataType::Null };
+    list_of(DataType::Struct(
+        vec![Field::new("x", item, true), Field::new("n", DataType::Int32, true)].into(),
+    ))
+}
+
 pub(super) fn definitions() -> Vec<Definition> {
     vec![
-        strict("pg_generate_series", 2..=3, returns, series),
+        strict("pg_generate_series", 2..=4, returns, series),
+        strict("pg_numbered", 1..=1, numbered_type, numbered),
         strict("pg_positions", 1..=1, |_| list_of(DataType::Int64), positions),
     ]
 }

@@ -11,7 +11,9 @@ use super::{
 };
 use crate::error::{Error, Result};
 
-pub(super) struct Rewriter;
+pub(super) struct Rewriter {
+    pub(super) is_utc: bool,
+}
 
 fn refuse(is_used: bool, what: &str) -> Flow {
     if is_used { Flow::Break(Error::unsupported(what)) } else { Flow::Continue(()) }
@@ -137,7 +139,7 @@ impl VisitorMut for Rewriter {
         for condition in select.selection.iter_mut().flat_map(super::conjuncts) {
             flow(super::row_comparisons::rewrite_in_subquery(condition, true))?;
         }
-        flow(super::row_functions::rewrite_from(select))
+        flow(super::row_functions::rewrite_from(select, self.is_utc))
     }
 
     fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {

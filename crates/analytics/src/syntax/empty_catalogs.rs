@@ -1,17 +1,19 @@
-//! Most of the catalog never has a row: there are no indexes, triggers or policies. A SELECT that needs a row of such a table has
+//! Most of the catalog never has a row: there are no foreign keys, triggers or policies. A SELECT that needs a row of such a table has
 //! no result, whatever else it says. It is replaced before it is planned, because tools use rare syntax in just these queries.
 
 use std::sync::LazyLock;
 
 use datafusion::execution::SessionStateDefaults;
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArguments, GroupByExpr, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor,
-    TableWithJoins, Value, VisitorMut,
+    BinaryOperator, Expr, FunctionArguments, GroupByExpr, JoinOperator, Query, Select, SelectItem, SetExpr,
+    TableFactor, TableWithJoins, UnaryOperator, Value, VisitorMut,
 };
 
 use super::column_names::item_name;
 use super::relations::table_name;
-use super::{Flow, column_name, last_name, null, query_template, quoted, template, visit_own};
+use super::{
+    Flow, as_string, column_name, conjuncts, last_name, null, query_template, quoted, template, visit_own,
+};
 use crate::catalog;
 use crate::error::Error;
 
@@ -31,50 +33,72 @@ pub(super) fn has_aggregates(items: &[SelectItem]) -> bool {
     found
 }
 
-fn is_empty_factor(factor: &TableFactor) -> bool {
-    match factor {
-        TableFactor::Derived { subquery, .. } => is_empty(&subquery.body),
-        TableFactor::NestedJoin { table_with_joins, .. } => is_empty_join(table_with_joins),
-        TableFactor::UNNEST { array_exprs, .. } => array_exprs
-            .iter()
-            .all(|array| column_name(array).is_some_and(|name| catalog::is_null_array(&name))),
-        _ => table_name(factor).is_some_and(|(schema, name)| catalog::is_always_empty(schema, name)),
-    }
-}
-
-fn is_empty_join(from: &TableWithJoins) -> bool {
-    from.joins.iter().fold(is_empty_factor(&from.relation), |is_empty, join| match join.join_operator {
-        JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => {
-            is_empty || is_empty_factor(&join.relation)
+/// Whether its WHERE asks for a constraint or an index other than a primary key.
+fn excludes_keys(select: &Select) -> bool {
+    let is_column = |value: &Expr, name: &str| column_name(value).is_some_and(|own| own == name);
+    select.selection.clone().iter_mut().flat_map(conjuncts).any(|condition| match condition {
+        Expr::UnaryOp { op: UnaryOperator::Not, expr } => is_column(expr, "indisprimary"),
+        Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => {
+            is_column(left, "contype") && as_string(right).is_some_and(|kind| kind != "p")
         }
-        JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => is_empty,
         _ => false,
     })
 }
 
-fn is_empty_select(select: &Select) -> bool {
-    let has_groups = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(|key| column_name(key).is_some() || matches!(key, Expr::Value(_))));
-    (select.from.iter().any(is_empty_join) || select.selection == Some(Expr::value(Value::Boolean(false))))
-        && (has_groups || select.having.is_none() && !has_aggregates(&select.projection))
+pub(super) struct Pruner {
+    pub(super) has_keys: bool,
 }
 
-fn is_empty(body: &SetExpr) -> bool {
-    match body {
-        SetExpr::Select(select) => is_empty_select(select),
-        SetExpr::Query(query) => is_empty(&query.body),
-        SetExpr::SetOperation { left, right, .. } => is_empty(left) && is_empty(right),
-        _ => false,
+impl Pruner {
+    fn is_empty_factor(&self, factor: &TableFactor) -> bool {
+        match factor {
+            TableFactor::Derived { subquery, .. } => self.is_empty(&subquery.body),
+            TableFactor::NestedJoin { table_with_joins, .. } => self.is_empty_join(table_with_joins),
+            TableFactor::UNNEST { array_exprs, .. } => array_exprs
+                .iter()
+                .all(|array| column_name(array).is_some_and(|name| catalog::is_null_array(&name))),
+            _ => table_name(factor).is_some_and(|(schema, name)| {
+                catalog::is_always_empty(schema, name) || !self.has_keys && catalog::describes_keys(name)
+            }),
+        }
+    }
+
+    fn is_empty_join(&self, from: &TableWithJoins) -> bool {
+        from.joins.iter().fold(self.is_empty_factor(&from.relation), |is_empty, join| {
+            match join.join_operator {
+                JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => {
+                    is_empty || self.is_empty_factor(&join.relation)
+                }
+                JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => is_empty,
+                _ => false,
+            }
+        })
+    }
+
+    fn is_empty_select(&self, select: &Select) -> bool {
+        let has_groups = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(|key| column_name(key).is_some() || matches!(key, Expr::Value(_))));
+        (select.from.iter().any(|from| self.is_empty_join(from))
+            || excludes_keys(select)
+            || select.selection == Some(Expr::value(Value::Boolean(false))))
+            && (has_groups || select.having.is_none() && !has_aggregates(&select.projection))
+    }
+
+    fn is_empty(&self, body: &SetExpr) -> bool {
+        match body {
+            SetExpr::Select(select) => self.is_empty_select(select),
+            SetExpr::Query(query) => self.is_empty(&query.body),
+            SetExpr::SetOperation { left, right, .. } => self.is_empty(left) && self.is_empty(right),
+            _ => false,
+        }
     }
 }
-
-pub(super) struct Pruner;
 
 impl VisitorMut for Pruner {
     type Break = Error;
 
     fn post_visit_select(&mut self, select: &mut Select) -> Flow {
         let column = |item| Some(SelectItem::ExprWithAlias { expr: null(), alias: quoted(item_name(item)?) });
-        if is_empty_select(select)
+        if self.is_empty_select(select)
             && let Some(projection) = select.projection.iter().map(column).collect()
         {
             query_template("SELECT 1 WHERE false", |empty| *select = Select { projection, ..empty.clone() });
@@ -83,7 +107,7 @@ impl VisitorMut for Pruner {
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
-        query.order_by.take_if(|_| is_empty(&query.body));
+        query.order_by.take_if(|_| self.is_empty(&query.body));
         Flow::Continue(())
     }
 
@@ -101,13 +125,13 @@ impl VisitorMut for Pruner {
             }
         }
         *expression = match expression {
-            Expr::Subquery(query) if is_empty(&query.body) => null(),
+            Expr::Subquery(query) if self.is_empty(&query.body) => null(),
             Expr::Exists { subquery, negated } | Expr::InSubquery { subquery, negated, .. }
-                if is_empty(&subquery.body) =>
+                if self.is_empty(&subquery.body) =>
             {
                 Expr::value(Value::Boolean(*negated))
             }
-            Expr::Function(call) if matches!(&call.args, FunctionArguments::Subquery(query) if is_empty(&query.body)) => {
+            Expr::Function(call) if matches!(&call.args, FunctionArguments::Subquery(query) if self.is_empty(&query.body)) => {
                 template("CAST(ARRAY[] AS TEXT[])", [])
             }
             _ => return Flow::Continue(()),

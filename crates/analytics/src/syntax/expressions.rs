@@ -196,6 +196,11 @@ fn may_skip_group(pattern: &str) -> bool {
     pattern.matches('(').count() > 1 && [")?", ")*", "){0", "|"].iter().any(|part| pattern.contains(part))
 }
 
+/// Whether it is a vector of `pg_index`, which is an array here.
+fn counts_from_zero(array: &Expr) -> bool {
+    column_name(array).is_some_and(|name| ["indkey", "indoption", "indclass"].contains(&&*name))
+}
+
 fn renamed(call: &Function, name: &str) -> Expr {
     Expr::Function(Function { name: vec![Ident::new(name)].into(), ..call.clone() })
 }
@@ -237,6 +242,13 @@ fn rewrite_added_call(call: &mut Function) -> Result<Option<Expr>> {
         return Ok(Some(template("unnest(_)", [renamed(call, function)])));
     }
     Ok(Some(match (&*name, &mut arguments(call)[..]) {
+        ("_pg_expandarray", [array]) => template("unnest(pg_numbered(_))", [take(array)]),
+        ("generate_subscripts", [array, dimension]) => {
+            let first = i32::from(!counts_from_zero(array));
+            let text =
+                format!("unnest(pg_generate_series({first}::INT, (array_length(_, _) + {first} - 1)::INT))");
+            template(&text, [take(array), take(dimension)])
+        }
         ("age", [time]) => template("age(current_date, _)", [take(time)]),
         ("to_number", [_, pattern]) => {
             let scale = as_string(pattern)
@@ -494,6 +506,17 @@ impl Rewriter<'_> {
                 None
             }
             Expr::CompoundFieldAccess { root, access_chain } => {
+                if self.is_catalog
+                    && let [before @ .., AccessExpr::Subscript(Subscript::Index { index })] =
+                        &mut access_chain[..]
+                    && counts_from_zero(if let Some(AccessExpr::Dot(column)) = before.last() {
+                        column
+                    } else {
+                        root
+                    })
+                {
+                    wrap(index, "_ + 1");
+                }
                 // The names before the first subscript of `t.a[1].b` are those of a column.
                 let is_column = matches!(**root, Expr::Identifier(_));
                 for step in

@@ -48,8 +48,21 @@ fn is_simple_bound(bound: &mut Expr) -> bool {
     !is_fraction && as_string(bound).is_none() && !has_columns(bound)
 }
 
+/// DataFusion's `generate_series` is computed before the session's time zone applies.
+fn may_use_time_zone(arguments: &mut Vec<FunctionArg>) -> bool {
+    let has_step = arguments.len() > 2;
+    let mut found = false;
+    visit_own(arguments, |part| {
+        let is_parameter = matches!(part, Expr::Value(own) if matches!(own.value, Value::Placeholder(_)));
+        found |= matches!(part, Expr::Function(_) | Expr::TypedString(_))
+            || as_string(part).is_some()
+            || is_parameter && has_step
+    });
+    found
+}
+
 /// `has_left` tells whether other tables come before it.
-fn rewrite_factor(factor: &mut TableFactor, has_left: bool) -> Result<()> {
+fn rewrite_factor(factor: &mut TableFactor, has_left: bool, is_utc: bool) -> Result<()> {
     let (name, mut arguments, is_numbered, alias) = match factor {
         TableFactor::UNNEST { array_exprs, with_ordinality, alias, with_offset: false, .. } => (
             "unnest".to_owned(),
@@ -70,6 +83,7 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool) -> Result<()> {
         _ if name == "unnest" => positional(&mut arguments).into_iter().map(take).collect(),
         _ if name == "generate_series"
             && !is_numbered
+            && (is_utc || !may_use_time_zone(&mut arguments))
             && positional(&mut arguments).into_iter().all(is_simple_bound) =>
         {
             return Ok(());
@@ -115,10 +129,10 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn rewrite_from(select: &mut Select) -> Result<()> {
+pub(super) fn rewrite_from(select: &mut Select, is_utc: bool) -> Result<()> {
     for mut from in std::mem::take(&mut select.from) {
-        rewrite_factor(&mut from.relation, !select.from.is_empty())?;
-        from.joins.iter_mut().try_for_each(|join| rewrite_factor(&mut join.relation, true))?;
+        rewrite_factor(&mut from.relation, !select.from.is_empty(), is_utc)?;
+        from.joins.iter_mut().try_for_each(|join| rewrite_factor(&mut join.relation, true, is_utc))?;
         match select.from.last_mut().filter(|_| continues_left(&from)) {
             Some(left) => {
                 left.joins.push(Join {

@@ -16,7 +16,7 @@ use super::column_names::{hidden_name, item_name, name_columns};
 use super::relations::table_name;
 use super::{
     Flow, check_expressions, column_name, flow, item_expression, last_name, normalized, query_template,
-    quoted, take, template, visit_own,
+    quoted, take, template, visit_own, whole_rows,
 };
 use crate::error::{Error, Result};
 use crate::session::Environment;
@@ -49,6 +49,8 @@ struct Scope {
     output: Option<Vec<String>>,
     /// The columns of its last FROM.
     input: Columns,
+    /// The tables of `count(t.*)` in its ORDER BY.
+    counted: BTreeSet<String>,
 }
 
 pub(super) struct Expander<'a> {
@@ -289,6 +291,8 @@ impl<'a> Expander<'a> {
         let scope = self.scopes.last_mut().expect("a SELECT is in a query");
         scope.output.get_or_insert_with(|| select.projection.iter().filter_map(item_name).collect());
         scope.input = input.columns;
+        let counted = &whole_rows::rewrite_counts(select) | &scope.counted;
+        select.from.iter_mut().for_each(|from| whole_rows::mark_rows(from, &counted));
         Ok(())
     }
 }
@@ -392,7 +396,8 @@ impl VisitorMut for Expander<'_> {
         let pending =
             query.with.iter().flat_map(|with| &with.cte_tables).map(|one| one.alias.clone()).collect();
         let is_recursive = query.with.as_ref().is_some_and(|with| with.recursive);
-        self.scopes.push(Scope { pending, is_recursive, ..Scope::default() });
+        let counted = whole_rows::rewrite_counts(&mut query.order_by);
+        self.scopes.push(Scope { pending, is_recursive, counted, ..Scope::default() });
         Flow::Continue(())
     }
 

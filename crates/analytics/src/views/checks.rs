@@ -9,6 +9,8 @@ use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, ScalarUD
 use super::{functions, refused};
 use crate::error::{Error, Result};
 use crate::functions::columnar;
+use crate::notes::Note;
+use crate::session::Environment;
 use crate::times::{DAY_MICROS, in_zone};
 use crate::types::UTC;
 
@@ -32,14 +34,17 @@ pub(super) fn check_function(function: &ScalarUDF) -> Result<()> {
     }
 }
 
-fn interval_micros(interval: &Expr) -> Option<i64> {
+fn interval_micros(interval: &Expr, environment: &Environment) -> Option<i64> {
     let value = match interval {
-        Expr::Cast(cast) => return interval_micros(&cast.expr),
+        Expr::Cast(cast) => return interval_micros(&cast.expr, environment),
         _ => interval.as_literal()?.cast_to(&DataType::Interval(IntervalUnit::MonthDayNano)).ok()?,
     };
     // A month before the clock can move backwards.
     match value {
         ScalarValue::IntervalMonthDayNano(Some(interval)) if interval.months == 0 => {
+            if interval.days != 0 && environment.time_zone.has_transitions() {
+                environment.notes.add(Note::DaysOfFixedLength);
+            }
             i64::from(interval.days).checked_mul(DAY_MICROS)?.checked_add(interval.nanoseconds / 1000)
         }
         _ => None,
@@ -47,31 +52,33 @@ fn interval_micros(interval: &Expr) -> Option<i64> {
 }
 
 /// By how many microseconds an expression is ahead of the clock.
-fn clock_offset(bound: &Expr) -> Option<i64> {
+fn clock_offset(bound: &Expr, environment: &Environment) -> Option<i64> {
     match bound {
-        Expr::Alias(alias) => clock_offset(&alias.expr),
+        Expr::Alias(alias) => clock_offset(&alias.expr, environment),
         Expr::ScalarFunction(call) if call.name() == "now" => Some(0),
-        Expr::Cast(cast) if matches!(cast.field.data_type(), DataType::Timestamp(..)) => {
-            clock_offset(&cast.expr)
+        // A local clock can move backwards.
+        Expr::Cast(cast) if matches!(cast.field.data_type(), DataType::Timestamp(_, zone) if zone.is_some() || environment.time_zone.is_utc()) => {
+            clock_offset(&cast.expr, environment)
         }
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Minus, right }) => {
-            clock_offset(left)?.checked_sub(interval_micros(right)?)
+            clock_offset(left, environment)?.checked_sub(interval_micros(right, environment)?)
         }
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Plus, right }) => {
-            clock_offset(left)?.checked_add(interval_micros(right)?)
+            clock_offset(left, environment)?.checked_add(interval_micros(right, environment)?)
         }
         _ => None,
     }
 }
 
-fn mark_recent(condition: &Expr) -> Option<Expr> {
+fn mark_recent(condition: &Expr, environment: &Environment) -> Option<Expr> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = condition else { return None };
     let (time, bound) = match op {
         Operator::Gt | Operator::GtEq => (left, right),
         Operator::Lt | Operator::LtEq => (right, left),
         _ => return None,
     };
-    let offset = clock_offset(bound)?.checked_sub(matches!(op, Operator::GtEq | Operator::LtEq).into())?;
+    let offset = clock_offset(bound, environment)?
+        .checked_sub(matches!(op, Operator::GtEq | Operator::LtEq).into())?;
     let marker = columnar(IS_RECENT, 2, |_| DataType::Boolean, |_| Err(other_use_of_clock().into()));
     Some(marker.call(vec![cast((**time).clone(), in_zone(UTC)), lit(offset)]))
 }
@@ -96,12 +103,12 @@ fn is_sorted(plan: &LogicalPlan) -> bool {
     }
 }
 
-fn prepare_operator(mut plan: LogicalPlan) -> Result<LogicalPlan> {
+fn prepare_operator(mut plan: LogicalPlan, environment: &Environment) -> Result<LogicalPlan> {
     match &mut plan {
         LogicalPlan::Filter(filter) => {
             let conditions = split_conjunction(&filter.predicate).into_iter();
-            let marked =
-                conditions.map(|condition| mark_recent(condition).unwrap_or_else(|| condition.clone()));
+            let marked = conditions
+                .map(|condition| mark_recent(condition, environment).unwrap_or_else(|| condition.clone()));
             filter.predicate = conjunction(marked).expect("there is a condition");
         }
         LogicalPlan::Limit(limit) if limit.skip.is_none() && !is_sorted(&limit.input) => {
@@ -124,6 +131,8 @@ fn prepare_operator(mut plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// Marks the conditions on the clock, and refuses what would not give the same rows each time.
-pub(super) fn prepare(plan: LogicalPlan) -> Result<LogicalPlan> {
-    Ok(plan.transform_up_with_subqueries(|plan| Ok(Transformed::yes(prepare_operator(plan)?))).data()?)
+pub(super) fn prepare(plan: LogicalPlan, environment: &Environment) -> Result<LogicalPlan> {
+    Ok(plan
+        .transform_up_with_subqueries(|plan| Ok(Transformed::yes(prepare_operator(plan, environment)?)))
+        .data()?)
 }

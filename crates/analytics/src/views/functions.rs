@@ -33,6 +33,7 @@ pub(super) fn find(name: &str) -> Option<Arc<ScalarUDF>> {
             arithmetic::inserted_functions(),
             corrections::inserted_functions(),
             text_forms::inserted_functions(),
+            crate::local_times::functions::all(),
             times::inserted_functions(),
             crate::subqueries::inserted_functions(),
             vec![time_texts::to_instant(), time_texts::with_sort_prefix(), time_texts::without_sort_prefix()],

@@ -7,7 +7,7 @@ use super::{Expression, Type};
 /// A tree of operators over rows with signed counts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// It also covers the layout of the operators' state. Times are in UTC.
+    /// It also covers the layout of the operators' state. A call that depends on a time zone other than UTC names it.
     pub version: u32,
     /// Each comes after its inputs, and the last one gives the result. An index identifies an operator's state.
     pub operators: Vec<Operator>,

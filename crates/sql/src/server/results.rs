@@ -38,6 +38,8 @@ pub(super) struct Results {
     pub(super) problems: Arc<Problems>,
     /// For standard SQL, PostgreSQL's type of each column.
     pub(super) type_ids: Option<Vec<u32>>,
+    /// In which a `timestamptz` is written.
+    pub(super) time_zone: super::TimeZone,
     /// For standard SQL, the code of the error in `rows`.
     pub(super) sqlstate: Arc<OnceLock<&'static str>>,
     /// What the planner has pointed out, until the next warning.
@@ -61,6 +63,7 @@ impl Results {
             is_lookup: false,
             problems,
             type_ids: None,
+            time_zone: Default::default(),
             sqlstate: Arc::default(),
             notes: Vec::new(),
             reported: 0,

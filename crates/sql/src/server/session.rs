@@ -44,6 +44,8 @@ pub(super) struct Session {
     pub(super) is_startup: bool,
     /// The query of another user that the current statement may terminate. See [`Server::revoked_reader`].
     pub(super) revoked_reader: Option<String>,
+    /// For standard SQL.
+    pub(super) time_zone: super::TimeZone,
     /// Those of its open transaction.
     pub(super) definitions: Vec<Definition>,
     /// Under REPEATABLE READ, the offsets that each topic had when the transaction first read it.

@@ -39,6 +39,7 @@ pub(super) struct PlannedView {
     /// That of a materialized one.
     pub(super) plan: Option<analytics::views::Plan>,
     pub(super) references: References,
+    pub(super) notes: Vec<String>,
 }
 
 impl From<analytics::Error> for Rejection {
@@ -108,8 +109,17 @@ impl Server {
         let functions = functions::named(needs.functions.iter().map(String::as_str), &engine);
         let schemas = views.schemas.into_keys().collect();
         let user = session.user.as_ref().map_or(request.user, |user| user.name()).to_owned();
-        let environment =
-            Environment { tables, functions, listings, schemas, user, settings: request.settings, limits };
+        let environment = Environment {
+            tables,
+            functions,
+            listings,
+            schemas,
+            user,
+            settings: request.settings,
+            time_zone: session.time_zone.clone(),
+            notes: Default::default(),
+            limits,
+        };
         Ok(Admitted { statement, environment, admission, needs, problems, readers })
     }
 
@@ -122,6 +132,7 @@ impl Server {
         let Admitted { statement, environment, admission, needs, .. } = self
             .admit_standard(StandardRequest { is_run: false, ..StandardRequest::new(&create.query) }, session)
             .await?;
+        let notes = environment.notes.clone();
         let names = create.columns.clone();
         let is_materialized = create.noun == Noun::MaterializedView;
         let (sender, planned) = oneshot::channel();
@@ -136,7 +147,12 @@ impl Server {
             let _ = sender.send(planned);
         })?;
         let (columns, plan) = planned.await.map_err(|_| internal_error())??;
-        Ok(PlannedView { columns, plan, references: needs.references })
+        Ok(PlannedView {
+            columns,
+            plan,
+            references: needs.references,
+            notes: notes.messages(&session.time_zone),
+        })
     }
 
     /// Returns the type that the use of each parameter implies.
@@ -165,6 +181,7 @@ impl Server {
             self.admit_standard(request, session).await?;
         let ((sender, rows), (planned, columns)) = (mpsc::channel(WAITING), oneshot::channel());
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
+        let notes = environment.notes.clone();
         let weak = sender.downgrade();
         let is_canceled = move || weak.upgrade().is_none_or(|sender| sender.is_closed());
         let (client, sqlstate) = (Cluster::new(self, sender, Arc::default()), Arc::<OnceLock<_>>::default());
@@ -193,6 +210,8 @@ impl Server {
             Results::new(self, Schema(columns.into_iter().map(column).collect()), rows, problems);
         (results.type_ids, results.sqlstate) = (type_ids, sqlstate);
         results.notes = needs.warnings;
+        results.notes.extend(notes.messages(&session.time_zone));
+        results.time_zone = session.time_zone.clone();
         Ok(results)
     }
 }

@@ -11,6 +11,28 @@ fn refused<T>() -> Result<T, Rejection> {
     Err(Rejection::Coded("0A000", Error::statement(crate::NEEDS_ANALYTICS)))
 }
 
+/// Always UTC.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct TimeZone(());
+
+impl TimeZone {
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        name.eq_ignore_ascii_case("UTC").then(Self::default)
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        "UTC"
+    }
+
+    pub(super) fn local(&self, instant: i64) -> i64 {
+        instant
+    }
+
+    pub(super) fn offset_text(&self, _: i64) -> String {
+        "+00".to_owned()
+    }
+}
+
 impl Server {
     pub(super) async fn define(&self, _: &str, _: &mut Session) -> Result<(String, Vec<String>), Rejection> {
         refused()

@@ -249,8 +249,8 @@ impl Views {
                 ));
             }
         }
-        let View { sql, columns, inputs, body, .. } = new.clone();
-        self.insert(View { sql, columns, inputs, body, ..(**old).clone() })
+        let View { sql, time_zone, columns, inputs, body, .. } = new.clone();
+        self.insert(View { sql, time_zone, columns, inputs, body, ..(**old).clone() })
     }
 
     /// Views that are gone already are ignored, so that the cascades of two sessions can overlap.

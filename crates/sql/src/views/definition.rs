@@ -28,6 +28,9 @@ pub(crate) struct View {
     pub(crate) name: Name,
     /// Its SELECT.
     pub(crate) sql: String,
+    /// That of its creator, unless it was UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) time_zone: Option<String>,
     pub(crate) columns: Vec<TypedColumn>,
     pub(crate) owner: Option<Owner>,
     pub(crate) comment: Option<String>,

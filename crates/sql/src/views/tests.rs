@@ -105,7 +105,10 @@ fn plan(sql: &str) -> analytics::Result<View> {
         stack_bytes: 0,
         on_thread_start: || (),
     };
+    let time_zone = if sql.contains("/* in Europe/Berlin */") { "Europe/Berlin" } else { "UTC" };
     let environment = Environment {
+        time_zone: analytics::TimeZone::parse(time_zone).unwrap(),
+        notes: Default::default(),
         tables: tables.collect(),
         functions: BTreeMap::new(),
         listings: Vec::new(),
@@ -124,6 +127,7 @@ fn plan(sql: &str) -> analytics::Result<View> {
             .expect(sql)
     })?;
     let view = View {
+        time_zone: None,
         id: ViewId(1),
         name: Name::public("v"),
         sql: sql.to_owned(),

@@ -34,3 +34,7 @@ FROM p;
 SELECT id, x, n, to_char(t, 'FMDay, DD Mon YYYY') AS day, to_char(d, '9,999,990.00') AS amount, age(t, TIMESTAMP '2000-01-31'), width_bucket(a, 0, 9, 3),
   ('{"k": [' || id || ']}')::jsonb -> 'k' ->> 0 AS item, substring(s FROM '(a)|b') AS letter, extract(century FROM t)
 FROM p LEFT JOIN unnest(xs) x ON true, generate_series(1, id % 3) n;
+
+SELECT /* in Europe/Berlin */ id, date_trunc('day', at) AS day, date_trunc('hour', at) AS hour, at::timestamp AS local, at::date::timestamptz AS midnight,
+  at - INTERVAL '6 months 1 day' AS earlier, at::text AS text, t::text::timestamptz AS read, TRY_CAST(s AS timestamptz) AS tried, to_char(at, 'HH24 TZ')
+FROM (SELECT *, (t + INTERVAL '50 years') AT TIME ZONE 'UTC' AS at FROM p) instants;

@@ -71,6 +71,23 @@ impl Connection {
         assert_eq!(self.rows(sql).await, rows, "{sql}");
     }
 
+    /// Takes pairs of lines: a query, and its names and rows.
+    async fn expect_all(&self, cases: &str) {
+        let lines = cases.lines();
+        let (lines, mut wrong) =
+            (Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with('#'))), String::new());
+        for [sql, expected] in lines.as_chunks().0 {
+            let outcome = self.run(sql).await;
+            let found = outcome
+                .as_ref()
+                .map_or_else(|(code, _)| format!("ERROR {code}"), |(names, rows)| format!("{names}: {rows}"));
+            if found.trim() != expected.trim() {
+                wrong += &format!("{sql}\n{expected}\n  {outcome:?}\n");
+            }
+        }
+        assert!(wrong.is_empty(), "{wrong}");
+    }
+
     pub(crate) async fn expect_plan(&self, sql: &str, part: &str) {
         let plan = self.rows(&format!("EXPLAIN {sql}")).await;
         assert!(plan.contains(part), "{sql}: {plan}");
@@ -90,7 +107,11 @@ pub(crate) async fn start() -> Option<(Node, Server, Connection)> {
 }
 
 async fn start_with(broker_properties: &str) -> Option<(Node, Server, Connection)> {
-    let (node, port) = (Node::start_with(broker_properties).await?, testkit::free_port());
+    start_on(testkit::free_port(), broker_properties).await
+}
+
+async fn start_on(port: u16, broker_properties: &str) -> Option<(Node, Server, Connection)> {
+    let node = Node::start_with(broker_properties).await?;
     node.beside.close().await;
     let server = Server::start(&node, &["--set", &format!("postgres.listener=127.0.0.1:{port}")]);
     // The server binds this port after that of HTTP.
@@ -104,19 +125,7 @@ async fn queries_return_what_postgresql_returns() {
     let Some((_node, server, client)) = start().await else { return };
     server.execute(ROWS).await;
     server.execute(NESTED).await;
-    let lines = include_str!("../../testdata/standard.txt").lines();
-    let (lines, mut wrong) =
-        (Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with('#'))), String::new());
-    for [sql, expected] in lines.as_chunks().0 {
-        let outcome = client.run(sql).await;
-        let found = outcome
-            .as_ref()
-            .map_or_else(|(code, _)| format!("ERROR {code}"), |(names, rows)| format!("{names}: {rows}"));
-        if found.trim() != expected.trim() {
-            wrong += &format!("{sql}\n{expected}\n  {outcome:?}\n");
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong}");
+    client.expect_all(include_str!("../../testdata/standard.txt")).await;
     let in_ksql = server.rows("SELECT SUM(n * 4000000000) FROM t;").await;
     assert!(in_ksql.as_ref().is_err_and(|error| error.contains("overflow")), "{in_ksql:?}");
 
@@ -151,7 +160,7 @@ async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
         (format!("COPY (SELECT 2) TO '{file}'"), "0A000"),
         (format!("EXPLAIN COPY (SELECT 2) TO '{file}'"), "0A000"),
         ("WITH d AS (DELETE FROM t RETURNING *) SELECT 1".into(), "25006"),
-        ("SELECT count(t.*) FROM pg_type t".into(), "0A000"),
+        ("SELECT count(DISTINCT t.*) FROM pg_type t".into(), "0A000"),
         ("SELECT generate_series(1, 2000000000)".into(), "53000"),
         ("SELECT random() BETWEEN 0.1 AND 0.2".into(), "0A000"),
         ("SELECT x::jsonb FROM (VALUES ('10'), ('9')) v (x) ORDER BY 1".into(), "0A000"),
@@ -716,17 +725,156 @@ async fn idle_sessions_leave_descriptors_for_http() {
     let open = async || Connection::open(port, "user=anyone").await;
     let can_log_in = async || open().await.is_ok();
     testkit::eventually_async("the port listens", can_log_in, |is_ok| *is_ok).await;
-    let limit = Rlimit { current: Some(200), maximum: Some(200) };
+    let limit = Rlimit { current: Some(400), maximum: Some(400) };
     prlimit(Pid::from_raw(server.process.id() as i32), Resource::Nofile, limit).unwrap();
     let mut sessions = Vec::new();
-    for _ in 0..200 {
+    for _ in 0..400 {
         match open().await {
             Ok(session) => sessions.push(session),
             Err(error) => assert_eq!(error.code().unwrap().code(), "53300"),
         }
     }
-    assert_eq!(sessions.len(), 25);
+    assert_eq!(sessions.len(), 300);
     server.execute("SHOW STREAMS;").await;
     sessions.pop();
     testkit::eventually_async("a session is free", can_log_in, |is_ok| *is_ok).await;
+}
+
+/// What a new session is told while it runs these statements, and the zone that it last heard of.
+async fn notices_and_zone(port: u16, sql: &str) -> (String, String) {
+    let config = format!("host=127.0.0.1 port={port} user=anyone");
+    let (client, mut connection) = tokio_postgres::connect(&config, NoTls).await.unwrap();
+    let mut notices = String::new();
+    let listen = async {
+        while let Some(message) = std::future::poll_fn(|context| connection.poll_message(context)).await {
+            if let tokio_postgres::AsyncMessage::Notice(notice) = message.unwrap() {
+                notices += notice.message();
+            }
+        }
+    };
+    tokio::join!(listen, async move { client.batch_execute(sql).await.expect(sql) });
+    (notices, connection.parameter("TimeZone").unwrap().to_owned())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_has_the_days_of_its_time_zone() {
+    let port = testkit::free_port();
+    let Some((_node, server, client)) = start_on(port, "").await else { return };
+    server.execute(ROWS).await;
+    let instants = "CREATE VIEW z AS SELECT x::timestamptz AS at FROM (VALUES ('2024-03-30 23:30:00Z'), ('2024-03-31 12:00:00Z'),
+        ('2024-10-27 00:30:00Z'), ('2024-10-27 01:30:00Z'), ('2024-12-31 23:30:00Z'), (NULL)) v (x)";
+    client.rows(instants).await;
+    client.expect_all(include_str!("../../testdata/time_zones.txt")).await;
+
+    let tokyo = Connection::open(port, "user=anyone options='-c TimeZone=Asia/Tokyo'").await.unwrap();
+    for reset in ["RESET ALL", "DISCARD ALL", "SET TIME ZONE LOCAL"] {
+        tokyo.expect(&format!("SET TIME ZONE 'UTC'; {reset}; SHOW TIME ZONE"), "Asia/Tokyo").await;
+    }
+    let epoch = std::time::UNIX_EPOCH;
+    let binary = tokyo.0.query_one("SELECT $1::timestamptz, $1::timestamptz::text", &[&epoch]).await.unwrap();
+    assert_eq!((binary.get(0), binary.get(1)), (epoch, "1970-01-01 09:00:00+09"));
+    tokyo.expect_plan("SELECT id FROM t WHERE rowtime >= '1970-01-02'", "timestamps=54000000..").await;
+    tokyo
+        .expect_plan(
+            "SELECT id FROM t WHERE rowtime >= current_date - 1 AND rowtime < now() + INTERVAL '1 day'",
+            "timestamps=1",
+        )
+        .await;
+
+    for (sql, notice) in [
+        ("SELECT rowtime::date FROM t", ""),
+        ("SET TIME ZONE 'Mars/Base'", "is unknown"),
+        ("SELECT ts < now() FROM t", "taken as UTC"),
+        ("CREATE MATERIALIZED VIEW a AS SELECT rowtime AS at FROM t", ""),
+        (
+            "CREATE MATERIALIZED VIEW b AS SELECT rowtime::date AS day FROM t",
+            "in the time zone Europe/Berlin",
+        ),
+        (
+            "CREATE MATERIALIZED VIEW c AS SELECT id FROM t WHERE rowtime > now() - INTERVAL '1 day'",
+            "24 hours",
+        ),
+    ] {
+        let (told, zone) = notices_and_zone(port, &format!("SET TIME ZONE 'Europe/Berlin'; {sql}")).await;
+        assert!(told.contains(notice) && told.is_empty() == notice.is_empty(), "{sql}: {told}");
+        assert_eq!(zone, "Europe/Berlin");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_for_keys_in_unsupported_syntax_gets_none_and_a_warning() {
+    let port = testkit::free_port();
+    let Some((_node, server, _)) = start_on(port, "").await else { return };
+    server.execute(NESTED).await;
+    let sql = "SELECT pg_index_has_property(indexrelid, 'clusterable') FROM pg_index";
+    assert!(notices_and_zone(port, sql).await.0.contains("as if no table had a primary key"));
+    assert_eq!(notices_and_zone(port, &format!("{sql} WHERE NOT indisprimary")).await.0, "");
+}
+
+/// A sample is kept for a minute, so a column that is added after it would be missing.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_columns_of_one_topic_need_no_sample_of_another() {
+    let Some((node, _server, client)) = start().await else { return };
+    for topic in ["asked", "other"] {
+        node.write(topic, 1, [("k".to_owned(), r#"{"x": 1}"#.to_owned())]).await;
+    }
+    let columns =
+        "SELECT column_name FROM information_schema.columns WHERE length(column_name) = 1 AND table_name =";
+    client.expect(&format!("{columns} 'asked'"), "x").await;
+    assert_eq!(client.0.query(&format!("{columns} $1"), &[&"asked"]).await.unwrap().len(), 1);
+    let producer = client::Producer::builder(&node.address).build().await.unwrap();
+    producer.send(client::Record::new("other").key("k").value(r#"{"y": 1}"#)).await.unwrap().await.unwrap();
+    client.expect(&format!("{columns} 'other' ORDER BY 1"), "x; y").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_port_that_takes_clear_passwords_from_the_network_is_warned_of() {
+    let Some(node) = SecuredNode::start("").await else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = std::process::Command::new(testkit::ottla_binary().unwrap());
+    command.args([
+        "sql",
+        "server",
+        &node.cluster.servers(),
+        "--registry",
+        "127.0.0.1:0",
+        "--listen",
+        "127.0.0.1:0",
+    ]);
+    for (name, value) in node.client().security.properties() {
+        command.args(["--set", &format!("{name}={value}")]);
+    }
+    // The server binds the ports in this order.
+    for setting in
+        ["authentication.method=KAFKA", "postgres.listener=127.0.0.1:0", "ksql.postgres.listener=0.0.0.0:0"]
+    {
+        command.args(["--set", setting]);
+    }
+    let server = testkit::Process::spawn(command.current_dir(folder.path()));
+    let warning = "send their passwords in clear text";
+    server.await_log(warning);
+    let log = server.log();
+    assert!(
+        log.lines().filter(|line| line.contains(warning)).all(|line| line.contains("ksql.postgres.listener")),
+        "{log}"
+    );
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_low_soft_limit_of_open_files_refuses_no_session() {
+    let Some(node) = Node::start_without_sql().await else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let port = testkit::free_port();
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", r#"ulimit -Sn 128 && exec "$@""#, "sh"]).arg(&node.program);
+    command.args(["sql", "server", &node.address, "--registry", "127.0.0.1:0", "--listen", "127.0.0.1:0"]);
+    command.args(["--set", &format!("postgres.listener=127.0.0.1:{port}")]);
+    let server = testkit::Process::spawn(command.current_dir(folder.path()));
+    server.await_log("serving the PostgreSQL protocol");
+    let mut sessions = Vec::new();
+    for _ in 0..128 {
+        sessions.push(Connection::open(port, "user=anyone").await.unwrap());
+    }
+    sessions[127].expect("SELECT 1", "1").await;
 }

@@ -143,6 +143,11 @@ async fn plain_views_schemas_and_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn views_and_records_in_a_time_zone() {
+    play("time_zones.txt").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn materialized_views_follow_their_input() {
     play("materialized.txt").await
 }

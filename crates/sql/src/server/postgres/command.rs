@@ -138,6 +138,10 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
         }
         ["reset", name] => Command::Set(name.to_owned(), None),
         ["set", "time", "zone", ..] => Command::Set("timezone".to_owned(), Some(joined(&all[3..]))),
+        ["set", "session" | "local", "time", "zone", ..] => {
+            Command::Set("timezone".to_owned(), Some(joined(&all[4..])))
+        }
+        ["reset", "time", "zone"] => Command::Set("timezone".to_owned(), None),
         ["set", "transaction", "read", "only" | "write"] => Command::NoOp("SET"),
         ["set", scope @ "transaction", ..] | ["set", scope @ "session", "characteristics", ..] => {
             Command::Set(

@@ -11,7 +11,7 @@ use service::http::Identity;
 use tokio::sync::Notify;
 
 use super::portal::{Portal, Prepared};
-use super::settings::{self, FIXED, Settings};
+use super::settings::{self, FIXED, Settings, TIME_ZONE};
 use super::startup::{Client, Outgoing};
 use super::{Failure, PROTOCOL_VIOLATION, QUERY_CANCELED, Result, SERVER_VERSION, pg_catalog};
 use crate::data::types::SqlType;
@@ -43,6 +43,8 @@ pub(super) struct Connection {
     pub(super) lasting: Option<(Settings, std::collections::BTreeMap<String, String>)>,
     /// The statement that an error's position refers to.
     pub(super) sql: String,
+    /// The name that the client was last told.
+    reported_time_zone: String,
 }
 
 pub(super) async fn run(
@@ -79,6 +81,7 @@ pub(super) async fn run(
         transaction: Default::default(),
         lasting: None,
         sql,
+        reported_time_zone: String::new(),
     };
     if let Err(failure) = connection.greet(parameters, key).await {
         return connection.outgoing.fail(&failure).await;
@@ -139,6 +142,7 @@ impl Connection {
         parameters: impl IntoIterator<Item = (String, String)>,
         (pid, secret): (i32, i32),
     ) -> Result<()> {
+        self.settings.default_time_zone = (self.dialect == Dialect::Standard).then(Default::default);
         for (name, value) in parameters {
             let is_setting =
                 ["statement_timeout", "application_name", "TimeZone", "timezone"].contains(&&*name);
@@ -149,7 +153,7 @@ impl Connection {
             };
             for (name, value) in given {
                 if settings::is_role(&name) {
-                    self.authenticate().await?;
+                    self.refresh_session().await?;
                     self.set_role(Some(&value))?;
                 } else {
                     let warning = self.settings.set(&name, Some(value))?;
@@ -157,6 +161,10 @@ impl Connection {
                 }
             }
         }
+        if let Some(default) = &mut self.settings.default_time_zone {
+            default.clone_from(&self.settings.time_zone);
+        }
+        self.report_time_zone()?;
         for (name, value) in FIXED {
             self.outgoing
                 .push(Backend::ParameterStatus(ParameterStatus::new(name.to_owned(), value.to_owned())))?;
@@ -179,6 +187,16 @@ impl Connection {
         self.settings.set("role", role.map(str::to_owned)).map(drop)
     }
 
+    fn report_time_zone(&mut self) -> Result<()> {
+        let name = self.settings.time_zone.name();
+        if name == self.reported_time_zone {
+            return Ok(());
+        }
+        name.clone_into(&mut self.reported_time_zone);
+        self.outgoing
+            .push(Backend::ParameterStatus(ParameterStatus::new(TIME_ZONE.to_owned(), name.to_owned())))
+    }
+
     /// Fails if the client cannot be written to.
     async fn finish(&mut self, outcome: Result<()>, ends_cycle: bool) -> Result<()> {
         if let Err(failure) = &outcome {
@@ -189,6 +207,7 @@ impl Connection {
             if !self.is_in_transaction {
                 self.end_portals();
             }
+            self.report_time_zone()?;
             let status =
                 if self.is_in_transaction { TransactionStatus::Transaction } else { TransactionStatus::Idle };
             self.outgoing.push(Backend::ReadyForQuery(ReadyForQuery::new(status)))?;

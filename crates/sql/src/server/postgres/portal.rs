@@ -130,8 +130,9 @@ fn placeholder((index, kind): (usize, &Option<SqlType>)) -> Expression {
 }
 
 impl Connection {
-    /// Permissions and passwords can change while a connection is open.
-    pub(super) async fn authenticate(&mut self) -> Result<()> {
+    /// Updates the session before a statement: permissions, passwords and the time zone can change while a connection is open.
+    pub(super) async fn refresh_session(&mut self) -> Result<()> {
+        self.session.time_zone.clone_from(&self.settings.time_zone);
         self.session.caller = self.identity.caller().await?;
         Ok(self.session.identify(&self.identity).await?)
     }
@@ -164,7 +165,7 @@ impl Connection {
         if let Command::Standard(query, _) = standard_command::parse(&sql)?
             && types.iter().copied().any(is_unspecified)
         {
-            self.authenticate().await?;
+            self.refresh_session().await?;
             let nulls = nulls(&types);
             let request = self.request(&query, &nulls, false);
             let inferred = self.server.infer_parameters(request, &self.session).await?;
@@ -192,7 +193,7 @@ impl Connection {
         row_counts.into_iter().for_each(|index| _ = kinds[index].get_or_insert(SqlType::Bigint));
         let command = command::parse(&sql, kinds.iter().enumerate().map(placeholder).collect())?;
         if let (Command::Query(query) | Command::Explain(query), true) = (&command, kinds.contains(&None)) {
-            self.authenticate().await?;
+            self.refresh_session().await?;
             let engine = self.server.engine_for(query, &self.session).await?;
             // If it cannot be planned like this, the parameters are text, and any error comes with the query.
             if let Ok((plan, _)) =
@@ -213,7 +214,7 @@ impl Connection {
         let kinds: Vec<_> = types.iter().map(|oid| kind_of(*oid)).collect();
         let command = parse(&sql, kinds.iter().enumerate().map(placeholder).collect(), self.dialect)?;
         self.sql.clone_from(&sql);
-        self.authenticate().await?;
+        self.refresh_session().await?;
         let shape = match &command {
             Command::Standard(query, Destination::Client) => {
                 let nulls = nulls(&types);
@@ -269,7 +270,7 @@ impl Connection {
             return Ok(());
         }
         self.sql.clone_from(&portal.sql);
-        self.authenticate().await?;
+        self.refresh_session().await?;
         let results = match &portal.command {
             Command::Standard(query, _) => {
                 if self.is_in_transaction && self.settings.is_repeatable() {
@@ -470,7 +471,8 @@ impl Connection {
             Command::Deallocate(name, tag) => {
                 self.statements.retain(|known, _| name.as_ref().is_some_and(|name| name != known));
                 if *tag == "DISCARD ALL" {
-                    (self.settings, self.session.properties, self.portals, self.lasting) = Default::default();
+                    self.settings.set("all", None)?;
+                    (self.session.properties, self.portals, self.lasting) = Default::default();
                 }
                 tag
             }

@@ -69,7 +69,9 @@ impl Shape {
 fn encode(out: &mut Vec<u8>, results: &Results, index: usize, value: &Value, is_binary: bool) {
     let kind = &results.schema.0[index].kind;
     match &results.type_ids {
-        Some(type_ids) => standard_values::encode(out, value, kind, type_ids[index], is_binary),
+        Some(type_ids) => {
+            standard_values::encode(out, value, kind, type_ids[index], is_binary, &results.time_zone)
+        }
         None => values::encode(out, value, kind, is_binary),
     }
 }

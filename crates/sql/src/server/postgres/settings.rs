@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Failure, INVALID_PARAMETER, Result, SERVER_VERSION};
+use crate::server::TimeZone;
 
 /// Those that cannot change, and that clients are told at the start.
-pub(super) const FIXED: [(&str, &str); 8] = [
+pub(super) const FIXED: [(&str, &str); 7] = [
     ("server_version", SERVER_VERSION),
     ("server_encoding", "UTF8"),
     ("client_encoding", "UTF8"),
     ("DateStyle", "ISO, MDY"),
     ("IntervalStyle", "postgres"),
-    ("TimeZone", "UTC"),
     ("integer_datetimes", "on"),
     ("standard_conforming_strings", "on"),
 ];
@@ -29,6 +29,7 @@ const IMPLIED: [(&str, &str); 8] = [
     ("max_identifier_length", "63"),
 ];
 
+pub(super) const TIME_ZONE: &str = "TimeZone";
 pub(super) const ISOLATION: &str = "transaction_isolation";
 pub(super) const DEFAULT_ISOLATION: &str = "default_transaction_isolation";
 const REPEATABLE_READ: &str = "repeatable read";
@@ -38,6 +39,9 @@ const DEFAULTS: [(&str, &str); 2] = [("statement_timeout", "0"), ("application_n
 pub(in crate::server) struct Settings {
     given: BTreeMap<String, String>,
     pub(super) statement_timeout: Option<Duration>,
+    pub(super) time_zone: TimeZone,
+    /// The zone that RESET returns to. It is `None` in ksqlDB's dialect, which has only UTC.
+    pub(super) default_time_zone: Option<TimeZone>,
 }
 
 fn constant(name: &str) -> Option<&'static str> {
@@ -88,9 +92,35 @@ impl Settings {
         self.given.get("role").map(String::as_str)
     }
 
+    /// An unknown name is only a warning, because drivers send that of their machine unasked.
+    fn set_time_zone(&mut self, name: Option<&str>) -> Option<String> {
+        let Some(name) = name.filter(|name| !["default", "local"].contains(&&*name.to_lowercase())) else {
+            self.time_zone = self.default_time_zone.clone().unwrap_or_default();
+            return None;
+        };
+        if self.default_time_zone.is_none() {
+            return (!["utc", "etc/utc"].contains(&&*name.to_lowercase()))
+                .then(|| format!("{TIME_ZONE} is always UTC."));
+        }
+        let Some(zone) = TimeZone::parse(name) else {
+            return Some(format!(
+                "The time zone \"{name}\" is unknown, so {TIME_ZONE} stays {}.",
+                self.time_zone.name()
+            ));
+        };
+        self.time_zone = zone;
+        None
+    }
+
     /// Returns a warning if the setting has no effect.
     pub(super) fn set(&mut self, name: &str, value: Option<String>) -> Result<Option<String>> {
+        if name.eq_ignore_ascii_case(TIME_ZONE) {
+            return Ok(self.set_time_zone(value.as_deref()));
+        }
         let Some(value) = value.filter(|value| !value.eq_ignore_ascii_case("default")) else {
+            if name == "all" {
+                self.set_time_zone(None);
+            }
             self.given.retain(|known, _| name != "all" && known != name);
             self.statement_timeout =
                 self.statement_timeout.filter(|_| self.given.contains_key("statement_timeout"));
@@ -108,7 +138,7 @@ impl Settings {
             _ => {
                 let simple = |text: &str| text.to_lowercase().replace(['-', '\''], "");
                 return Ok(match constant(name) {
-                    Some(own) if simple(own).starts_with(simple(&value).trim_start_matches("etc/")) => None,
+                    Some(own) if simple(own).starts_with(&simple(&value)) => None,
                     Some(own) => Some(format!("{name} is always {own}.")),
                     None => Some(format!("{name} has no effect.")),
                 });
@@ -122,11 +152,15 @@ impl Settings {
         let constants = FIXED.iter().chain(&IMPLIED).chain(&DEFAULTS);
         constants
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .chain([(TIME_ZONE.to_owned(), self.time_zone.name().to_owned())])
             .chain(self.given.clone())
             .collect()
     }
 
     pub(super) fn get(&self, name: &str) -> Result<&str> {
+        if name.eq_ignore_ascii_case(TIME_ZONE) {
+            return Ok(self.time_zone.name());
+        }
         let default = || DEFAULTS.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
         let found = self.given.get(name).map(String::as_str).or(constant(name)).or_else(default);
         found.ok_or_else(|| Failure::new("42704", format!("unrecognized configuration parameter \"{name}\"")))

@@ -9,6 +9,7 @@ use super::values::{self, EPOCH_MILLIS, FLOAT4, FLOAT8, INT2, INT4, TIME, TIMEST
 use crate::data::cast::display;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
+use crate::server::TimeZone;
 
 const OID: u32 = 26;
 const INTERVAL: u32 = 1186;
@@ -96,9 +97,9 @@ fn array_text(items: impl Iterator<Item = Option<String>>) -> String {
     )
 }
 
-fn text(value: &Value, kind: &SqlType, oid: u32) -> String {
+fn text(value: &Value, kind: &SqlType, oid: u32, zone: &TimeZone) -> String {
     let mut out = Vec::new();
-    encode(&mut out, value, kind, oid, false);
+    encode(&mut out, value, kind, oid, false, zone);
     String::from_utf8(out).expect("the text format is UTF-8")
 }
 
@@ -114,7 +115,14 @@ pub(super) fn with_length(out: &mut Vec<u8>, value: &Value, write: impl FnOnce(&
 }
 
 /// Appends a value that is not null.
-pub(super) fn encode(out: &mut Vec<u8>, value: &Value, kind: &SqlType, oid: u32, is_binary: bool) {
+pub(super) fn encode(
+    out: &mut Vec<u8>,
+    value: &Value,
+    kind: &SqlType,
+    oid: u32,
+    is_binary: bool,
+    zone: &TimeZone,
+) {
     match (value, oid, is_binary) {
         (Value::Integer(number), INT2, true) => out.extend((*number as i16).to_be_bytes()),
         (Value::Double(number), FLOAT4, true) => out.extend((*number as f32).to_be_bytes()),
@@ -129,7 +137,9 @@ pub(super) fn encode(out: &mut Vec<u8>, value: &Value, kind: &SqlType, oid: u32,
             out.extend(micros.saturating_sub(EPOCH_MICROS).to_be_bytes())
         }
         (Value::Bigint(micros), TIMESTAMP, false) => out.extend(timestamp(*micros, ' ').bytes()),
-        (Value::Bigint(micros), TIMESTAMPTZ, false) => out.extend((timestamp(*micros, ' ') + "+00").bytes()),
+        (Value::Bigint(micros), TIMESTAMPTZ, false) => {
+            out.extend((timestamp(zone.local(*micros), ' ') + &zone.offset_text(*micros)).bytes())
+        }
         (Value::Struct(parts), INTERVAL, false) => out.extend(interval(interval_parts(parts)).bytes()),
         (Value::Struct(parts), INTERVAL, true) => {
             let [months, days, micros] = interval_parts(parts);
@@ -141,8 +151,10 @@ pub(super) fn encode(out: &mut Vec<u8>, value: &Value, kind: &SqlType, oid: u32,
         {
             if !is_binary {
                 return out.extend(
-                    array_text(items.iter().map(|item| (!item.is_null()).then(|| text(item, kind, element))))
-                        .bytes(),
+                    array_text(
+                        items.iter().map(|item| (!item.is_null()).then(|| text(item, kind, element, zone))),
+                    )
+                    .bytes(),
                 );
             }
             let dimensions = u32::from(!items.is_empty());
@@ -151,7 +163,7 @@ pub(super) fn encode(out: &mut Vec<u8>, value: &Value, kind: &SqlType, oid: u32,
             out.extend(header[..3 + 2 * dimensions as usize].iter().flat_map(|word| word.to_be_bytes()));
             items
                 .iter()
-                .for_each(|item| with_length(out, item, |out| encode(out, item, kind, element, true)));
+                .for_each(|item| with_length(out, item, |out| encode(out, item, kind, element, true, zone)));
         }
         _ => values::encode(out, value, kind, is_binary),
     }
@@ -163,7 +175,8 @@ pub(super) fn parameter_text(oid: u32, mut bytes: &[u8], is_binary: bool) -> Opt
         _ if !is_binary => return String::from_utf8(bytes.to_vec()).ok(),
         OID => bytes.try_get_u32().ok()?.to_string(),
         TIME => clock(bytes.try_get_u64().ok()?),
-        TIMESTAMP | TIMESTAMPTZ => timestamp(bytes.try_get_i64().ok()?.checked_add(EPOCH_MICROS)?, ' '),
+        TIMESTAMPTZ => return Some(parameter_text(TIMESTAMP, bytes, true)? + "+00"),
+        TIMESTAMP => timestamp(bytes.try_get_i64().ok()?.checked_add(EPOCH_MICROS)?, ' '),
         INTERVAL => {
             let (micros, days, months) =
                 (bytes.try_get_i64().ok()?, bytes.try_get_i32().ok()?, bytes.try_get_i32().ok()?);
@@ -182,7 +195,14 @@ pub(super) fn parameter_text(oid: u32, mut bytes: &[u8], is_binary: bool) -> Opt
             };
             array_text((0..count).map(item).collect::<Option<Vec<_>>>()?.into_iter())
         }
-        _ => return Some(text(&values::decode_binary(oid, bytes)?, &values::kind_of(oid)?, oid)),
+        _ => {
+            return Some(text(
+                &values::decode_binary(oid, bytes)?,
+                &values::kind_of(oid)?,
+                oid,
+                &TimeZone::default(),
+            ));
+        }
     };
     bytes.is_empty().then_some(converted)
 }

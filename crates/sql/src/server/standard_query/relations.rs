@@ -166,7 +166,8 @@ impl Expansion<'_> {
             self.tables(&statement, names.iter().cloned().zip(view.inputs.clone()).collect()).await?;
         self.needs.depth -= 1;
         let columns = view.columns.iter().take(column_count).map(|column| column.name.clone()).collect();
-        Ok(Relation::View(Arc::new(PlainView { statement, tables, columns })))
+        let time_zone = view.time_zone.as_deref().and_then(analytics::TimeZone::parse).unwrap_or_default();
+        Ok(Relation::View(Arc::new(PlainView { statement, tables, columns, time_zone })))
     }
 
     async fn materialized(&mut self, view: &Arc<View>, input: &Input) -> Result<Relation, Rejection> {

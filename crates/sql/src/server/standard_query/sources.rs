@@ -19,6 +19,7 @@ use crate::server::session::Session;
 use crate::server::tenants::Tenant;
 use crate::server::topic_scan::{Ranges, TopicScan};
 use crate::standard_names as names;
+use crate::syntax::statement::Kind;
 use crate::views::{Input, StoredSource, View, Views};
 
 /// A tool asks for the columns of all tables many times in a row.
@@ -127,6 +128,7 @@ impl Server {
                 depends_on: view.inputs.iter().filter_map(name_of).collect(),
                 status: statuses.remove(&view.id),
                 columns: view.columns.clone(),
+                key_columns: 0,
                 is_readable: views
                     .read_topics(view)
                     .iter()
@@ -157,7 +159,14 @@ impl Server {
         let listing = |(name, source): (&String, &Arc<Source>)| {
             let description =
                 format!("{} over the topic {}", source.kind.word().to_lowercase(), source.topic);
-            Listing::table(name, description, &names::columns(source, &[]).0, may_read(&source.topic))
+            let mut listing =
+                Listing::table(name, description, &names::columns(source, &[]).0, may_read(&source.topic));
+            if source.kind == Kind::Table {
+                // The start and the end of a window follow the key.
+                listing.key_columns =
+                    source.schema.keys().len() + if source.windowing.is_some() { 2 } else { 0 };
+            }
+            listing
         };
         let mut listings: Vec<Listing> = sources.iter().map(listing).collect();
         listings.extend(self.view_listings(needs, views, engine, session).await?);

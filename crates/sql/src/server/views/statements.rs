@@ -256,6 +256,8 @@ impl Execution<'_> {
         }
         let id = replaced.as_ref().map_or_else(|| ViewId(crate::clock_and_random::bits()), |view| view.id);
         let planned = self.server.plan_view(create, self.session).await?;
+        self.notices.extend(planned.notes);
+        let zone = &self.session.time_zone;
         let (inputs, body) = match planned.plan {
             None => {
                 let (names, inputs) = planned.references.named.into_iter().unzip();
@@ -278,6 +280,7 @@ impl Execution<'_> {
             id,
             name: name.clone(),
             sql: create.query.clone(),
+            time_zone: (!zone.is_utc()).then(|| zone.name().to_owned()),
             columns: planned.columns,
             owner: self.owner().await?,
             comment: None,
