@@ -18,6 +18,15 @@ use crate::values::cast;
 /// Some rows, by column.
 pub struct Batch(pub(crate) RecordBatch);
 
+/// A value for a timestamp column, in microseconds since the epoch. `Value::Timestamp` has only milliseconds.
+pub fn exact_timestamp(micros: i64) -> Value {
+    Value::Struct([Value::Bigint(micros)].into())
+}
+
+pub(crate) fn exact_micros(timestamp: &Value) -> Option<i64> {
+    if let Value::Struct(parts) = timestamp { parts.first()?.as_i64() } else { None }
+}
+
 enum Buffer {
     Int32(Int32Builder),
     /// With the factor from the value to the array's unit.
@@ -112,6 +121,7 @@ impl ColumnBuilder {
             (Buffer::Int32(_) | Buffer::Int64(..), _) if let Some(number) = value.as_i64() => {
                 self.push_integer(number)
             }
+            (Buffer::Int64(own, _), _) if let Some(micros) = exact_micros(value) => own.append_value(micros),
             _ => self.has_failed = true,
         }
     }

@@ -11,7 +11,7 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::binary::binary_numeric_coercion;
 use datafusion::logical_expr::expr::{InSubquery, SetComparison, WindowFunctionParams};
 use datafusion::logical_expr::{
-    Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, WindowFrameBound, cast, lit,
+    Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, WindowFrameBound, case, cast, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
@@ -75,6 +75,11 @@ fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
     if kinds.contains(&DataType::Binary) {
         let texts = operands.into_iter().zip(kinds).filter(|(_, kind)| kind.is_string());
         return texts.for_each(|(text, _)| *text = text_to_bytes(std::mem::take(text)));
+    }
+    if kinds.contains(&DataType::Boolean) {
+        let quoted =
+            operands.into_iter().filter(|operand| matches!(operand, Expr::Literal(ScalarValue::Utf8(_), _)));
+        return quoted.for_each(|operand| *operand = cast(std::mem::take(operand), DataType::Boolean));
     }
     if kinds.iter().any(DataType::is_decimal) {
         operands.iter_mut().for_each(|operand| read_decimal(operand));
@@ -205,6 +210,16 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
                 && matches!(&own.args[..], [value] if value.get_type(schema)? == DataType::Binary) =>
         {
             expression = byte_count(own.args.remove(0))
+        }
+        Expr::ScalarFunction(own) if ["concat", "concat_ws", "format"].contains(&own.name()) => {
+            for truth in own
+                .args
+                .iter_mut()
+                .filter(|value| value.get_type(schema).is_ok_and(|kind| kind == DataType::Boolean))
+            {
+                *truth =
+                    case(std::mem::take(truth)).when(lit(true), lit("t")).when(lit(false), lit("f")).end()?;
+            }
         }
         // A negative INTEGER has eight digits.
         Expr::ScalarFunction(own)

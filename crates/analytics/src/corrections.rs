@@ -149,7 +149,12 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
     let has_type = |part: &Expr, kind: DataType| part.get_type(schema).is_ok_and(|own| own == kind);
     let is_double_window =
         matches!(expression, Expr::WindowFunction(_)) && has_type(&expression, DataType::Float64);
+    let is_guarding_case = matches!(expression, Expr::Case(_))
+        && has_type(&expression, DataType::Boolean)
+        && crate::guards::risk(&expression, schema) > 0;
     match &mut expression {
+        // Without an operand it would become AND and OR, which have no order.
+        Expr::Case(own) if is_guarding_case && own.expr.is_none() => own.expr = Some(Box::new(lit(true))),
         // Lists of one value would be intersected or subtracted as sets.
         Expr::BinaryExpr(own) if own.op.is_logic_operator() && combines_lists => wrap(&mut own.right, opaque),
         Expr::InList(own) => {

@@ -67,6 +67,13 @@ pub(crate) fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     Optimizer::new()
         .rules
         .into_iter()
+        .map(|rule| {
+            if rule.name() == "common_sub_expression_eliminate" {
+                Arc::new(crate::guards::UnlessGuarded(rule))
+            } else {
+                rule
+            }
+        })
         .chain([Arc::new(crate::distinct_counts::DistinctCounts) as _])
         .flat_map(|rule| [Arc::new(ForgetDependencies::default()) as _, rule])
         .collect()

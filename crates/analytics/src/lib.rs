@@ -20,6 +20,7 @@ mod dependencies;
 mod distinct_counts;
 mod error;
 mod functions;
+mod guards;
 mod joins;
 mod laterals;
 mod local_times;
@@ -49,7 +50,7 @@ mod values;
 pub mod views;
 mod windows;
 
-pub use batch::{Batch, BatchBuilder, ColumnBuilder};
+pub use batch::{Batch, BatchBuilder, ColumnBuilder, exact_timestamp};
 pub use bounds::Bounds;
 pub use catalog::{CatalogUse, Listing, ListingKind, ViewStatus};
 pub use error::{Error, Result};

@@ -214,8 +214,27 @@ impl Scope<'_> {
     }
 }
 
+impl LocalTimes {
+    /// No source can declare a `timestamptz`, so its user may expect the opposite conversion.
+    fn note_shifted_records(&self, plan: &LogicalPlan) -> Result<TreeNodeRecursion> {
+        plan.apply_expressions(|expression| {
+            expression.apply(|part| {
+                if let Expr::ScalarFunction(call) = part
+                    && let ("timezone", [Expr::Literal(name, _), time]) = (call.name(), &call.args[..])
+                    && TimeZone::parse(&name.to_string()).is_some_and(|zone| !zone.is_utc())
+                    && is_recorded(time, &plan.inputs())
+                {
+                    self.notes.add(Note::RecordedTimeAsLocal);
+                }
+                Ok(TreeNodeRecursion::Continue)
+            })
+        })
+    }
+}
+
 impl AnalyzerRule for LocalTimes {
     fn analyze(&self, plan: LogicalPlan, options: &ConfigOptions) -> Result<LogicalPlan> {
+        plan.apply_with_subqueries(|plan| self.note_shifted_records(plan))?;
         if self.zone.is_utc() {
             return Ok(plan);
         }

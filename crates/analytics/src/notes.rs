@@ -13,6 +13,7 @@ pub(crate) enum Note {
     KeepsTimeZone,
     DaysOfFixedLength,
     RecordedTimeInUtc,
+    RecordedTimeAsLocal,
     KeysLeftOut,
 }
 
@@ -32,7 +33,8 @@ impl Notes {
     /// The sentences for a session in this zone.
     pub fn messages(&self, zone: &TimeZone) -> Vec<String> {
         let zone = zone.name();
-        let message = |note: &Note| match note {
+        let message = |note: &Note| {
+            match note {
             Note::UsesTimeZone => None,
             Note::KeepsTimeZone => {
                 Some(format!("It is computed in the time zone {zone}, for all its readers."))
@@ -43,9 +45,15 @@ impl Notes {
             Note::RecordedTimeInUtc => Some(format!(
                 "The timestamps of records are taken as UTC, not as {zone}. To choose, use AT TIME ZONE."
             )),
+            Note::RecordedTimeAsLocal => Some(
+                "AT TIME ZONE takes a TIMESTAMP column for a time in that zone. If the column holds UTC, as a captured timestamptz \
+                 does, write column::timestamptz AT TIME ZONE."
+                    .to_owned(),
+            ),
             Note::KeysLeftOut => {
                 Some("This query of the catalog is answered as if no table had a primary key.".to_owned())
             }
+        }
         };
         self.0.lock().iter().filter_map(message).collect()
     }

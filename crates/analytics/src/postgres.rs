@@ -19,7 +19,7 @@ use crate::values::{self, Times};
 use crate::views::Type;
 pub(crate) use number_patterns::scale as pattern_scale;
 
-/// Gives quoted text the type of the second argument, if that is a date, a timestamp or a JSON document.
+/// Gives quoted text the type of the second argument, if that is a boolean, a date, a timestamp or a JSON document.
 pub(crate) const TYPED_LIKE: &str = "typed_like";
 
 /// The arguments of one call.
@@ -148,8 +148,8 @@ fn width_bucket(call: &Arguments<'_>) -> Result<Value> {
 
 fn typed_like() -> ScalarUDF {
     let returns = |kinds: &[DataType]| {
-        let is_taken =
-            matches!(kinds[1], DataType::Date32 | DataType::Timestamp(..)) || json::is_document(&kinds[1]);
+        let is_taken = matches!(kinds[1], DataType::Boolean | DataType::Date32 | DataType::Timestamp(..))
+            || json::is_document(&kinds[1]);
         kinds[usize::from(is_taken)].clone()
     };
     columnar(TYPED_LIKE, 2, returns, |call| {

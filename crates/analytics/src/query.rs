@@ -56,7 +56,7 @@ fn optimized(statement: &mut Statement, environment: &Environment) -> Result<(Se
     state.mark_start_execution();
     let logical = logical_plan(statement, environment, &state)?;
     crate::size_limits::inlined_sizes(&logical)?;
-    let logical = state.optimize(&logical)?;
+    let logical = crate::guards::apply(state.optimize(&logical)?)?;
     Ok((state, logical))
 }
 

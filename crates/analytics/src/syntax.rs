@@ -30,6 +30,7 @@ use crate::relation::Name;
 use crate::session::Environment;
 pub(crate) use column_names::shown_name;
 pub use parameters::Parameter;
+use row_functions::StreamedSeries;
 use visitor::{Flow, check_expressions, flow, visit_all, visit_own, walk};
 
 const TOKENS_MAX: usize = 100_000;
@@ -41,6 +42,7 @@ pub struct Statement {
     query: Box<Query>,
     parameters: Vec<Parameter>,
     pub(crate) is_explain: bool,
+    pub(crate) is_materialized: bool,
     pub(crate) relations: BTreeSet<Name>,
 
     pub(crate) hints: parameters::Hints,
@@ -86,6 +88,7 @@ impl Statement {
             query,
             parameters,
             is_explain,
+            is_materialized: false,
             relations,
             hints: Default::default(),
             system_columns,
@@ -102,7 +105,14 @@ impl Statement {
         if is_catalog {
             walk(&mut query, empty_catalogs::Pruner { has_keys: self.reads_keys(environment) })?;
         }
-        walk(&mut query, clauses::Rewriter { is_utc: environment.time_zone.is_utc() })?;
+        let series = if self.is_materialized {
+            StreamedSeries::None
+        } else if environment.time_zone.is_utc() {
+            StreamedSeries::All
+        } else {
+            StreamedSeries::OfNumbers
+        };
+        walk(&mut query, clauses::Rewriter { series })?;
         walk(&mut query, scopes::Expander::new(environment))?;
         self.hints = walk(&mut query, parameters::Binder::new(&self.parameters))?.hints;
         walk(&mut query, expressions::Rewriter { is_catalog, environment })?;

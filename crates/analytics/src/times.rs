@@ -272,6 +272,14 @@ impl ExprPlanner for TypedOperators {
                 ..raw
             }));
         }
+        let is_boolean =
+            |operand: &Expr| operand.get_type(schema).is_ok_and(|kind| kind == DataType::Boolean);
+        if raw.op != BinaryOperator::StringConcat
+            && (is_text(&raw.right) && is_boolean(&raw.left) || is_text(&raw.left) && is_boolean(&raw.right))
+        {
+            let [left, right] = [raw.left, raw.right].map(|side| side.cast_to(&DataType::Boolean, schema));
+            return Ok(PlannerResult::Original(RawBinaryExpr { op: raw.op, left: left?, right: right? }));
+        }
         if !matches!(raw.op, Plus | Minus | Multiply | Divide) {
             return Ok(PlannerResult::Original(raw));
         }

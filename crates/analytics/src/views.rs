@@ -90,6 +90,7 @@ pub fn plan(
     environment: &Environment,
     names: &[String],
 ) -> Result<(Vec<TypedColumn>, Plan)> {
+    statement.is_materialized = true;
     let mut state = session::state(&statement, environment, Goal::Speed, RowWidth::DEFAULT)?;
     let written = logical_plan(&mut statement, environment, &state)?;
     crate::size_limits::inlined_sizes(&written)?;
@@ -97,7 +98,7 @@ pub fn plan(
     let mut rules = crate::dependencies::optimizer_rules();
     rules.retain(|rule| !SKIPPED_RULES.contains(&rule.name()));
     let state = SessionStateBuilder::new_from_existing(state).with_optimizer_rules(rules).build();
-    let optimized = state.optimize(&checks::prepare(written.clone(), environment)?)?;
+    let optimized = crate::guards::apply(state.optimize(&checks::prepare(written.clone(), environment)?)?)?;
     if environment.notes.has(Note::UsesTimeZone) {
         environment.notes.add(Note::KeepsTimeZone);
     }

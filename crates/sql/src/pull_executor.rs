@@ -11,6 +11,7 @@
 mod decode;
 #[cfg(feature = "analytics")]
 mod decode_columns;
+mod exact_values;
 #[cfg(feature = "analytics")]
 mod lowering;
 mod omissions;

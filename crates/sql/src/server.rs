@@ -14,6 +14,7 @@ mod audit;
 mod bounded_queue;
 mod command_replay;
 mod command_topic;
+mod connect_schemas;
 mod dropped_tables;
 mod entities;
 mod guarantee;
@@ -177,6 +178,7 @@ struct Inner {
     read_only: ReadOnlyTopics,
     key_samples: key_framing::KeySamples,
     recent_topics: undeclared_topics::RecentTopics,
+    connect_schemas: connect_schemas::ConnectSchemas,
     #[cfg(feature = "analytics")]
     sampled_columns: standard_query::SampledColumns,
     #[cfg(feature = "analytics")]
@@ -289,6 +291,7 @@ impl Server {
             read_only,
             key_samples: Default::default(),
             recent_topics: Default::default(),
+            connect_schemas: Default::default(),
             #[cfg(feature = "analytics")]
             sampled_columns: Default::default(),
             #[cfg(feature = "analytics")]

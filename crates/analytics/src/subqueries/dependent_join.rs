@@ -259,8 +259,9 @@ impl Rewriter {
             coalesce(bound.map(|own| *own).into_iter().chain([lit(default)]).collect())
         };
         let position =
-            datafusion::logical_expr::cast(ident(name), datafusion::arrow::datatypes::DataType::Int64)
-                - or(own.skip, 0);
+            datafusion::logical_expr::cast(ident(name), datafusion::arrow::datatypes::DataType::Int64);
+        // A view finds its limit only beside the bare number.
+        let position = if own.skip.is_some() { position - or(own.skip, 0) } else { position };
         filter(
             LogicalPlanBuilder::from(input).window([number])?.build()?,
             position.between(lit(1_i64), or(own.fetch, i64::MAX)),

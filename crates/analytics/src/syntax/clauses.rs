@@ -12,7 +12,7 @@ use super::{
 use crate::error::{Error, Result};
 
 pub(super) struct Rewriter {
-    pub(super) is_utc: bool,
+    pub(super) series: super::StreamedSeries,
 }
 
 fn refuse(is_used: bool, what: &str) -> Flow {
@@ -139,7 +139,7 @@ impl VisitorMut for Rewriter {
         for condition in select.selection.iter_mut().flat_map(super::conjuncts) {
             flow(super::row_comparisons::rewrite_in_subquery(condition, true))?;
         }
-        flow(super::row_functions::rewrite_from(select, self.is_utc))
+        flow(super::row_functions::rewrite_from(select, self.series))
     }
 
     fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {

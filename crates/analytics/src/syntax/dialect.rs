@@ -1,5 +1,5 @@
 //! The parser's dialect for PostgreSQL, without its exponential backtracking, and with the right precedence of IS DISTINCT FROM
-//! and of a minus sign.
+//! and of a minus sign. It adds ISNULL.
 
 use std::any::TypeId;
 use std::cell::Cell;
@@ -18,10 +18,20 @@ pub(super) struct Postgres {
 }
 
 impl Postgres {
+    /// The copy of an operand counts too.
+    fn copy(&self, operand: &Expr) -> Result<Box<Expr>, ParserError> {
+        self.steps.update(|steps| steps + operand.to_string().len());
+        self.step().map(|()| Box::new(operand.clone()))
+    }
+
     fn step(&self) -> Result<(), ParserError> {
         self.steps.update(|steps| steps + 1);
         if self.steps.get() > STEPS_MAX { Err(ParserError::RecursionLimitExceeded) } else { Ok(()) }
     }
+}
+
+fn is_at_isnull(parser: &Parser<'_>) -> bool {
+    matches!(&parser.peek_token_ref().token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
 }
 
 macro_rules! delegate {
@@ -37,7 +47,6 @@ impl Dialect for Postgres {
         is_identifier_start(letter: char) -> bool;
         is_identifier_part(letter: char) -> bool;
         is_reserved_for_identifier(keyword: Keyword) -> bool;
-        get_next_precedence(parser: &Parser<'_>) -> Option<Result<u8, ParserError>>;
         prec_value(precedence: Precedence) -> u8;
         allow_extract_custom() -> bool;
         allow_extract_single_quotes() -> bool;
@@ -50,6 +59,13 @@ impl Dialect for Postgres {
         supports_interval_options() -> bool;
         supports_notnull_operator() -> bool;
         supports_string_escape_constant() -> bool;
+    }
+
+    fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
+        if is_at_isnull(parser) {
+            return Some(Ok(self.prec_value(Precedence::Is)));
+        }
+        PostgreSqlDialect {}.get_next_precedence(parser)
     }
 
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
@@ -68,17 +84,15 @@ impl Dialect for Postgres {
         precedence: u8,
     ) -> Option<Result<Expr, ParserError>> {
         use Keyword::{DISTINCT, FROM, IS, NOT};
+        if is_at_isnull(parser) {
+            parser.advance_token();
+            return Some(self.copy(left).map(Expr::IsNull));
+        }
         let build = match parser.parse_keywords(&[IS, DISTINCT, FROM]) {
             true => Expr::IsDistinctFrom,
             false if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) => Expr::IsNotDistinctFrom,
             false => return None,
         };
-        // The copy of the left operand counts too.
-        self.steps.update(|steps| steps + left.to_string().len());
-        Some(
-            self.step()
-                .and_then(|()| parser.parse_subexpr(precedence))
-                .map(|right| build(left.clone().into(), right.into())),
-        )
+        Some(self.copy(left).and_then(|left| Ok(build(left, parser.parse_subexpr(precedence)?.into()))))
     }
 }

@@ -145,6 +145,19 @@ fn date_part(field: &str, value: Expr) -> Expr {
     template(&format!("(CAST(date_part(_, _) AS FLOAT8){divisor})"), [field, value])
 }
 
+/// Whether it is EXTRACT, or arithmetic on that and literals. It is a double here, and a decimal in PostgreSQL.
+fn is_extracted(number: &Expr) -> bool {
+    use BinaryOperator::{Divide, Minus, Multiply, Plus};
+    match number {
+        Expr::Nested(inner) => is_extracted(inner),
+        Expr::BinaryOp { left, op: Plus | Minus | Multiply | Divide, right } => match (&**left, &**right) {
+            (Expr::Value(_), other) | (other, Expr::Value(_)) => is_extracted(other),
+            _ => is_extracted(left) && is_extracted(right),
+        },
+        _ => matches!(number, Expr::Extract { .. }),
+    }
+}
+
 fn percentile_disc(call: &mut Function) -> Result<Expr> {
     let fraction = match &arguments(call)[..] {
         [Expr::Value(own)] => own.to_string(),
@@ -205,7 +218,7 @@ fn renamed(call: &Function, name: &str) -> Expr {
     Expr::Function(Function { name: vec![Ident::new(name)].into(), ..call.clone() })
 }
 
-/// Gives a quoted date or JSON value the type of another argument. DataFusion finds no common type for the two.
+/// Gives a quoted date, boolean or JSON value the type of another argument. DataFusion finds no common type for the two.
 fn type_literals(values: &mut [&mut Expr]) {
     let is_small = |value: &Expr| value.to_string().len() < 200;
     // A cast here would apply an offset, which a timestamp without a time zone ignores.
@@ -214,7 +227,8 @@ fn type_literals(values: &mut [&mut Expr]) {
             && text.matches(['+', '-']).count() == 2
             && crate::time_texts::parse_instant(text).is_some()
     };
-    let has_type = |text: &str| is_local_time(text) || ["[]", "{}"].contains(&text);
+    let has_type =
+        |text: &str| is_local_time(text) || ["[]", "{}", "t", "f", "true", "false"].contains(&text);
     for index in 0..values.len() {
         if as_string(values[index]).is_some_and(has_type)
             && let Some(other) = values.iter().find(|value| as_string(value).is_none() && is_small(value))
@@ -248,6 +262,16 @@ fn rewrite_added_call(call: &mut Function) -> Result<Option<Expr>> {
             let text =
                 format!("unnest(pg_generate_series({first}::INT, (array_length(_, _) + {first} - 1)::INT))");
             template(&text, [take(array), take(dimension)])
+        }
+        (
+            "json_build_object" | "json_build_array" | "json_agg" | "json_object_agg" | "to_json"
+            | "to_jsonb" | "row_to_json",
+            _,
+        ) => {
+            return Err(Error::unsupported(format!(
+                "{}, like all functions that build JSON,",
+                last_name(&call.name)
+            )));
         }
         ("age", [time]) => template("age(current_date, _)", [take(time)]),
         ("to_number", [_, pattern]) => {
@@ -547,6 +571,21 @@ impl Rewriter<'_> {
 
 impl VisitorMut for Rewriter<'_> {
     type Break = Error;
+
+    fn pre_visit_expr(&mut self, expression: &mut Expr) -> Flow {
+        use DataType::{BigInt, Int, Int2, Int4, Int8, Integer, SmallInt};
+        // The cast of a double would round a half to the even number.
+        if let Expr::Cast {
+            expr,
+            data_type: SmallInt(_) | Int(_) | Integer(_) | BigInt(_) | Int2(_) | Int4(_) | Int8(_),
+            ..
+        } = expression
+            && is_extracted(expr)
+        {
+            wrap(expr, "round(_)");
+        }
+        Flow::Continue(())
+    }
 
     fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {
         flow(self.rewrite(expression))

@@ -11,6 +11,14 @@ use super::{
 };
 use crate::error::{Error, Result};
 
+/// The calls of `generate_series` with constant bounds that stay tables of DataFusion. The others become arrays.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum StreamedSeries {
+    All,
+    OfNumbers,
+    None,
+}
+
 /// The function that returns the rows of another as an array.
 pub(super) fn array_function(name: &str) -> Option<&'static str> {
     Some(match &*name.replace("jsonb_", "json_") {
@@ -62,7 +70,7 @@ fn may_use_time_zone(arguments: &mut Vec<FunctionArg>) -> bool {
 }
 
 /// `has_left` tells whether other tables come before it.
-fn rewrite_factor(factor: &mut TableFactor, has_left: bool, is_utc: bool) -> Result<()> {
+fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeries) -> Result<()> {
     let (name, mut arguments, is_numbered, alias) = match factor {
         TableFactor::UNNEST { array_exprs, with_ordinality, alias, with_offset: false, .. } => (
             "unnest".to_owned(),
@@ -83,7 +91,8 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool, is_utc: bool) -> Res
         _ if name == "unnest" => positional(&mut arguments).into_iter().map(take).collect(),
         _ if name == "generate_series"
             && !is_numbered
-            && (is_utc || !may_use_time_zone(&mut arguments))
+            && (series == StreamedSeries::All
+                || series == StreamedSeries::OfNumbers && !may_use_time_zone(&mut arguments))
             && positional(&mut arguments).into_iter().all(is_simple_bound) =>
         {
             return Ok(());
@@ -129,10 +138,10 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool, is_utc: bool) -> Res
     Ok(())
 }
 
-pub(super) fn rewrite_from(select: &mut Select, is_utc: bool) -> Result<()> {
+pub(super) fn rewrite_from(select: &mut Select, series: StreamedSeries) -> Result<()> {
     for mut from in std::mem::take(&mut select.from) {
-        rewrite_factor(&mut from.relation, !select.from.is_empty(), is_utc)?;
-        from.joins.iter_mut().try_for_each(|join| rewrite_factor(&mut join.relation, true, is_utc))?;
+        rewrite_factor(&mut from.relation, !select.from.is_empty(), series)?;
+        from.joins.iter_mut().try_for_each(|join| rewrite_factor(&mut join.relation, true, series))?;
         match select.from.last_mut().filter(|_| continues_left(&from)) {
             Some(left) => {
                 left.joins.push(Join {

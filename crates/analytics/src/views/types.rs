@@ -228,6 +228,9 @@ impl Type {
     pub fn import(&self, value: &Value) -> Option<Value> {
         Some(match (self, value) {
             (_, Value::Null) => Value::Null,
+            (Self::Timestamp(..), _) if let Some(micros) = crate::batch::exact_micros(value) => {
+                Value::Bigint(micros)
+            }
             (Self::Time(_) | Self::Timestamp(..), _) => Value::Bigint(value.as_i64()?.checked_mul(1000)?),
             (Self::Decimal(precision, scale) | Self::WideDecimal(precision, scale), _) => {
                 Value::decimal(value.as_decimal()?.fitted((*precision).into(), u32::try_from(*scale).ok()?)?)

@@ -235,7 +235,7 @@ impl Members for Target<'_> {
         let (value, is_used) = (&mut self.values[index], self.used.get(index) != Some(&false));
         // Each arm assigns its own value, which saves a copy through the stack.
         match (token, &self.columns[index].kind) {
-            (Token::Text, SqlType::String)
+            (Token::Text | Token::Number { .. }, SqlType::String)
             | (Token::Number { .. }, SqlType::Double)
             | (Token::Number { scale: 0, .. }, SqlType::Bigint)
                 if !is_used => {}

@@ -8,6 +8,7 @@ use formats::data::loss::Loss;
 use streams::{BoxError, SerdeRef};
 
 use super::RawRecord;
+use super::exact_values::{has_placeholder, report_placeholder, used_loss};
 use super::omissions::Omissions;
 use crate::catalog::Source;
 use crate::data::value::{Key, Row, Value};
@@ -33,6 +34,8 @@ pub(crate) struct Decoder {
     timestamps: RangeInclusive<i64>,
     /// The width of the rows, if only columns of the record's value are used. The others then stay null.
     width_if_plain: Option<usize>,
+    /// Makes a value of the microseconds of a timestamp. Without it, they are cut.
+    exact_timestamp: Option<fn(i64) -> Value>,
 }
 
 impl Decoder {
@@ -56,6 +59,7 @@ impl Decoder {
         Ok(Self {
             width_if_plain: is_plain.then_some(scope.0.len()),
             omissions: Omissions::of(&source, &scan.used),
+            exact_timestamp: None,
             key: half(true)?,
             windowed_key: source.windowing.map(|_| key_serde(&source, None)).transpose()?,
             value: half(false)?,
@@ -64,6 +68,11 @@ impl Decoder {
             columns,
             source,
         })
+    }
+
+    #[cfg(feature = "analytics")]
+    pub(crate) fn for_standard_sql(scan: &Scan) -> Result<Self> {
+        Ok(Self { exact_timestamp: Some(analytics::exact_timestamp), ..Self::new(scan)? })
     }
 
     /// Returns `None` for a record that is out of bounds, or unreadable and therefore counted as a problem.
@@ -85,6 +94,9 @@ impl Decoder {
         self.report_losses(loss, record);
         let Place { partition, offset, .. } = record.place;
         let topic = &self.source.topic;
+        if read.is_ok() && has_placeholder(&self.value.2) {
+            report_placeholder(topic, record);
+        }
         if self.source.is_sampled()
             && let Some(reason) = json_column_inference::misfit(&self.source, record.value, read.is_err())
         {
@@ -101,11 +113,36 @@ impl Decoder {
             .map_err(|error| format!("{topic}-{partition} offset {offset}: {error}")))
     }
 
+    /// Returns the worst loss in the used columns, after it has restored their microseconds.
+    #[cold]
+    fn remaining_loss(&mut self, noted: Loss, record: &RawRecord<'_>) -> Option<Loss> {
+        let Half(_, used, row) = &mut self.value;
+        let in_value = used_loss(&self.source, used, record.value, noted, |slot, micros| {
+            // The decoder of columns has no row here, and has kept them itself.
+            if let (Some(exact), Some(value @ Value::Timestamp(_))) =
+                (self.exact_timestamp, row.get_mut(slot))
+            {
+                *value = exact(micros);
+            }
+            self.exact_timestamp.is_some()
+        });
+        let Half(codec, used, _) = &self.key;
+        let Some(key) = record.key.filter(|_| used.contains(&true)) else { return in_value };
+        let key =
+            key.slice(..key.len().saturating_sub(crate::catalog::Windowing::bytes(self.source.windowing)));
+        let read_key = || codec.read(&*prefixed(&**codec, &key, record.place.key_id_header()).ok()?).ok();
+        in_value.max(Loss::during(read_key).1)
+    }
+
     /// Adds warnings to the query for a record that has been decoded.
     #[inline]
     pub(super) fn report_losses(&mut self, loss: Option<Loss>, record: &RawRecord<'_>) {
         // A user who declares a STRING has asked for text.
-        if let Some(loss) = loss.filter(|loss| *loss != Loss::NumberAsText || self.source.is_undeclared) {
+        let is_undeclared = self.source.is_undeclared;
+        let matters = |loss: &Loss| *loss != Loss::NumberAsText || is_undeclared;
+        if let Some(loss) =
+            loss.filter(matters).and_then(|loss| self.remaining_loss(loss, record)).filter(matters)
+        {
             let Place { partition, offset, .. } = record.place;
             crate::expression::problem(format!(
                 "{loss} at {}-{partition} offset {offset}",

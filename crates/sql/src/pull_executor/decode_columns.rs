@@ -10,6 +10,7 @@ use formats::data::loss::Loss;
 
 use super::RawRecord;
 use super::decode::Decoder;
+use super::exact_values::{PLACEHOLDER, read_micros, report_placeholder};
 use super::omissions::{Omissions, is_nested};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
@@ -31,6 +32,7 @@ struct Cells {
     columns: Vec<Field>,
     matches: Vec<Match>,
     cells: Vec<Cell>,
+    used: Vec<bool>,
     is_sampled: bool,
     /// The row decoder reports the fields that inferred columns lack.
     reports_omissions: bool,
@@ -100,6 +102,10 @@ impl Members for Cells {
             (Token::Text, SqlType::Date) if let Some(days) = read_date(&text.as_bytes()[range.clone()]) => {
                 cell.set_integer(days)
             }
+            (_, SqlType::Timestamp) if let Some(micros) = read_micros(&text[range.clone()]) => {
+                *cell = Cell::Value(analytics::exact_timestamp(micros))
+            }
+            (Token::Number { .. }, SqlType::String) if !self.used[index] => {}
             (_, kind) if self.reports_omissions && is_nested(kind) => return None,
             // The row decoder checks whether numbers fit the inferred types.
             (_, kind)
@@ -122,6 +128,7 @@ enum ValueScanner {
 
 /// Reads records without building rows.
 struct DirectDecoder {
+    topic: String,
     value: ValueScanner,
     key_codec: Box<dyn Codec>,
     key: Vec<Value>,
@@ -144,6 +151,7 @@ impl DirectDecoder {
                         columns,
                         matches,
                         cells,
+                        used: scan.used.clone(),
                         is_sampled: source.is_sampled(),
                         reports_omissions: Omissions::of(source, &scan.used).is_some(),
                     },
@@ -154,7 +162,7 @@ impl DirectDecoder {
             }
             _ => return Ok(None),
         };
-        Ok(Some(Self { value, key_codec: source.codec(true)?, key: Vec::new() }))
+        Ok(Some(Self { topic: source.topic.clone(), value, key_codec: source.codec(true)?, key: Vec::new() }))
     }
 
     /// Returns `None` without appending if the record is left to the row decoder.
@@ -187,7 +195,13 @@ impl DirectDecoder {
                 Some(_) if matches.get(*slot) == Some(&Match::None) => column.push(&Value::Null),
                 Some(Cell::Integer(number)) => column.push_integer(*number),
                 Some(Cell::Double(number)) => column.push_double(*number),
-                Some(Cell::Text(range)) => column.push_text(&text[range.clone()]),
+                Some(Cell::Text(range)) => {
+                    let text = &text[range.clone()];
+                    if text == PLACEHOLDER {
+                        report_placeholder(&self.topic, record);
+                    }
+                    column.push_text(text)
+                }
                 Some(Cell::Value(value)) => column.push(value),
                 None => match slot - cells.len() {
                     0 => column.push_integer(record.place.timestamp),
@@ -217,7 +231,13 @@ pub(crate) struct ColumnDecoder<'a> {
 
 impl<'a> ColumnDecoder<'a> {
     pub(crate) fn new(scan: &'a Scan, slots: &'a [usize], skipped: Option<&'a Problems>) -> Result<Self> {
-        Ok(Self { scan, slots, direct: DirectDecoder::new(scan)?, rows: Decoder::new(scan)?, skipped })
+        Ok(Self {
+            scan,
+            slots,
+            direct: DirectDecoder::new(scan)?,
+            rows: Decoder::for_standard_sql(scan)?,
+            skipped,
+        })
     }
 
     pub(crate) fn append(&mut self, record: &RawRecord<'_>, rows: &mut BatchBuilder) -> Result<()> {

@@ -151,7 +151,8 @@ impl Server {
             };
             caller.topic(Operation::Read, topic)?;
             let sample = self.sample(topic, session).await?;
-            engine.catalog.insert(declare(name, topic, &sample, engine)?);
+            let source = declare(name, topic, &sample, engine)?;
+            engine.catalog.insert(self.with_connect_types(source, &sample).await);
         }
         Ok(())
     }

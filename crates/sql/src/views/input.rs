@@ -72,7 +72,7 @@ impl Reader {
                 let slots: Vec<usize> = slots.collect::<Option<_>>().ok_or_else(missing)?;
                 let mut scan = Scan::of_slots(source.clone(), &slots);
                 scan.source = Arc::new(source.tolerating_unused(&scan.used));
-                Rows::OfSource(Box::new(Decoder::new(&scan)?), slots)
+                Rows::OfSource(Box::new(Decoder::for_standard_sql(&scan)?), slots)
             }
         };
         let keys = (source.kind == Kind::Table).then(|| key_serde(source, None)).transpose()?;
@@ -130,6 +130,12 @@ impl Reader {
         record: &ConsumerRecord,
         partitions: usize,
     ) -> Result<()> {
+        if record.value.is_none() && self.source.is_undeclared {
+            crate::expression::problem(format!(
+                "tombstones of {} delete no rows: CREATE TABLE gives the current value of each key",
+                self.topic
+            ));
+        }
         let content = self.decode(context, record);
         let Some(keys) = &self.keys else { return content.emit(context, &[], 1) };
         let Some(raw) = &record.key else {

@@ -167,6 +167,7 @@ async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
         ("SELECT x::numeric FROM (VALUES ('0.123456789012345678')) v (x)".into(), "22003"),
         ("WITH RECURSIVE r (x) AS (SELECT 1.0 UNION ALL SELECT x * 1.5 FROM r WHERE x < 4) SELECT x FROM r".into(), "42804"),
         ("VALUES (2.5), (1e-20::float8)".into(), "42804"),
+        ("SELECT json_build_object('a', 1)".into(), "0A000"),
         ("SELECT 1 INTO t".into(), "0A000"),
         ("SELECT (SELECT o.oid FROM (SELECT named_struct('oid', 5) o) z) FROM pg_type o".into(), "42702"),
 ("SELECT x FROM (VALUES (INTERVAL '1 day'), (INTERVAL '24 hours')) v (x) GROUP BY x".into(), "0A000"),
@@ -835,7 +836,7 @@ async fn a_port_that_takes_clear_passwords_from_the_network_is_warned_of() {
     command.args([
         "sql",
         "server",
-        &node.cluster.servers(),
+        node.cluster.servers(),
         "--registry",
         "127.0.0.1:0",
         "--listen",
@@ -877,4 +878,80 @@ async fn a_low_soft_limit_of_open_files_refuses_no_session() {
         sessions.push(Connection::open(port, "user=anyone").await.unwrap());
     }
     sessions[127].expect("SELECT 1", "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_and_views_warn_of_the_values_that_they_use() {
+    let port = testkit::free_port();
+    let Some((node, server, client)) = start_on(port, "").await else { return };
+    let first = r#"{"n": 1, "price": 1.234, "props": {"a": 1}, "late": null, "body": "x", "at": "2024-03-01T02:00:00.123456Z"}"#;
+    for topic in ["e", "gone"] {
+        node.write(topic, 1, [("k".to_owned(), first.to_owned())]).await;
+    }
+    server.execute("CREATE TABLE d (k STRING PRIMARY KEY, n INT, price DECIMAL(4,2), `at` TIMESTAMP) WITH (KAFKA_TOPIC='e', VALUE_FORMAT='JSON');").await;
+    let views = [
+        ("n FROM e", ""),
+        ("props->>'coupon' FROM e", "the field props.coupon"),
+        ("max(late) FROM e", "a number was read as text"),
+        ("length(body) FROM e", "REPLICA IDENTITY FULL"),
+        ("count(*) FROM gone", "tombstones of gone"),
+        ("n, at FROM d", ""),
+        ("price FROM d", "a number was rounded"),
+    ];
+    for (index, (select, _)) in views.iter().enumerate() {
+        client.rows(&format!("CREATE VIEW v{index} AS SELECT {select}; CREATE MATERIALIZED VIEW m{index} AS SELECT {select}")).await;
+    }
+    let second = first
+        .replace("null", "9")
+        .replace(r#""a""#, r#""coupon""#)
+        .replace('x', "__debezium_unavailable_value");
+    let producer = client::Producer::builder(&node.address).build().await.unwrap();
+    for record in [client::Record::new("e").value(second), client::Record::new("gone")] {
+        producer.send(record.key("k")).await.unwrap().await.unwrap();
+    }
+    for (index, (_, notice)) in views.iter().enumerate() {
+        for verb in ["REFRESH MATERIALIZED VIEW m", "SELECT * FROM m", "SELECT * FROM v"] {
+            expect_notice(port, &format!("{verb}{index}"), notice).await;
+        }
+    }
+    for (sql, notice) in [
+        ("SELECT at AT TIME ZONE 'America/New_York' FROM d", "column::timestamptz"),
+        ("SELECT at::timestamptz AT TIME ZONE 'America/New_York', at AT TIME ZONE 'UTC' FROM d", ""),
+        ("CREATE MATERIALIZED VIEW keyless AS SELECT n FROM d", "No columns identify its rows"),
+        ("CREATE MATERIALIZED VIEW keyed AS SELECT k, n FROM d", ""),
+        ("ALTER MATERIALIZED VIEW keyed RENAME TO renamed", "Its topic stays view.public.keyed"),
+        ("DROP MATERIALIZED VIEW renamed", "keep their rows"),
+    ] {
+        expect_notice(port, sql, notice).await;
+    }
+}
+
+/// An empty one means that there is none.
+async fn expect_notice(port: u16, sql: &str, notice: &str) {
+    let (told, _) = notices_and_zone(port, sql).await;
+    assert!(told.contains(notice) && told.is_empty() == notice.is_empty(), "{sql}: {told}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_whole_price_from_connect_is_no_integer() {
+    let Some((node, _server, client)) = start().await else { return };
+    let hash = "ungWv48Bz-pBQUDe";
+    let price = json!({"field": "price", "type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}});
+    let fields = json!([{"field": "id", "type": "int32"}, price, {"field": "after", "type": "struct", "fields": [price]}]);
+    node.write(
+        "_ottla_connect_schemas_0a",
+        1,
+        [(hash.to_owned(), json!({"type": "struct", "fields": fields}).to_string())],
+    )
+    .await;
+    node.write("captured", 1, []).await;
+    let record = client::Record::new("captured").value(r#"{"id": 5, "price": 5, "after": {"price": 5}}"#);
+    let producer = client::Producer::builder(&node.address).build().await.unwrap();
+    producer
+        .send(record.header("ottla.schema", format!("v:t:{hash}:00000000")))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
+    client.expect("SELECT id / 2, price / 2, (after).price / 2 FROM captured", "2|2.5|2.5").await;
 }

@@ -148,6 +148,11 @@ async fn views_and_records_in_a_time_zone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn views_have_microseconds_guards_series_and_lateral_limits() {
+    play("values.txt").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn materialized_views_follow_their_input() {
     play("materialized.txt").await
 }

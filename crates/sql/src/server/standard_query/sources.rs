@@ -204,7 +204,7 @@ impl Server {
         let (sample, mut engine) = (self.sample(topic, session).await?, engine.clone());
         self.restrict_schemas(&mut engine, session);
         let columns = match crate::server::undeclared_topics::declare(topic, topic, &sample, &engine) {
-            Ok(source) => names::columns(&source, &[]).0,
+            Ok(source) => names::columns(&self.with_connect_types(source, &sample).await, &[]).0,
             Err(error) if error.kind == ErrorKind::Server => return Err(error),
             Err(_) => return Ok(Vec::new()),
         };

@@ -179,6 +179,12 @@ impl Execution<'_> {
         for id in &ids {
             let view = self.views.get(*id)?;
             self.check_control(view, Operation::Delete)?;
+            if let Some(body) = view.materialized() {
+                self.notices.push(format!(
+                    "The topic {} is deleted. Copies that consumers have made keep their rows.",
+                    body.topic
+                ));
+            }
             if !named.contains(id) {
                 self.notices.push(format!("drop cascades to view {}", view.name));
             }
@@ -192,6 +198,8 @@ impl Execution<'_> {
             Alteration::Rename(name) => {
                 self.check_may_create(&View::default_topic(name))?;
                 self.check_new_name(name).await?;
+                self.notices
+                    .extend(view.materialized().map(|body| format!("Its topic stays {}.", body.topic)));
                 Change::Rename(view.id, name.clone())
             }
             Alteration::SkipErrors(skips) => Change::SkipErrors(view.id, *skips),
@@ -328,6 +336,13 @@ impl Execution<'_> {
             return refuse(
                 "0A000",
                 format!("a materialized view needs transactions, which the cluster refuses: {refusal}"),
+            );
+        }
+        if plan.key.is_none() && !plan.only_appends() {
+            self.notices.push(
+                "No columns identify its rows, so in its topic an update is a new key and a tombstone. For stable keys, select those \
+                 of its tables or groups."
+                    .to_owned(),
             );
         }
         let growing = Vec::from_iter(growing_state(plan));

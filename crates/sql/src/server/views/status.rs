@@ -246,6 +246,13 @@ impl Server {
             .await;
             let status = status
                 .map_err(|_| not_ready(format!("The materialized view {name} has not started yet.")))??;
+            let warning = status.warning.as_ref().map(|last| {
+                format!(
+                    "The materialized view {name} has left out or changed values; the last: {}.",
+                    last.trim_end_matches('.')
+                )
+            });
+            readable.warnings.extend(warning.clone());
             if let Some(error) = &status.error {
                 let message = format!(
                     "The materialized view {name} has left out rows ({}). One error: {error}",
@@ -254,9 +261,10 @@ impl Server {
                 if !view.materialized().is_some_and(|body| body.skips_errors) {
                     let remedy =
                         format!("To read the others: ALTER MATERIALIZED VIEW {name} SET (on_error = 'skip')");
+                    let cause = warning.map(|text| text + " ").unwrap_or_default();
                     return Err(Rejection::Coded(
                         "22000",
-                        Error::statement(format!("{}. {remedy}", message.trim_end_matches('.'))),
+                        Error::statement(format!("{}. {cause}{remedy}", message.trim_end_matches('.'))),
                     ));
                 }
                 readable.warnings.push(message);
