@@ -1,7 +1,7 @@
 """Replication through the store against direct replication: three nodes in three racks, and 100 partitions under Java clients.
 
 A proxy counts the store's requests, and adds 100 ms to a PUT and 30 ms to a GET. nftables counts the bytes of the inter-broker listener.
-CLIENT has further settings of the clients whose latency is measured.
+BROKER has further settings of the nodes, and CLIENT of the clients whose latency is measured. A default run writes 14 GB.
 """
 import asyncio
 import json
@@ -120,7 +120,7 @@ def test(home: Path, megabytes_per_second: int = 20, seconds: int = 20) -> str:
     rules = [f"add rule ip relay out tcp {end} {INTERNAL_PORT + 1}-{INTERNAL_PORT + 3} counter" for end in ("sport", "dport")]
     run("nft", "; ".join(["add table ip relay", "add chain ip relay out { type filter hook output priority 0; }", *rules]))
     threading.Thread(target=lambda: asyncio.run(serve_proxy()), daemon=True).start()
-    settings = [*SETTINGS, f"rsm.config.storage.s3.endpoint.url=http://127.0.0.1:{PROXY_PORT}"]
+    settings = [*SETTINGS, f"rsm.config.storage.s3.endpoint.url=http://127.0.0.1:{PROXY_PORT}", *os.environ.get("BROKER", "").split()]
     with running_store(home) as store, three_nodes(home, settings, with_internal_listener) as nodes, java_clients(nodes) as load:
         for mode in ("direct", "store"):
             set_mode(nodes, mode)
