@@ -46,7 +46,8 @@ def with_psql(server):
         check(f"psql {command}", [line.split("|")[:2] for line in psql(command)], [["store", "text"], ["total", "numeric(10,2)"]])
     for command, name in [("\\dn+", "public"), ("\\l", "ottla"), ("\\du", "test"), ("\\d clicks", "page")]:
         check(f"psql {command}", [line.split("|")[0] for line in psql(command)], [name])
-    for command in ["\\df", "\\dT", "\\dx", "\\di", "\\dv", "\\ds"]:
+    check("psql \\di", psql("\\di"), ["public|totals_pkey|index|test|totals"])
+    for command in ["\\df", "\\dT", "\\dx", "\\dv", "\\ds"]:
         check(f"psql {command}", [line for line in psql(command) if "|" in line], [])
     check("psql \\copy", psql(f"\\copy ({ALL}) to stdout csv header")[:2], ["store,amount,sold,n,tags", "b,3.40,,,"])
 
