@@ -17,7 +17,6 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 
 use crate::arithmetic::rewrite_expressions;
-use crate::error::Error;
 use crate::notes::{Note, Notes};
 use crate::origins::{Origin, origin};
 use crate::postgres::TYPED_LIKE;
@@ -111,7 +110,7 @@ impl Scope<'_> {
         }
     }
 
-    fn prepare_cast(&self, value: &mut Expr, to: &DataType) -> Result<()> {
+    fn prepare_cast(&self, value: &mut Expr, to: &DataType) {
         match (self.kind(value), to) {
             _ if is_instant(to) => self.make_instant(value),
             (from, _) if is_instant(&from) && to.is_string() => self.wrap(value, functions::write()),
@@ -122,19 +121,15 @@ impl Scope<'_> {
             {
                 match value {
                     Expr::ScalarFunction(call) if call.name() == "make_array" => {
-                        call.args.iter_mut().try_for_each(|item| self.prepare_cast(item, to.data_type()))?
+                        for item in &mut call.args {
+                            self.prepare_cast(item, to.data_type());
+                        }
                     }
-                    _ => {
-                        return Err(Error::unsupported(
-                            "a cast of an array to or from timestamptz[] outside UTC",
-                        )
-                        .into());
-                    }
+                    _ => self.rule.notes.add(Note::ArrayCastInUtc),
                 }
             }
             _ => {}
         }
-        Ok(())
     }
 
     fn may_have_days(&self, interval: &Expr) -> bool {
@@ -201,7 +196,7 @@ impl Scope<'_> {
                 self.wrap(&mut cast.expr, functions::try_read())
             }
             Expr::Cast(Cast { expr, .. }) | Expr::TryCast(TryCast { expr, .. }) => {
-                self.prepare_cast(expr, &kind)?
+                self.prepare_cast(expr, &kind)
             }
             _ => {}
         }

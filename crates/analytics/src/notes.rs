@@ -14,6 +14,7 @@ pub(crate) enum Note {
     DaysOfFixedLength,
     RecordedTimeInUtc,
     RecordedTimeAsLocal,
+    ArrayCastInUtc,
     KeysLeftOut,
 }
 
@@ -50,6 +51,9 @@ impl Notes {
                  does, write column::timestamptz AT TIME ZONE."
                     .to_owned(),
             ),
+            Note::ArrayCastInUtc => {
+                Some(format!("An array is cast to or from timestamptz[] in UTC, not in {zone}. Use unnest, and cast its items."))
+            }
             Note::KeysLeftOut => {
                 Some("This query of the catalog is answered as if no table had a primary key.".to_owned())
             }

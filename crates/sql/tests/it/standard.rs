@@ -786,6 +786,7 @@ async fn a_session_has_the_days_of_its_time_zone() {
         ("SELECT rowtime::date FROM t", ""),
         ("SET TIME ZONE 'Mars/Base'", "is unknown"),
         ("SELECT ts < now() FROM t", "taken as UTC"),
+        ("SELECT array_agg(rowtime)::date[] FROM t", "in UTC, not in Europe/Berlin"),
         ("CREATE MATERIALIZED VIEW a AS SELECT rowtime AS at FROM t", ""),
         (
             "CREATE MATERIALIZED VIEW b AS SELECT rowtime::date AS day FROM t",
