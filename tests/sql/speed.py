@@ -197,7 +197,11 @@ def view_latency(home, broker, _):
     updater.kill()
 
 
-def distinct(home, broker, broker_pid):
+def await_row(connection, sql, row):
+    harness.until(sql, lambda: connection.execute(sql).fetchone() == row, 300, 0.5)
+
+
+def distinct(home, broker, _):
     """The changelog of a daily count of UUIDs on one page."""
     server = harness.Server(home, "sql", broker)
     statements = {
@@ -214,8 +218,8 @@ def distinct(home, broker, broker_pid):
         connection = server.connect_standard()
         for kind, sql in statements.items():
             before = changelog_bytes()
-            cpu_of_query(server, sql.format(count), broker_pid, connection.execute if kind == "view" else None)
-            assert connection.execute(f"SELECT sum(users) FROM {kind[0]}{count}").fetchone() == (count,)
+            (connection if kind == "view" else server).execute(sql.format(count))
+            await_row(connection, f"SELECT sum(users) FROM {kind[0]}{count}", (count,))
             print(f"{kind}, {count:,} values: {changelog_bytes() - before:,} bytes of changelog", flush=True)
 
 
