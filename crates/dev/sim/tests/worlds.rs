@@ -98,6 +98,14 @@ fn a_late_fetch_of_another_fetcher_keeps_no_follower_out_of_the_isr() {
     check(15, run_in::<cluster::queues::World>(&options));
 }
 
+/// In these seeds a follower repeats its offset before and after a download that times out.
+#[test]
+fn a_failed_download_starts_no_scrub() {
+    for seed in [1146, 1242] {
+        check(seed, run::<cluster::relay::World>(seed));
+    }
+}
+
 #[test]
 fn a_slow_or_broken_store_only_delays_writes_and_repeats_by_seed() {
     let mut hashes = Vec::new();

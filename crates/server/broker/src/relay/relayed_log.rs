@@ -95,7 +95,7 @@ impl RelayedLog {
         let uses_store = partition.has_store_readers() && !relay.is_bypassed();
         // Only the shard, which calls this, moves the end.
         let start = self.state.lock().end;
-        let bytes = partition.reader().bytes_between(start, end);
+        let bytes = if uses_store { partition.reader().bytes_between(start, end) } else { 0 };
         let mut state = self.state.lock();
         state.end = end;
         let is_next = state.released == start;

@@ -60,7 +60,7 @@ impl HostedReplica {
             }
             None => {
                 self.repeated_fetches.retain(|first| first.node != node);
-                let suspect_at = Some(now.mono.plus_ms(STUCK_MS));
+                let suspect_at = Some(now.mono.plus_ms(STUCK_MS + self.download_ms_max(offset, now)));
                 self.repeated_fetches.push(RepeatedFetch { node, offset, suspect_at });
             }
         }

@@ -6,7 +6,7 @@ use base::ids::Offset;
 use base::time::Now;
 
 use super::HostedReplica;
-use crate::relay::{Content, RelayedLog};
+use crate::relay::{Available, Content, RelayedLog, TIMEOUT_MS};
 
 impl HostedReplica {
     /// Follows the role, the leader epoch and the topic's mode. The caller wakes the followers.
@@ -36,6 +36,14 @@ impl HostedReplica {
         match &self.relayed {
             Some(log) => log.released(),
             None => self.ends().log_end,
+        }
+    }
+
+    /// Returns how long a follower at `offset` may wait for the store before it fetches the same records directly.
+    pub(super) fn download_ms_max(&self, offset: Offset, now: Now) -> i64 {
+        match self.relayed.as_ref().map(|log| log.available(offset, 1, now.mono)) {
+            Some(Available::Extents(_)) => TIMEOUT_MS,
+            Some(Available::RecordsUpTo(_)) | None => 0,
         }
     }
 
