@@ -3,6 +3,8 @@
 //! Applications use [`SchemaSerde`] with a [`RegistryClient`]. The hidden modules are shared with other crates of this workspace
 //! and are not a stable API.
 
+#[doc(hidden)]
+pub mod captured;
 mod client;
 #[doc(hidden)]
 pub mod codec;

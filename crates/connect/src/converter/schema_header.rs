@@ -1,25 +1,19 @@
-//! The header `ottla.schema`, which names the schemas of a key and a value that are JSON without an envelope.
+//! Writes and resolves the entries of the [header](NAME) that names the schemas of JSON without an envelope.
 //!
-//! ```text
-//! k:p:Jx0Zb1yq3VYc8hGd:5f3a09c2,v:t:u7Kq-2mWn4TzR_0a:0b77e1d4
-//! │ │ │                └ CRC-32C of the key's bytes
-//! │ │ └ the schema's hash
-//! │ └ logical.format: physical or text
-//! └ key or value
-//! ```
 //! Invariant: a reference describes only the bytes that it was written for. Applications keep the headers of records that they rewrite.
 
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+pub(crate) use formats::captured::SCHEMA_HEADER as NAME;
+use formats::captured::SchemaEntry;
 use formats::schema_id::Part;
 
 use super::json::{self, Encoding};
 use crate::data::{SchemaAndValue, SchemaRef};
 use crate::error::Result;
 
-pub(crate) const NAME: &str = "ottla.schema";
 /// The length with both entries. A full buffer becomes `Bytes` without another allocation.
 const LENGTH_MAX: usize = 59;
 
@@ -69,7 +63,7 @@ impl SchemaReference {
         } else {
             header.push(',');
         }
-        header.push_str(prefix(part));
+        header.push_str(SchemaEntry::prefix(part));
         header.push_str(if self.is_text { "t:" } else { "p:" });
         header.push_str(self.hash.as_str());
         header.push(':');
@@ -81,16 +75,8 @@ impl SchemaReference {
 
     /// Returns `None` if the header has no valid entry for this part.
     pub(crate) fn find(header: &[u8], part: Part) -> Option<Self> {
-        let mut entries = std::str::from_utf8(header).ok()?.split(',');
-        let mut fields = entries.find_map(|entry| entry.strip_prefix(prefix(part)))?.split(':');
-        let is_text = match fields.next()? {
-            "t" => true,
-            "p" => false,
-            _ => return None,
-        };
-        let hash = SchemaHash::parse(fields.next()?)?;
-        let checksum = u32::from_str_radix(fields.next()?, 16).ok()?;
-        Some(Self { hash, is_text, checksum })
+        let entry = SchemaEntry::find(header, part)?;
+        Some(Self { hash: SchemaHash::parse(entry.hash)?, is_text: entry.is_text, checksum: entry.checksum })
     }
 
     pub(crate) fn describes(&self, bytes: &[u8]) -> bool {
@@ -101,13 +87,6 @@ impl SchemaReference {
     pub(crate) fn read(&self, schema: SchemaRef, bytes: &[u8]) -> Result<SchemaAndValue> {
         let value = json::read_payload(bytes, &schema, Encoding { text: self.is_text, defaults: false })?;
         Ok(SchemaAndValue::new(schema, value))
-    }
-}
-
-fn prefix(part: Part) -> &'static str {
-    match part {
-        Part::Key => "k:",
-        Part::Value => "v:",
     }
 }
 

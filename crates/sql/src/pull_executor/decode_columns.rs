@@ -10,7 +10,7 @@ use formats::data::loss::Loss;
 
 use super::RawRecord;
 use super::decode::Decoder;
-use super::exact_values::{PLACEHOLDER, read_micros, report_placeholder};
+use super::exact_values::{read_micros, report_placeholder};
 use super::omissions::{Omissions, is_nested};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
@@ -197,7 +197,7 @@ impl DirectDecoder {
                 Some(Cell::Double(number)) => column.push_double(*number),
                 Some(Cell::Text(range)) => {
                     let text = &text[range.clone()];
-                    if text == PLACEHOLDER {
+                    if text == formats::captured::PLACEHOLDER {
                         report_placeholder(&self.topic, record);
                     }
                     column.push_text(text)

@@ -1,5 +1,6 @@
 //! Keeps the microseconds of JSON for standard SQL, and warns only of the values that a query uses.
 
+use formats::captured::PLACEHOLDER;
 use formats::codec::json::{members, read_value};
 use formats::data::loss::Loss;
 
@@ -9,9 +10,6 @@ use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::formats::Format;
 use crate::schema::Role;
-
-/// What change data capture writes for a large value that an UPDATE has not changed.
-pub(super) const PLACEHOLDER: &str = "__debezium_unavailable_value";
 
 pub(super) fn report_placeholder(topic: &str, record: &RawRecord<'_>) {
     crate::expression::problem(format!(

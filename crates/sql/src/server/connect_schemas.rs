@@ -7,6 +7,8 @@ use std::sync::Arc;
 use base::internal_topics::CONNECT_SCHEMAS_PREFIX;
 use base::sync::Mutex;
 use client::ConsumerRecord;
+use formats::captured::{SCHEMA_HEADER, SchemaEntry};
+use formats::schema_id::Part;
 use serde_json::Value as Json;
 
 use super::topic_scan::TopicScan;
@@ -16,17 +18,14 @@ use crate::data::types::SqlType;
 use crate::error::Result;
 use crate::json_column_inference::misfit;
 
-const HEADER: &str = "ottla.schema";
 const CACHED_MAX: usize = 1000;
 
 /// By their hashes.
 pub(super) type ConnectSchemas = Mutex<BTreeMap<String, Arc<Json>>>;
 
-/// The header has the entry `v:ENCODING:HASH:CHECKSUM`.
 fn schema_hash(record: &ConsumerRecord) -> Option<String> {
-    let header = record.headers.last(HEADER)??;
-    let entry = std::str::from_utf8(&header).ok()?.split(',').find(|entry| entry.starts_with("v:"))?;
-    entry.split(':').nth(2).map(str::to_owned)
+    let header = record.headers.last(SCHEMA_HEADER)??;
+    SchemaEntry::find(&header, Part::Value).map(|entry| entry.hash.to_owned())
 }
 
 fn has_fractions(schema: &Json) -> bool {

@@ -159,7 +159,7 @@ const OWN_KEYS: &[ConfigKey] = &[
         Type::String,
         "The CDC placeholder for an unchanged value. An upsert takes that value from the row that it replaces.",
     )
-    .default(super::unchanged_values::PLACEHOLDER),
+    .default(formats::captured::PLACEHOLDER),
     key(COMMIT_INTERVAL, Type::Long, "How long a record may wait for its commit.")
         .default("300000")
         .validator(Validator::AtLeast(0)),

@@ -17,8 +17,6 @@ use super::upkeep::{File, Inventory, Reader};
 use crate::common::arrays;
 use crate::common::cdc::types::is_placeholder;
 
-/// What change capture sends for such a value, by default.
-pub(super) const PLACEHOLDER: &str = "__debezium_unavailable_value";
 pub(super) const ADVICE: &str = "give the source table REPLICA IDENTITY FULL";
 
 /// Finds the fields that a record lacks.

@@ -110,7 +110,7 @@ const KEYS: &[ConfigKey] = &[
     ConfigKey::new("replace.null.with.default", Type::Boolean, Importance::Low, "Whether a null is written as the default of its schema.")
         .default("true"),
     ConfigKey::new("unavailable.value.placeholder", Type::String, Importance::Low, "A column with this CDC placeholder value keeps its stored value.")
-        .default("__debezium_unavailable_value"),
+        .default(formats::captured::PLACEHOLDER),
     ConfigKey::new("auto.create", Type::Boolean, Importance::Medium, "Whether a missing table is created.")
         .default("false")
         .shown(DDL, 1, Width::Short, "Auto-Create"),

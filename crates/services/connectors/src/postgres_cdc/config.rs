@@ -101,7 +101,7 @@ const OWN_KEYS: &[ConfigKey] = &[
         .default("numeric")
         .validator(Validator::OneOfAnyCase(&["numeric", "string"])),
     key("unavailable.value.placeholder", Type::String, "Placeholder for an unchanged large (TOAST) value, which the server does not send.")
-        .default("__debezium_unavailable_value"),
+        .default(formats::captured::PLACEHOLDER),
     key("tombstones.on.delete", Type::Boolean, "Whether a delete is followed by a tombstone, so that compaction removes the key.")
         .default("true")
         .shown(EVENTS, 3, Width::Short, "Change the behaviour of Debezium with regards to delete operations"),

@@ -2,9 +2,9 @@
 
 use connect::data::Decimal;
 use connect::{Schema, Struct};
+use formats::captured::PLACEHOLDER;
 
 use super::*;
-use crate::iceberg::unchanged_values::PLACEHOLDER;
 
 const UPSERTS: [(&str, &str); 3] = [
     ("iceberg.tables.upsert-mode-enabled", "true"),

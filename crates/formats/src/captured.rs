@@ -1,0 +1,52 @@
+//! What Connect adds to the records that it captures. Sinks and SQL read it.
+
+use crate::schema_id::Part;
+
+/// What change data capture writes by default for a large value that an UPDATE has not changed.
+pub const PLACEHOLDER: &str = "__debezium_unavailable_value";
+
+/// The header that names the schemas of a key and a value that are JSON without an envelope.
+///
+/// ```text
+/// k:p:Jx0Zb1yq3VYc8hGd:5f3a09c2,v:t:u7Kq-2mWn4TzR_0a:0b77e1d4
+/// │ │ │                └ CRC-32C of the key's bytes
+/// │ │ └ the schema's hash
+/// │ └ logical.format: physical or text
+/// └ key or value
+/// ```
+pub const SCHEMA_HEADER: &str = "ottla.schema";
+
+/// What [`SCHEMA_HEADER`] says about a key or a value.
+#[non_exhaustive]
+pub struct SchemaEntry<'a> {
+    /// Whether `logical.format` was `text`.
+    pub is_text: bool,
+    /// The key of the schema in Connect's schema topic.
+    pub hash: &'a str,
+    /// The CRC-32C of the bytes that it describes.
+    pub checksum: u32,
+}
+
+impl<'a> SchemaEntry<'a> {
+    /// Returns how the entry for this part starts.
+    pub fn prefix(part: Part) -> &'static str {
+        match part {
+            Part::Key => "k:",
+            Part::Value => "v:",
+        }
+    }
+
+    /// Returns `None` if the header has no valid entry for this part.
+    pub fn find(header: &'a [u8], part: Part) -> Option<Self> {
+        let mut entries = std::str::from_utf8(header).ok()?.split(',');
+        let mut fields = entries.find_map(|entry| entry.strip_prefix(Self::prefix(part)))?.split(':');
+        let is_text = match fields.next()? {
+            "t" => true,
+            "p" => false,
+            _ => return None,
+        };
+        let hash = fields.next()?;
+        let checksum = u32::from_str_radix(fields.next()?, 16).ok()?;
+        Some(Self { is_text, hash, checksum })
+    }
+}
