@@ -113,18 +113,15 @@ pub(super) async fn open(
 
 /// Also returns whether the file was readable.
 async fn open_when_released(file: &Path, can_restore: bool) -> Result<(Disk, bool), BoxError> {
-    let (deadline, mut is_readable) = (Instant::now() + HANDED_OVER_WITHIN, true);
+    let deadline = Instant::now() + HANDED_OVER_WITHIN;
     loop {
-        match Disk::open(file) {
+        let opened =
+            if can_restore { Disk::open_or_replace(file) } else { Disk::open(file).map(|disk| (disk, true)) };
+        match opened {
             Err(error) if is_open_elsewhere(&error) && Instant::now() < deadline => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            Err(error) if can_restore && is_readable && !is_open_elsewhere(&error) && file.exists() => {
-                tracing::warn!(file = %file.display(), %error, "unreadable state file; restoring from the changelog");
-                std::fs::remove_file(file)?;
-                is_readable = false;
-            }
-            opened => return Ok((opened?, is_readable)),
+            opened => return opened,
         }
     }
 }

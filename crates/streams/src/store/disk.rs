@@ -56,6 +56,18 @@ impl Disk {
         Ok(Self { snapshot: OnceLock::new(), database, changes: Changes::default(), committed, ahead: false })
     }
 
+    /// Like [`Self::open`], but replaces an unreadable file with an empty one. Also returns whether the file was readable.
+    pub(crate) fn open_or_replace(path: &Path) -> Result<(Self, bool), BoxError> {
+        match Self::open(path) {
+            Err(error) if !is_open_elsewhere(&error) && path.exists() => {
+                tracing::warn!(file = %path.display(), %error, "unreadable state file; restoring from the changelog");
+                std::fs::remove_file(path)?;
+                Ok((Self::open(path)?, false))
+            }
+            opened => Ok((opened?, true)),
+        }
+    }
+
     /// Returns what the file says about the source of its entries.
     pub(crate) fn origin(&self) -> Result<Option<String>, BoxError> {
         match self.database.begin_read()?.open_table(ORIGIN) {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use super::disk::{Disk, is_open_elsewhere};
+use super::disk::Disk;
 use super::engine::{Engine, Order};
 use crate::error::BoxError;
 
@@ -14,14 +14,7 @@ pub struct StandaloneStore(Disk);
 impl StandaloneStore {
     /// Discards a file that is unreadable or has another `origin`.
     pub fn open(path: &Path, origin: &str) -> Result<Self, BoxError> {
-        let mut disk = match Disk::open(path) {
-            Err(error) if !is_open_elsewhere(&error) && path.exists() => {
-                tracing::warn!(file = %path.display(), %error, "unreadable state file; restoring from the changelog");
-                std::fs::remove_file(path)?;
-                Disk::open(path)?
-            }
-            opened => opened?,
-        };
+        let (mut disk, _) = Disk::open_or_replace(path)?;
         if disk.origin()?.as_deref() != Some(origin) {
             disk.clear()?;
             disk.set_origin(origin)?;
