@@ -70,11 +70,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether this process runs a Connect worker, and no broker.
+/// Returns whether this process runs a Connect worker or a SQL server, and no broker.
 #[cfg(feature = "services")]
-fn is_connect_worker(command: &Command) -> bool {
+fn decodes_records(command: &Command) -> bool {
     match command {
-        Command::ChildService(name) => name == "connect",
+        Command::ChildService(name) => name == "connect" || name == "sql",
+        Command::Sql(arguments) => arguments.first().is_some_and(|word| word == "server"),
         Command::Connect { name, .. } => name != "connect",
         _ => false,
     }
@@ -83,7 +84,7 @@ fn is_connect_worker(command: &Command) -> bool {
 fn run(command: Command) -> ExitCode {
     #[cfg(feature = "services")]
     #[expect(unsafe_code, reason = "the allocator reads its switch without synchronization")]
-    if is_connect_worker(&command) {
+    if decodes_records(&command) {
         // SAFETY: no other thread exists yet.
         unsafe { allocator::small_blocks::enable() };
     }

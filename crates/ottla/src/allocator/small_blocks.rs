@@ -1,4 +1,4 @@
-//! Small blocks from mimalloc, for the processes of Connect. A record there is a tree of a dozen blocks, and a batch frees
+//! Small blocks from mimalloc, for the processes of Connect and SQL. A record there is a tree of a dozen blocks, and a batch frees
 //! thousands at once, which costs glibc a quarter of the CPU time. A broker gains nothing, and keeps one heap.
 //!
 //! Blocks from before [`enable`] stay with the system's allocator, so the address decides who frees one.
