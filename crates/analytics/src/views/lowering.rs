@@ -84,6 +84,19 @@ fn without_alias(expression: &Expr) -> &Expr {
     if let Expr::Alias(alias) = expression { without_alias(&alias.expr) } else { expression }
 }
 
+/// A projection converts each value to the type of its column anyway. Without the cast, a key stays a key.
+fn without_integer_cast<'a>(value: &'a Expr, schema: &DFSchema) -> &'a Expr {
+    match without_alias(value) {
+        Expr::Cast(cast)
+            if cast.field.data_type().is_integer()
+                && cast.expr.get_type(schema).is_ok_and(|kind| kind.is_integer()) =>
+        {
+            &cast.expr
+        }
+        _ => value,
+    }
+}
+
 /// Reads `column <= 3` and the like as a column and its greatest value.
 fn upper_bound(condition: &Expr, schema: &DFSchema) -> Option<(usize, usize)> {
     use logical::Operator::{Eq, Lt, LtEq, Or};
@@ -168,7 +181,10 @@ impl Lowering {
     }
 
     fn project(&mut self, input: Id, expressions: &[Expr], schema: &DFSchema) -> Result<Id> {
-        let lowered = expressions.iter().map(|value| Expression::of(value, schema)).collect::<Result<_>>()?;
+        let lowered = expressions
+            .iter()
+            .map(|value| Expression::of(without_integer_cast(value, schema), schema))
+            .collect::<Result<_>>()?;
         let types =
             expressions.iter().map(|value| Type::of(&value.get_type(schema)?)).collect::<Result<_>>()?;
         Ok(self.add_projection(input, lowered, types))

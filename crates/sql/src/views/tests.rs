@@ -306,6 +306,20 @@ fn what_cannot_be_maintained_is_refused_by_name() {
 }
 
 #[test]
+fn a_rank_and_a_cast_integer_stay_keys() {
+    for (sql, key) in [
+        (
+            "SELECT a, n, b FROM (SELECT *, row_number() OVER (PARTITION BY a ORDER BY b) n FROM e) x WHERE n <= 3",
+            Some(vec![0, 1]),
+        ),
+        ("SELECT s, id::bigint FROM p", Some(vec![1])),
+        ("SELECT d::int, count(*) FROM p GROUP BY p.d", None),
+    ] {
+        assert_eq!(plan(sql).unwrap().materialized().unwrap().plan.key, key, "{sql}");
+    }
+}
+
+#[test]
 fn a_record_costs_the_same_however_large_its_group_is() {
     for sql in ["SELECT count(DISTINCT b), min(b), max(b) FROM p", "SELECT b FROM p ORDER BY b DESC LIMIT 3"]
     {
