@@ -180,9 +180,10 @@ def view_latency(home, broker, _):
     updater = multiprocessing.Process(target=update_steadily, args=(broker, "visits", 100_000), daemon=True)
     updater.start()
     producer = Producer({"bootstrap.servers": broker})
-    for probe in ("warming up", "round 1", "round 2", "round 3"):
+    # Checkpoints are at most two minutes apart.
+    for probe, seconds in (("warming up", 10), ("measured", 130)):
         start = time.monotonic()
-        due = [start + number / 100 for number in range(1000)]
+        due = [start + number / 100 for number in range(100 * seconds)]
         sent = 0
         latencies = []
         while len(latencies) < len(due):
@@ -193,7 +194,8 @@ def view_latency(home, broker, _):
             latencies += [1000 * (time.monotonic() - at) for at in due[len(latencies):row[0] if row else 0]]
             time.sleep(0.005)
         percentiles = statistics.quantiles(latencies, n=100)
-        print(f"{probe}: p50 {percentiles[49]:.0f} ms, p99 {percentiles[98]:.0f} ms", flush=True)
+        print(f"{probe}: p50 {percentiles[49]:.0f} ms, p99 {percentiles[98]:.0f} ms, slowest {max(latencies):.0f} ms", flush=True)
+    producer.flush()
     updater.kill()
 
 

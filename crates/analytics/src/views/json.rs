@@ -3,7 +3,7 @@
 //! Invariant: every value is read back exactly. Times and intervals are ISO 8601 text, or a number beyond the calendar's range.
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
-use formats::codec::json::{members, read_value, write_value};
+use formats::codec::json::{members, read_value, write_text, write_value};
 use formats::data::decimal::Decimal;
 use formats::data::types::SqlType;
 use formats::data::value::Value;
@@ -12,10 +12,6 @@ use serde_json::value::RawValue;
 use super::types::{Type, TypedColumn, interval_parts};
 use crate::times::DAY_MICROS;
 use crate::types::source_type;
-
-fn write_text(out: &mut String, text: &str) {
-    *out += &serde_json::to_string(text).expect("any text is JSON");
-}
 
 fn write_list<T>(
     out: &mut String,
@@ -41,7 +37,7 @@ fn write_member(out: &mut String, name: &str, kind: &Type, value: &Value) {
 
 /// Returns an object with these columns.
 pub fn object<'a>(cells: impl Iterator<Item = (&'a TypedColumn, &'a Value)>) -> String {
-    let mut out = String::with_capacity(64);
+    let mut out = String::with_capacity(24 * cells.size_hint().0 + 8);
     write_list(&mut out, ['{', '}'], cells, |out, (column, value)| {
         write_member(out, &column.name, &column.kind, value)
     });
@@ -109,6 +105,8 @@ pub(crate) fn write(out: &mut String, kind: &Type, value: &Value) {
             })
         }
         (_, Value::Null) => *out += "null",
+        (_, Value::String(text)) => write_text(out, text),
+        (_, Value::Integer(_) | Value::Bigint(_)) => write_value(out, value, &SqlType::Bigint, false),
         _ => write_value(out, value, &source_type(&kind.arrow()), false),
     }
 }

@@ -239,7 +239,7 @@ pub(super) fn read_exactly(raw: &str, kind: &SqlType) -> Result<Value, String> {
     read_value(raw, kind)
 }
 
-pub(super) fn write_text(out: &mut String, text: &str) {
+pub fn write_text(out: &mut String, text: &str) {
     if has_escapes(text) {
         return out.push_str(&serde_json::to_string(text).expect("text is JSON"));
     }

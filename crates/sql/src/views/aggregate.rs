@@ -50,6 +50,9 @@ fn add_to_sum(sum: Value, value: &Value, count: i64) -> Value {
         {
             Value::Bigint(sum)
         }
+        (Value::Decimal(sum), Value::Decimal(term)) if sum.scale == term.scale => {
+            Value::decimal(Decimal::new(&term.unscaled * count + &sum.unscaled, sum.scale))
+        }
         _ => {
             let [sum, term] =
                 [&sum, value].map(|number| number.as_decimal().unwrap_or_else(|| Decimal::new(0, 0)));
@@ -64,12 +67,12 @@ impl Total {
         &mut self,
         context: &mut Context<'_>,
         call: Call,
-        prefix: &[u8],
+        prefix: impl Fn() -> Vec<u8>,
         arguments: impl Iterator<Item = (&'a Value, i64)>,
     ) -> Result<()> {
         let only_appends = context.input(0).only_appends;
         let key_of = |value: &Value| {
-            let mut key = prefix.to_vec();
+            let mut key = prefix();
             sort_key::put_ordered(
                 &mut key,
                 value,
@@ -108,7 +111,7 @@ impl Total {
             }
         }
         if has_lost_extreme {
-            self.value = context.store.first_detail(prefix)?;
+            self.value = context.store.first_detail(&prefix())?;
         }
         if self.count == 0 {
             self.value = Value::Null;
@@ -133,6 +136,7 @@ impl Total {
                 kind.import(&Value::decimal(Decimal::new(unscaled, scale)))?
             }
             (_, Type::Decimal(..) | Type::WideDecimal(..)) => kind.import(&self.value)?,
+            _ if let Value::Bigint(sum) = self.value => Value::Bigint(sum),
             _ => Value::Bigint(self.value.as_decimal()?.unscaled.try_into().ok()?),
         })
     }
@@ -189,13 +193,14 @@ fn update_group(
     let old = if stored.is_empty() { Outcome::Absent } else { outcome(&totals) };
 
     let rows = deltas.iter().try_fold(number(&stored, 0), |rows, delta| plus(rows, delta.count))?;
+    let operator = context.id;
     for (index, (total, call)) in totals.iter_mut().zip(calls).enumerate() {
-        let prefix = state::key(context.id, b'v', [&Value::Integer(index as i32)].into_iter().chain(group));
+        let prefix = || state::key(operator, b'v', [&Value::Integer(index as i32)].into_iter().chain(group));
         let arguments = deltas.iter().map(|delta| (&delta.row[group.len() + index], delta.count));
-        total.update(context, *call, &prefix, arguments)?;
+        total.update(context, *call, prefix, arguments)?;
     }
     let mut new = Outcome::Absent;
-    let mut entry = Vec::new();
+    let mut entry = Vec::with_capacity(1 + 2 * calls.len());
     if rows > 0 || group.is_empty() {
         new = outcome(&totals);
         entry.push(Value::Bigint(rows));

@@ -47,7 +47,11 @@ pub(crate) fn unreadable_row(topic: &str, offset: i64) -> String {
 }
 
 fn import(context: &Context<'_>, row: &[Value], slots: &[usize]) -> Option<Vec<Value>> {
-    context.operator().types.iter().zip(slots).map(|(kind, slot)| kind.import(&row[*slot])).collect()
+    let mut imported = Vec::with_capacity(slots.len());
+    for (kind, slot) in context.operator().types.iter().zip(slots) {
+        imported.push(kind.import(&row[*slot])?);
+    }
+    Some(imported)
 }
 
 impl Reader {

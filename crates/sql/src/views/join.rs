@@ -4,14 +4,13 @@
 //! l or r | key | row → count | its matches, if the kind of join needs them
 //! ```
 
-use std::collections::HashMap;
 use std::rc::Rc;
 
 use analytics::views::{Join, JoinKind};
 use bytes::Bytes;
 
 use super::dataflow::{BATCH_BYTES, BATCH_ROWS, Context, Delta};
-use super::state::{self, Cursor, inconsistent, number, plus};
+use super::state::{self, Cursor, FastMap, inconsistent, number, plus};
 use crate::data::codec;
 use crate::data::value::{Value, memory_size};
 use crate::error::Result;
@@ -40,7 +39,7 @@ struct Joiner<'a, 'b> {
     /// The side that changes.
     side: usize,
     /// Caches the keys that have at most one row on the other side, as foreign keys do. A batch changes only its own side's rows.
-    sole_partners: HashMap<Vec<u8>, Option<Rc<Partner>>>,
+    sole_partners: FastMap<Vec<u8>, Option<Rc<Partner>>>,
     pending: Vec<Pending>,
     pairs: Vec<Delta>,
     pair_bytes: usize,
@@ -53,7 +52,7 @@ pub(super) fn apply(context: &mut Context<'_>, join: &Join, side: usize, deltas:
         context,
         join,
         side,
-        sole_partners: HashMap::new(),
+        sole_partners: FastMap::default(),
         pending: Vec::new(),
         pairs: Vec::new(),
         pair_bytes: 0,

@@ -4,13 +4,13 @@
 //! view o | row hash → copies       only if rows are retracted and no columns identify them
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::hash_map::Entry;
 
 use analytics::views::{Plan, TypedColumn, json};
 
 use super::View;
 use super::dataflow::Delta;
-use super::state::{self, Store, VIEW, inconsistent};
+use super::state::{self, FastMap, Store, VIEW, inconsistent};
 use crate::data::value::Value;
 use crate::error::Result;
 
@@ -28,7 +28,7 @@ pub(super) struct Output {
     columns: Vec<TypedColumn>,
     key: Option<Vec<usize>>,
     only_appends: bool,
-    pending: BTreeMap<String, Update>,
+    pending: FastMap<String, Update>,
     pending_bytes: usize,
 }
 
@@ -38,7 +38,7 @@ impl Output {
             columns: view.columns.clone(),
             key: plan.key.clone(),
             only_appends: plan.only_appends(),
-            pending: BTreeMap::new(),
+            pending: FastMap::default(),
             pending_bytes: 0,
         }
     }
@@ -51,8 +51,8 @@ impl Output {
                 .as_ref()
                 .map(|key| json::object(key.iter().map(|column| (&self.columns[*column], &row[*column]))));
             if self.only_appends {
-                for _ in 0..state::plus(0, count)? {
-                    store.publish(key.clone(), Some(value.clone()))?;
+                for (key, value) in std::iter::repeat_n((key, value), state::plus(0, count)? as usize) {
+                    store.publish(key, Some(value))?;
                 }
             } else if let Some(key) = key {
                 self.fold(store, key, value, count)?;
@@ -75,23 +75,31 @@ impl Output {
 
     fn fold(&mut self, store: &mut dyn Store, key: String, value: String, count: i64) -> Result<()> {
         let bytes = ENTRY_BYTES + key.len() + 2 * value.len();
-        let update = self.pending.entry(key).or_insert_with(|| {
-            self.pending_bytes += bytes;
-            let before = (count < 0).then(|| value.clone());
-            Update { after: before.clone(), before }
-        });
-        update.after = match (count, &update.after) {
-            (1, None) => Some(value),
-            (-1, Some(current)) if *current == value => None,
+        match (self.pending.entry(key), count) {
+            (Entry::Vacant(entry), 1) => {
+                self.pending_bytes += bytes;
+                entry.insert(Update { before: None, after: Some(value) });
+            }
+            (Entry::Vacant(entry), -1) => {
+                self.pending_bytes += bytes;
+                entry.insert(Update { before: Some(value), after: None });
+            }
+            (Entry::Occupied(entry), 1) if entry.get().after.is_none() => {
+                entry.into_mut().after = Some(value)
+            }
+            (Entry::Occupied(entry), -1) if entry.get().after.as_ref() == Some(&value) => {
+                entry.into_mut().after = None
+            }
             _ => return Err(inconsistent("a key of the result has two rows")),
-        };
+        }
         if self.pending_bytes > PENDING_BYTES_MAX { self.flush(store) } else { Ok(()) }
     }
 
     pub(super) fn flush(&mut self, store: &mut dyn Store) -> Result<()> {
         self.pending_bytes = 0;
         let mut changed =
-            std::mem::take(&mut self.pending).into_iter().filter(|(_, update)| update.before != update.after);
-        changed.try_for_each(|(key, update)| store.publish(Some(key), update.after))
+            Vec::from_iter(self.pending.drain().filter(|(_, update)| update.before != update.after));
+        changed.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        changed.into_iter().try_for_each(|(key, update)| store.publish(Some(key), update.after))
     }
 }

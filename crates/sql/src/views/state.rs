@@ -15,6 +15,9 @@ use crate::error::{Error, Result};
 pub(crate) const VIEW: usize = u16::MAX as usize;
 const PAGE_ENTRIES: usize = 1024;
 
+/// For the maps that each row passes through.
+pub(crate) type FastMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
+
 /// Where a view keeps its state and sends its results. Both must be committed together.
 pub(crate) trait Store {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>>;

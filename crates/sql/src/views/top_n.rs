@@ -80,7 +80,8 @@ pub(super) fn apply(context: &mut Context<'_>, top: &TopN, deltas: Vec<Delta>) -
 
 /// Returns the key of a row's entry, and where the row starts in it.
 fn key_of(top: &TopN, prefix: &[u8], row: &[Value]) -> (Vec<u8>, usize) {
-    let mut key = prefix.to_vec();
+    let mut key = Vec::with_capacity(prefix.len() + 12 * (top.order.len() + row.len()));
+    key.extend_from_slice(prefix);
     for sort in &top.order {
         let order = Order { is_descending: sort.is_descending, nulls_first: sort.nulls_first };
         sort_key::put_ordered(&mut key, &row[sort.column], order);

@@ -123,7 +123,7 @@ impl Disk {
         Ok(())
     }
 
-    fn change(&mut self, key: &[u8], value: Option<[&[u8]; 2]>) -> Result<(), BoxError> {
+    pub(super) fn change(&mut self, key: &[u8], value: Option<[&[u8]; 2]>) -> Result<(), BoxError> {
         if key.len() + value.map_or(0, |[head, tail]| head.len() + tail.len()) > ENTRY_BYTES_MAX {
             return Err("an entry is larger than 2 GiB".into());
         }

@@ -28,11 +28,8 @@ impl StandaloneStore {
     }
 
     /// `None` deletes the key.
-    pub fn put(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), BoxError> {
-        match value {
-            Some(value) => self.0.put(key, value),
-            None => self.0.delete(&key),
-        }
+    pub fn put(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), BoxError> {
+        self.0.change(key, value.map(|value| [&[], value]))
     }
 
     /// Returns the first `count` entries of `[from, to)`.
@@ -49,6 +46,11 @@ impl StandaloneStore {
     /// Persists all entries, together with the changelog offset that they reflect.
     pub fn checkpoint(&mut self, offset: i64) -> Result<(), BoxError> {
         self.0.commit(offset)
+    }
+
+    /// Whether the write buffer has spilled since the last checkpoint. Until the next one, a restart may find no entries.
+    pub fn has_spilled(&self) -> bool {
+        self.0.is_ahead()
     }
 
     /// The offset of the last checkpoint.

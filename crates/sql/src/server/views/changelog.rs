@@ -27,7 +27,7 @@ use crate::clock_and_random::now;
 use crate::error::{Error, Result};
 use crate::server::topics;
 use crate::throttle::record_size;
-use crate::views::state::{self, Store, inconsistent};
+use crate::views::state::{self, FastMap, Store, inconsistent};
 
 pub(super) const RECORD_BYTES_MAX: usize = 32 << 20;
 const UNSENT_BYTES_MAX: usize = 8 << 20;
@@ -35,7 +35,11 @@ const UNSENT_BYTES_MAX: usize = 8 << 20;
 const RECORD_OVERHEAD_BYTES: usize = 128;
 /// One record can change millions of rows. A successor does not wait for this: it aborts the transaction.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
+/// No row is updated during a checkpoint, so the next one waits this many times as long as the last took.
+const CHECKPOINT_SPACING: u32 = 200;
+const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(5);
+/// A restart replays the changelog of at most this time.
+const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(120);
 
 /// The entry of the store that each commit writes, as JSON.
 #[derive(Serialize, Deserialize)]
@@ -52,10 +56,10 @@ pub(super) struct Changelog<'a> {
     producer: TransactionalProducer,
     changelog: Destination,
     output: Destination,
-    unsent_changes: HashMap<Bytes, Option<Bytes>>,
+    unsent_changes: FastMap<Vec<u8>, Option<Vec<u8>>>,
     unsent_output: Vec<(Option<Bytes>, Option<Bytes>)>,
     unsent_bytes: usize,
-    checkpointed_at: Instant,
+    checkpoint_due_at: Instant,
 }
 
 struct Destination {
@@ -171,10 +175,10 @@ impl<'a> Changelog<'a> {
             producer,
             changelog,
             output,
-            unsent_changes: HashMap::new(),
+            unsent_changes: FastMap::default(),
             unsent_output: Vec::new(),
             unsent_bytes: 0,
-            checkpointed_at: Instant::now(),
+            checkpoint_due_at: Instant::now() + CHECKPOINT_INTERVAL_MIN,
         };
         restored.replay(consumer)?;
         let progress = restored.progress()?;
@@ -208,7 +212,9 @@ impl<'a> Changelog<'a> {
         })?;
         while task.call(consumer.position(&partition))?.0 < range.end {
             for record in task.call(consumer.poll(Duration::from_millis(20)))? {
-                self.store.put(record.key.unwrap_or_default(), record.value).map_err(disk_failed)?;
+                self.store
+                    .put(&record.key.unwrap_or_default(), record.value.as_deref())
+                    .map_err(disk_failed)?;
             }
         }
         Ok(())
@@ -220,7 +226,7 @@ impl<'a> Changelog<'a> {
         self.changelog.send(
             self.task,
             &mut self.producer,
-            self.unsent_changes.drain().map(|(key, value)| (Some(key), value)),
+            self.unsent_changes.drain().map(|(key, value)| (Some(key.into()), value.map(Bytes::from))),
         )
     }
 
@@ -230,7 +236,7 @@ impl<'a> Changelog<'a> {
     }
 
     pub(super) fn is_checkpoint_due(&self) -> bool {
-        self.checkpointed_at.elapsed() > CHECKPOINT_INTERVAL
+        self.store.has_spilled() || self.checkpoint_due_at <= Instant::now()
     }
 
     /// Commits all changes so far. It completes the status with the end of the output and the size of the state.
@@ -264,8 +270,11 @@ impl<'a> Changelog<'a> {
             transaction.commit().await.map_err(write_failed)
         })?;
         if is_checkpoint_due {
+            let started_at = Instant::now();
             self.store.checkpoint(self.changelog.end).map_err(disk_failed)?;
-            self.checkpointed_at = Instant::now();
+            let interval = started_at.elapsed() * CHECKPOINT_SPACING;
+            self.checkpoint_due_at =
+                Instant::now() + interval.clamp(CHECKPOINT_INTERVAL_MIN, CHECKPOINT_INTERVAL_MAX);
         }
         Ok(())
     }
@@ -277,10 +286,8 @@ impl Store for Changelog<'_> {
     }
 
     fn put(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<()> {
-        let key = Bytes::from(key);
-        let value = value.map(Bytes::from);
-        let bytes = record_size(Some(&key), value.as_ref());
-        self.store.put(key.clone(), value.clone()).map_err(disk_failed)?;
+        let bytes = key.len() + value.as_ref().map_or(0, Vec::len);
+        self.store.put(&key, value.as_deref()).map_err(disk_failed)?;
         if self.unsent_changes.insert(key, value).is_some() { Ok(()) } else { self.add_unsent(bytes) }
     }
 
