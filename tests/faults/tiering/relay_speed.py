@@ -1,7 +1,7 @@
 """Replication through the store against direct replication: three nodes in three racks, and 100 partitions under Java clients.
 
 A proxy counts the store's requests, and adds 100 ms to a PUT and 30 ms to a GET. nftables counts the bytes of the inter-broker listener.
-BROKER has further settings of the nodes, and CLIENT of the clients whose latency is measured. A default run writes 14 GB.
+BROKER has further settings of the nodes, and CLIENT of the clients whose latency is measured. A default run writes 15 GB.
 """
 import asyncio
 import json
@@ -9,6 +9,7 @@ import os
 import re
 import signal
 import subprocess
+import tempfile
 import threading
 import time
 from collections import Counter
@@ -25,6 +26,7 @@ from rig import create, main, three_nodes, tool
 from store import PORT, SETTINGS, running_store
 
 PROXY_PORT, INTERNAL_PORT = PORT + 1, 19100
+PAUSE_SECONDS = 60
 DELAYS = {"PUT": 0.1, "GET": 0.03}
 JAVA_SETTINGS = ["batch.size=1000000", "max.request.size=16000000", "buffer.memory=256000000", "linger.ms=100"]
 requests: Counter[str] = Counter()
@@ -81,12 +83,19 @@ def java_clients(nodes: Nodes) -> Iterator[subprocess.Popen[str]]:
         yield load
 
 
+def warm_page_cache(home: Path, megabytes: int) -> None:
+    """On a virtual machine, the first use of a page can cost more than the broker's own work."""
+    with tempfile.TemporaryFile(dir=home) as file:
+        file.writelines([bytes(1 << 20)] * megabytes)
+
+
 def measure(name: str, nodes: Nodes, load: subprocess.Popen[str], megabytes_per_second: int, seconds: int) -> None:
+    warm_page_cache(nodes.home, 4 * megabytes_per_second * seconds)
     requests.clear()
-    bytes_before, cpu_before, began = bytes_between_brokers(), cpu_seconds(nodes), time.time()
+    bytes_before, cpu_before = bytes_between_brokers(), cpu_seconds(nodes)
     print(megabytes_per_second * 1_000_000 // 1024, seconds, file=load.stdin, flush=True)
     p50, p99, _ = json.loads(load.stdout.readline())["end_to_end"]
-    broker_seconds = (time.time() - began) * len(BROKERS)
+    broker_seconds = seconds * len(BROKERS)
     print(f"{name}: {(bytes_between_brokers() - bytes_before) / 1e6:.2f} MB between brokers, end to end p50 {p50} ms and p99 {p99} ms, "
           f"{(cpu_seconds(nodes) - cpu_before) * 1000 / megabytes_per_second / seconds:.1f} CPU seconds per GB, "
           f"{requests['PUT'] / broker_seconds:.2f} PUTs and {requests['GET'] / broker_seconds:.2f} GETs per broker and second", flush=True)
@@ -111,7 +120,14 @@ def librdkafka_rate(nodes: Nodes, seconds: int, pause: float = 0) -> float:
     return count * 1024 / 1e6 / (time.time() - began)
 
 
-def test(home: Path, megabytes_per_second: int = 20, seconds: int = 20) -> str:
+def measure_beside(name: str, nodes: Nodes, load: subprocess.Popen[str], megabytes_per_second: int, seconds: int) -> None:
+    with ThreadPoolExecutor() as pool:
+        beside = pool.submit(librdkafka_rate, nodes, seconds + 10, 0.05)
+        measure(name, nodes, load, megabytes_per_second, seconds)
+        beside.result()
+
+
+def test(home: Path, megabytes_per_second: int = 20, seconds: int = 10) -> str:
     def with_internal_listener(node: int) -> list[str]:
         listeners = re.findall(r"(?m)^listeners=.*", (home / f"{node}.properties").read_text())[0]
         return [*own_settings(node), f"{listeners},INTERNAL://127.0.0.1:{INTERNAL_PORT + node}", "inter.broker.listener.name=INTERNAL",
@@ -122,25 +138,23 @@ def test(home: Path, megabytes_per_second: int = 20, seconds: int = 20) -> str:
     threading.Thread(target=lambda: asyncio.run(serve_proxy()), daemon=True).start()
     settings = [*SETTINGS, f"rsm.config.storage.s3.endpoint.url=http://127.0.0.1:{PROXY_PORT}", *os.environ.get("BROKER", "").split()]
     with running_store(home) as store, three_nodes(home, settings, with_internal_listener) as nodes, java_clients(nodes) as load:
-        for mode in ("direct", "store"):
-            set_mode(nodes, mode)
-            measure(f"{mode}, warming up", nodes, load, megabytes_per_second, seconds)
-            measure(mode, nodes, load, megabytes_per_second, seconds)
+        for name in ("warming up", "warming up", "pass 1", "pass 2", "pass 3"):
+            for mode in ("direct", "store"):
+                set_mode(nodes, mode)
+                measure(f"{mode}, {name}", nodes, load, megabytes_per_second, seconds)
         requests.clear()
         time.sleep(5)
         print(f"idle: {requests['PUT'] + requests['GET']} uploads and downloads")
         create(nodes, "single", 100, "--config ottla.replication.mode=store")
         print("one Java producer:", run(
             "java", "org.apache.kafka.tools.ProducerPerformance", "--bootstrap-server", nodes.servers, "--topic", "single",
-            "--record-size", "1024", "--num-records", str(megabytes_per_second * seconds * 1000), "--throughput", "-1",
+            "--record-size", "1024", "--num-records", str(megabytes_per_second * seconds * 2000), "--throughput", "-1",
             "--command-property", *JAVA_SETTINGS, seconds=300).splitlines()[-1])
-        print(f"one librdkafka producer: {librdkafka_rate(nodes, seconds // 4):.1f} MB/s; {metric('bypasses_total'):.0f} bypasses so far")
+        print(f"one librdkafka producer: {librdkafka_rate(nodes, seconds // 2):.1f} MB/s; {metric('bypasses_total'):.0f} bypasses so far")
         set_mode(nodes, "direct")
+        measure_beside("direct, beside a store topic", nodes, load, megabytes_per_second, seconds)
         store.process.send_signal(signal.SIGSTOP)
-        with ThreadPoolExecutor() as pool:
-            beside = pool.submit(librdkafka_rate, nodes, 3 * seconds, 0.05)
-            measure("direct, with the store paused", nodes, load, megabytes_per_second, 3 * seconds)
-            beside.result()
+        measure_beside("the same with the store paused", nodes, load, megabytes_per_second, PAUSE_SECONDS)
     return "no send has failed"
 
 
