@@ -90,6 +90,8 @@ def member(bootstrap, topic, group, name, protocol):
     ledger, leaving = Ledger(name), []
     signal.signal(signal.SIGTERM, lambda *_: leaving.append(True))
     consumer.subscribe([topic], listener=Rebalances(ledger))
+    # Without the metadata it joins twice, and version 3.0 never resumes the second join if a poll times out during it.
+    consumer.partitions_for_topic(topic)
     while not leaving:
         for messages in consumer.poll(timeout_ms=200).values():
             for m in messages:
