@@ -52,6 +52,8 @@ pub use wake::Flag;
 pub struct Node {
     broker: Arc<Broker>,
     metadata: Metadata,
+    /// Whether the node is a broker that has not yet been ready for clients.
+    is_starting_broker: bool,
     /// Set when the metadata task is woken.
     woken: Flag,
     groups: Coordinating<GroupCoordinator>,
@@ -172,7 +174,19 @@ impl Node {
     /// The metadata log failed: the node halts.
     pub fn run_metadata(&mut self, now: Now) -> Result<(), String> {
         self.woken.take();
-        self.metadata.run(now)
+        self.metadata.run(now)?;
+        self.check_first_readiness();
+        Ok(())
+    }
+
+    /// Asserts that a broker's first client finds it in a Metadata response. It may be fenced again later.
+    fn check_first_readiness(&mut self) {
+        if self.is_starting_broker && self.metadata.is_ready_for_clients() {
+            self.is_starting_broker = false;
+            let id = self.broker.node();
+            let is_listed = self.image().broker(id).is_some_and(|broker| !broker.fenced);
+            assert!(is_listed, "broker {id} is ready for clients before its metadata list it");
+        }
     }
 
     /// Runs the pending fsync of the metadata log.

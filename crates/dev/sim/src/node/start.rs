@@ -66,6 +66,7 @@ impl Node {
             relay: RelayWorker::new(broker.clone(), relay_woken.waker()).map(|worker| (worker, relay_woken)),
             broker,
             metadata,
+            is_starting_broker: config.roles.broker,
             woken,
             groups,
             transactions,
