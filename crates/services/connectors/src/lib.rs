@@ -24,7 +24,7 @@ mod reference_docs;
 mod syslog;
 
 use connect::Plugin;
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub use {
     mysql_cdc::fuzzing::{mysql_binlog, mysql_ddl},
     syslog::syslog_record,

@@ -20,7 +20,7 @@ mod config;
 mod connection;
 mod cursor;
 mod ddl;
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod gtid;
 mod gtid_filter;

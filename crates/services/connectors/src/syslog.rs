@@ -9,7 +9,7 @@ mod source;
 pub(crate) use source::PLUGIN as SOURCE;
 
 /// Parses a syslog message, for the `syslog` fuzz target.
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub fn syslog_record(text: &str, now_ms: i64) -> connect::Result<connect::ConnectRecord> {
     message::record(&"syslog".into(), text, [127, 0, 0, 1].into(), now_ms, Default::default(), false)
 }
