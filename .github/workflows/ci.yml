@@ -31,4 +31,6 @@ jobs:
       - run: |
           git config --global --add safe.directory "$PWD"
           apt-get update && apt-get install -y kcat python3-venv
+      # Only a run that passes saves the cache, so the first one needs the time to compile everything.
       - run: .ci/run
+        env: {CI_MINUTES: 120}
