@@ -72,6 +72,19 @@ ottla mirror resume m --accept-loss --yes; ottla mirror promote m"#,
 }
 
 #[test]
+fn the_markers_of_a_failover_are_not_listed_as_records_of_the_rehearsal() {
+    check(
+        r#"
+both; seq 5 | east produce t -p 1; mirror; says '^0 10$' offsets; says '^5$' ottla consume t -p 1
+ottla mirror failover m --yes; ottla mirror resume m --truncate --yes
+ottla mirror failover m --yes; says '^0 1[12]$' offsets
+says 'has received all records' ottla mirror resume m --truncate
+ottla produce t rehearsed -p 0; says '^t +0 +1[12] +1 ' ottla mirror resume m --truncate; lacks '^t +1 ' said
+ottla mirror resume m --truncate --yes; says '^0 10$' offsets"#,
+    );
+}
+
+#[test]
 fn a_rehearsal_is_undone_except_for_promoted_topics_and_a_refusal_changes_nothing() {
     check(
         r#"

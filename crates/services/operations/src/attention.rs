@@ -174,16 +174,17 @@ fn merge_idle_groups(items: &mut Vec<Item>, all: &[Group], topics: &Topics) {
 async fn stalled(session: &Session, group: &Group, lag: i64, topics: &Topics) -> Option<Item> {
     let (name, mut offsets): (_, BTreeMap<_, _>) = (&group.listing.group_id, group.offsets.clone());
     offsets.retain(|partition, _| group.lag(topics, partition) > Some(0));
-    let times = match records::first_timestamps(session, offsets.clone()).await {
-        Ok(times) if times.is_empty() => {
+    let unread = match records::first_records(session, offsets.clone()).await {
+        Ok(unread) if unread.is_empty() => {
             return Some(unchecked(name, "Its next records could not be read in time."));
         }
-        Ok(times) => times,
+        Ok(unread) => unread,
         Err(error) => return Some(unchecked(name, error)),
     };
-    let (oldest, partition) = times
+    let (oldest, partition) = unread
         .iter()
-        .filter_map(|(partition, time)| Some((time.filter(|time| *time >= 0)?, partition)))
+        .filter_map(|(partition, next)| Some((next.as_ref()?.timestamp, partition)))
+        .filter(|(timestamp, _)| *timestamp >= 0)
         .min()?;
     let age = Some(time::now_ms() - oldest).filter(|age| *age >= STALLED_MS)?;
     let (state, remedy) = if groups::is_empty(group) {

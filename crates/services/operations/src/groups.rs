@@ -215,14 +215,14 @@ pub async fn describe(session: &Session, name: &str) -> Result<Description> {
     let partitions: BTreeSet<&TopicPartition> = group.offsets.keys().chain(owners.keys().copied()).collect();
     let topics = topics_of(admin, partitions.iter().copied().collect()).await?;
     let lagging = group.offsets.iter().filter(|(partition, _)| group.lag(&topics, partition) > Some(0));
-    let unread = records::first_timestamps(
+    let unread = records::first_records(
         session,
         lagging.map(|(partition, offset)| (partition.clone(), *offset)).collect(),
     )
     .await
     .unwrap_or_default();
     let lag_ms = |partition: &TopicPartition| match unread.get(partition) {
-        Some(Some(timestamp)) => (*timestamp >= 0).then(|| (time::now_ms() - timestamp).max(0)),
+        Some(Some(next)) => (next.timestamp >= 0).then(|| (time::now_ms() - next.timestamp).max(0)),
         Some(None) => Some(0),
         None => group.lag(&topics, partition).filter(|lag| *lag == 0),
     };

@@ -96,11 +96,18 @@ pub(crate) fn check_offset(offset: i64, ends: impl Iterator<Item = i64>) -> Resu
     }
 }
 
-/// Returns the timestamp of the first record at or after each offset, or `None` if only markers follow. Slow partitions are left out.
-pub(crate) async fn first_timestamps(
+/// The first record at or after an offset.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FirstRecord {
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+}
+
+/// Returns the first record at or after each offset, or `None` if only markers follow. Slow partitions are left out.
+pub(crate) async fn first_records(
     session: &Session,
     offsets: BTreeMap<TopicPartition, i64>,
-) -> Result<HashMap<TopicPartition, Option<i64>>> {
+) -> Result<HashMap<TopicPartition, Option<FirstRecord>>> {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let mut found = HashMap::new();
     if offsets.is_empty() {
@@ -114,9 +121,10 @@ pub(crate) async fn first_timestamps(
     offsets.iter().try_for_each(|(partition, offset)| consumer.seek(partition, client::Offset(*offset)))?;
     while found.len() < offsets.len() && started.elapsed() < TIMEOUT {
         for record in consumer.poll(reader::POLL_TIMEOUT).await? {
+            let first = FirstRecord { offset: record.offset.0, timestamp: record.timestamp };
             found
                 .entry(TopicPartition { topic: record.topic, partition: record.partition })
-                .or_insert(Some(record.timestamp));
+                .or_insert(Some(first));
         }
         for partition in offsets.keys().filter(|partition| consumer.lag(partition) == Some(0)) {
             found.entry(partition.clone()).or_insert(None);

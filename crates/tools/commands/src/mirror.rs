@@ -165,7 +165,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Resume { scope, truncate, accept_loss } => {
             let mirror = scope.mirror(admin);
             if truncate && let Some(rejoin) = mirror.plan_rejoin(scope.topics.as_deref()).await? {
-                let diverged = rejoin.diverged.clone();
+                let diverged = rejoin.written(session).await;
                 if !rejoin.own_topics.is_empty() {
                     warn(format!(
                         "These topics are no copies, and stay: {}. Delete those that were created since the failover.",

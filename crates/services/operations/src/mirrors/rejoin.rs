@@ -5,7 +5,7 @@ use client::{OffsetSpec, TopicPartition};
 use mirror_api::{Action, MirrorCommand, State, TopicCommand, TopicReport};
 
 use super::{Divergence, LEADERS_WAIT, Mirror, Status, TopicCommands};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, ErrorKind, Result, Session, records};
 
 /// A return to mirroring that has been checked, and has changed nothing yet.
 #[non_exhaustive]
@@ -22,6 +22,26 @@ impl Rejoin {
     /// Returns the number of topics that become read-only.
     pub fn topic_count(&self) -> usize {
         self.status.mirror.topics.values().filter(|topic| topic.stored.stop.is_some()).count()
+    }
+
+    /// Returns `diverged` without the markers that the stop itself wrote. A partition that cannot be read keeps its row.
+    pub async fn written(&self, session: &Session) -> Vec<Divergence> {
+        let partition = |row: &Divergence| TopicPartition::new(row.topic.as_str(), row.partition);
+        let starts = self.diverged.iter().map(|row| (partition(row), row.from)).collect();
+        let first_records = records::first_records(session, starts).await.unwrap_or_default();
+        let mut rows = Vec::new();
+        for row in &self.diverged {
+            let end = row.from + row.records;
+            match first_records.get(&partition(row)) {
+                Some(None) => {}
+                Some(Some(first)) if first.offset < end => {
+                    rows.push(Divergence { from: first.offset, records: end - first.offset, ..row.clone() });
+                }
+                // Also a record that was written after the plan.
+                _ => rows.push(row.clone()),
+            }
+        }
+        rows
     }
 }
 
