@@ -65,6 +65,8 @@ pub(crate) struct ProducerBatch {
     pub(crate) attempts: u32,
     /// An earlier attempt ended without a certain refusal, so the broker may have appended it, or may still do so.
     pub(crate) is_in_doubt: bool,
+    /// Why the latest attempt is repeated.
+    pub(crate) last_error: Option<Error>,
     /// Producer ID, epoch and base sequence, once assigned.
     pub(crate) producer_state: Option<(ProducerIdAndEpoch, Sequence)>,
     pub(crate) outcome: Arc<BatchResult>,
@@ -98,6 +100,7 @@ impl ProducerBatch {
             reserved: 0,
             attempts: 0,
             is_in_doubt: false,
+            last_error: None,
             producer_state: None,
             outcome: Arc::new(BatchResult::new(lost_records)),
             content: Content::Open(BatchBuilder::with_capacity(compression, capacity)),

@@ -358,7 +358,7 @@ impl Sender {
         }
     }
 
-    fn retry(&mut self, batch: ProducerBatch, error: Error) {
+    fn retry(&mut self, mut batch: ProducerBatch, error: Error) {
         let now = Instant::now();
         if batch.attempts > self.options.retries {
             return self.finish(batch, Err(error));
@@ -369,17 +369,21 @@ impl Sender {
         }
         let wait = self.options.client.retry_backoff.saturating_mul(1 << (batch.attempts - 1).min(16));
         let wait = wait.min(self.options.client.retry_backoff_max);
+        batch.last_error = Some(error);
         self.shared.accumulator().reenqueue(batch, now + wait);
     }
 
     fn expire(&mut self, batch: ProducerBatch) {
-        let error = Error::TimedOut(format!(
+        let mut message = format!(
             "Expiring {} record(s) for {}:{} ms has passed since batch creation",
             batch.record_count(),
             batch.partition,
             self.options.delivery_timeout.as_millis()
-        ));
-        self.finish(batch, Err(error));
+        );
+        if let Some(error) = &batch.last_error {
+            message = format!("{message}. The last attempt failed: {error}");
+        }
+        self.finish(batch, Err(Error::TimedOut(message)));
     }
 
     /// Records the transaction's first delivery error and fails all its queued batches.

@@ -279,8 +279,14 @@ fn replica_findings(broker: &Broker) -> Vec<Finding> {
     });
     let closed = "takes no records until `ottla restore` has finished";
     let closed = finding(&partitions, closed, |shared| shared.write_state().is(Closed::Restoring));
+    let under_min_isr = finding(
+        &partitions,
+        "the ISR is below min.insync.replicas, so writes with acks=all are rejected",
+        |shared| shared.health() == Health::UnderMinIsr,
+    );
     let store = broker.tiered_storage().map(|tiers| tiers.store_problems()).unwrap_or_default();
     label(Check::Integrity, Scope::Replica, damage.into_iter().flatten())
+        .chain(label(Check::Replication, Scope::Replica, under_min_isr))
         .chain(label(Check::Store, Scope::Replica, tiers.into_iter().chain(store.into_iter().take(EXAMPLES))))
         .chain(label(Check::Store, Scope::Replica, broker.relay().and_then(|relay| relay.problem())))
         .chain(label(Check::Backup, Scope::Replica, closed))
@@ -395,9 +401,11 @@ fn label(
     texts.into_iter().map(move |text| Finding { check, scope, text })
 }
 
-/// Returns a sentence that names a few of these partitions, or `None` if there are none.
+/// Returns a sentence that names a few of these partitions, or `None` if there are none. Those of internal topics come
+/// last, because there are enough of them to hide all others.
 pub(crate) fn name_examples(mut names: Vec<String>, what: &str) -> Option<String> {
     names.sort();
+    names.sort_by_key(|name| name.starts_with("__"));
     let more =
         if names.len() > EXAMPLES { format!(" and {} more", names.len() - EXAMPLES) } else { String::new() };
     names.truncate(EXAMPLES);

@@ -140,9 +140,11 @@ impl Facts {
         text
     }
 
-    /// Returns a line for each under-replicated partition.
+    /// Returns a line for each under-replicated partition, those of internal topics last.
     fn behind(&self) -> impl Iterator<Item = String> {
-        self.cluster.topics.iter().flat_map(|topic| {
+        let mut topics: Vec<_> = self.cluster.topics.iter().collect();
+        topics.sort_by_key(|topic| topic.internal);
+        topics.into_iter().flat_map(|topic| {
             let lacking = topic.partitions.iter().filter(|row| row.isr.len() < row.replicas.len());
             lacking.map(|row| {
                 let partition = TopicPartition::new(topic.name.clone(), row.index.0);
