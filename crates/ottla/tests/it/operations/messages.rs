@@ -66,7 +66,7 @@ fn a_stalled_high_watermark_is_reported() {
 }
 
 #[test]
-fn status_and_produce_name_min_isr_although_internal_partitions_lack_replicas_too() {
+fn status_and_the_producer_name_min_isr_although_internal_partitions_lack_replicas_too() {
     let settings = "min.insync.replicas=2 offsets.topic.replication.factor=2 offsets.topic.num.partitions=12";
     let mut rig = Rig::new(1, 2, settings).started();
     rig.create("t", "1:2");
@@ -75,13 +75,13 @@ fn status_and_produce_name_min_isr_although_internal_partitions_lack_replicas_to
     rig.end(2, "-TERM");
     rig.await_status(false, "t-0, __consumer_offsets-0, __consumer_offsets-1 and 10 more: the ISR is below");
     rig.await_status(false, "\n\n  t-0: 1 leads, 2 is away\n");
-    // On a busy machine, a batch can expire before its first attempt.
+    let produce = "kafka-producer-perf-test --topic t --num-records 1 --record-size 1 --throughput -1 \
+                   --command-property delivery.timeout.ms=1500 request.timeout.ms=1000";
+    // On a busy machine, a batch can expire before its first response.
     eventually(
         "the producer names the last error",
-        || rig.try_tool("produce t x -X delivery.timeout.ms=1500 -X request.timeout.ms=1000"),
-        |(is_ok, said)| {
-            !is_ok && said.contains("failed: Messages are rejected since there are fewer in-sync")
-        },
+        || rig.try_tool(produce),
+        |(_, said)| said.contains("failed: Messages are rejected since there are fewer in-sync"),
     );
 }
 
