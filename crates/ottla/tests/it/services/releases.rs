@@ -122,6 +122,11 @@ async fn the_data_of_39fa3469_continues() {
     continue_everything("39fa3469").await;
 }
 
+#[tokio::test]
+async fn the_data_of_7bde5034_continues() {
+    continue_everything("7bde5034").await;
+}
+
 async fn continue_everything(release: &str) {
     let platform = open(release, TIERED).await;
     continue_broker(&platform);
@@ -162,6 +167,11 @@ async fn the_backup_of_39fa3469_is_restored() {
     restore_backup("39fa3469").await;
 }
 
+#[tokio::test]
+async fn the_backup_of_7bde5034_is_restored() {
+    restore_backup("7bde5034").await;
+}
+
 async fn restore_backup(release: &str) {
     let mut platform = unpack(release, TIERED);
     for directory in ["ottla-data", "ottla-data-sql"] {
@@ -189,6 +199,11 @@ async fn the_credentials_acls_and_quotas_of_81e394ad_apply() {
 #[tokio::test]
 async fn the_credentials_acls_and_quotas_of_39fa3469_apply() {
     apply_security("39fa3469").await;
+}
+
+#[tokio::test]
+async fn the_credentials_acls_and_quotas_of_7bde5034_apply() {
+    apply_security("7bde5034").await;
 }
 
 async fn apply_security(release: &str) {
@@ -226,6 +241,19 @@ async fn the_views_of_39fa3469_continue_from_their_topics() {
     continue_views(&platform).await;
 }
 
+#[tokio::test]
+async fn the_views_of_7bde5034_continue_from_their_files() {
+    continue_views(&open("7bde5034", TIERED).await).await;
+}
+
+#[tokio::test]
+async fn the_views_of_7bde5034_continue_from_their_topics() {
+    let mut platform = unpack("7bde5034", TIERED);
+    std::fs::remove_dir_all(platform.path("ottla-data-sql")).unwrap();
+    platform.restart(&[]).await;
+    continue_views(&platform).await;
+}
+
 /// Moving the shop retracts each joined row that the release stored.
 async fn continue_views(platform: &Platform) {
     let url = format!("{}/standard-query", platform.sql);
@@ -249,10 +277,29 @@ async fn the_schema_validation_of_39fa3469_applies() {
     platform.tool("kafka-console-producer --topic notes --sync", "\0\0\0\0\x01\x04\n").unwrap();
 }
 
+#[tokio::test]
+async fn the_schema_validation_of_7bde5034_applies() {
+    let platform = open("7bde5034", TIERED).await;
+    continue_registry(&platform).await;
+    let errors = platform.tool("kafka-console-producer --topic notes --sync", "not Avro\n").unwrap_err();
+    assert!(errors.contains("the value has no schema id"), "{errors}");
+    platform.tool("kafka-console-producer --topic notes --sync", "\0\0\0\0\x01\x04\n").unwrap();
+}
+
 /// As after a power loss, the segment keeps only the first of its three batches.
 #[tokio::test]
 async fn the_journal_of_39fa3469_is_replayed() {
     let mut platform = unpack("39fa3469", TIERED);
+    let segment = platform.path("ottla-data/durable-0/00000000000000000000.log");
+    let batches = std::fs::read(&segment).unwrap();
+    std::fs::write(&segment, &batches[..batches.len() / 3]).unwrap();
+    platform.restart(&[]).await;
+    assert_eq!(consume(&platform, "durable", 3), "a\nb\nc\n");
+}
+
+#[tokio::test]
+async fn the_journal_of_7bde5034_is_replayed() {
+    let mut platform = unpack("7bde5034", TIERED);
     let segment = platform.path("ottla-data/durable-0/00000000000000000000.log");
     let batches = std::fs::read(&segment).unwrap();
     std::fs::write(&segment, &batches[..batches.len() / 3]).unwrap();
