@@ -28,14 +28,17 @@ Item = dict[str, Any]
 def documented() -> frozenset[str]:
     """Writes rustdoc's JSON for CRATES and the workspace crates below them, and returns their names."""
     metadata = subprocess.run(["cargo", "metadata", "--no-deps", "--format-version=1"], check=True, stdout=subprocess.PIPE)
-    packages = {one["name"]: one["dependencies"] for one in json.loads(metadata.stdout)["packages"]}
+    packages = {one["name"]: one for one in json.loads(metadata.stdout)["packages"]}
     crates = list(CRATES)
     for crate in crates:
-        below = {one["name"] for one in packages[crate] if one["kind"] is None and not one["optional"]}
+        below = {one["name"] for one in packages[crate]["dependencies"] if one["kind"] is None and not one["optional"]}
         crates.extend(sorted(below.intersection(packages).difference(crates)))
     flags = {"RUSTDOC": str(Path(__file__).resolve().with_name("rustdoc-json")), "RUSTC_WORKSPACE_WRAPPER": "",
              "RUSTDOCFLAGS": "-Zunstable-options --output-format json --document-hidden-items --cap-lints allow"}
-    command = ["cargo", "doc", "--quiet", "--lib", "--no-deps", f"--target-dir={TARGET}", *(f"-p{crate}" for crate in crates)]
+    # The default feature of `sql` adds DataFusion, and no public item.
+    features = [f"{crate}/default" for crate in crates if crate != "sql" and "default" in packages[crate]["features"]]
+    command = ["cargo", "doc", "--quiet", "--lib", "--no-deps", f"--target-dir={TARGET}", *(f"-p{crate}" for crate in crates),
+               "--no-default-features", f"--features={','.join(features)}"]
     subprocess.run(command, env={**os.environ, **flags}, check=True)
     return frozenset(crates)
 
