@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Checks that `cargo build` and the aliases use the third-party crates as `cargo test --workspace` compiles them.
 
+So must `cargo build --no-default-features` those of `cargo test --no-default-features`.
+
 It compares Cargo's build plans, so it compiles nothing, and a warm cache hides nothing.
 """
 import functools
@@ -11,7 +13,10 @@ import sys
 from typing import Any
 
 # Each alias resolves at least the features of `build` and at most those of the workspace, so a few crates stand for all.
-COMMANDS = ("build", "unit storage", "unit sql", "it client", "it ottla")
+COMMANDS = {
+    "test --workspace": ("build", "unit storage", "unit sql", "it client", "it ottla"),
+    "test --no-default-features": ("build --no-default-features",),
+}
 Json = dict[str, Any]
 
 
@@ -31,11 +36,11 @@ def third_party_units(command: str) -> dict[int, Json]:
     return {identity(index): unit for index, unit in enumerate(units) if not unit["pkg_id"].startswith("path+")}
 
 
-def main() -> int:
-    built = third_party_units("test --workspace")
+def compare(test_command: str) -> int:
+    built = third_party_units(test_command)
     assert built, "the plan has third-party crates"
     status = 0
-    for command in COMMANDS:
+    for command in COMMANDS[test_command]:
         again = [unit for identity, unit in third_party_units(command).items() if identity not in built]
         print(f"cargo {command} compiles {len({unit['pkg_id'] for unit in again})} crates again")
         for unit in again:
@@ -47,4 +52,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(max(map(compare, COMMANDS)))

@@ -1,4 +1,4 @@
-//! The binary without the feature `services`: `cargo test -p ottla --no-default-features --test broker_only`.
+//! The binary without the feature `services`: `cargo test --no-default-features`.
 
 #![cfg(not(feature = "services"))]
 

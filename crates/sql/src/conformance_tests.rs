@@ -23,16 +23,19 @@ const REFUSALS: &str = include_str!("../testdata/refusals.txt");
 
 #[test]
 fn conformance_on_the_driver() {
+    testkit::long_test!(Sql);
     check("driver", 1, |case| if case.is_rest { rest::attempt(case) } else { run::attempt(case) });
 }
 
 #[test]
 fn conformance_on_a_server_with_one_partition() {
+    testkit::long_test!(Sql);
     on_server("server-1", 1);
 }
 
 #[test]
 fn conformance_on_a_server_with_four_partitions() {
+    testkit::long_test!(Sql);
     on_server("server-4", 4);
 }
 

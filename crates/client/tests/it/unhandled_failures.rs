@@ -44,6 +44,7 @@ fn assert_lost(result: Result<(), Error>, count: usize) {
 
 #[tokio::test]
 async fn close_reports_the_records_whose_delivery_was_dropped() {
+    testkit::long_test!(Clients);
     let Some(node) = node().await else { return };
     logs::capture();
     let producer = Producer::builder(node.address()).build().await.unwrap();
@@ -217,6 +218,7 @@ async fn lost_share_acknowledgements_reach_close_or_the_log() {
 
 #[tokio::test]
 async fn a_consumer_that_has_left_its_group_commits_no_transaction() {
+    testkit::long_test!(Clients);
     let Some(node) = Node::start() else { return };
     node.create_with("in", 1, &crate::node::values("v", 1)).await;
     for (group, protocol) in

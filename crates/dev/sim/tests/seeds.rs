@@ -26,16 +26,19 @@ fn options(seed: u64) -> Options {
 
 #[test]
 fn nothing_is_found_by_even_seeds() {
+    testkit::long_test!(Storage);
     (0..SEEDS).step_by(2).map(options).for_each(check);
 }
 
 #[test]
 fn nothing_is_found_by_odd_seeds() {
+    testkit::long_test!(Storage);
     (1..SEEDS).step_by(2).map(options).for_each(check);
 }
 
 #[test]
 fn nothing_is_found_with_a_journal() {
+    testkit::long_test!(Storage);
     for seed in 0..SEEDS / 4 {
         check(Options { mode: Some(Mode::Journal), ..options(seed) });
     }
@@ -60,6 +63,7 @@ fn what_was_found_once_stays_mended() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
+    testkit::long_test!(Storage);
     for seed in 0..5 {
         let (first, second) = (run(&options(seed)), run(&options(seed)));
         assert_eq!(first.hash, second.hash, "seed {seed}");

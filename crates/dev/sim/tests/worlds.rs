@@ -49,12 +49,14 @@ fn what_groups_broke_once_stays_mended() {
 
 #[test]
 fn the_same_seed_gives_the_same_groups() {
+    testkit::long_test!(Groups);
     let [one, again, other] = [1, 1, 2].map(|seed| group(seed).hash);
     assert!(one == again && one != other);
 }
 
 #[test]
 fn groups_keep_their_promises_through_crashes_and_failed_appends() {
+    testkit::long_test!(Groups);
     let mut counts = groups::Counts::default();
     for seed in 0..2 * CLUSTERS {
         let outcome = group(seed);
@@ -72,6 +74,7 @@ fn clusters_keep_their_promises() {
 
 #[test]
 fn clusters_keep_their_promises_with_a_journal() {
+    testkit::long_test!(Storage);
     for seed in 0..CLUSTERS {
         let options = Options { seed, mode: Some(Mode::Journal), steps: cluster::World::STEPS, trace: false };
         check(seed, run_in::<cluster::World>(&options));
@@ -80,6 +83,7 @@ fn clusters_keep_their_promises_with_a_journal() {
 
 #[test]
 fn clusters_keep_their_promises_when_they_replicate_through_the_store() {
+    testkit::long_test!(Tiering);
     let worlds =
         [run_in::<cluster::World>, run_in::<cluster::Transactions>, run_in::<cluster::queues::World>];
     let mut downloads = 0;
@@ -108,6 +112,7 @@ fn a_failed_download_starts_no_scrub() {
 
 #[test]
 fn a_slow_or_broken_store_only_delays_writes_and_repeats_by_seed() {
+    testkit::long_test!(Tiering);
     let mut hashes = Vec::new();
     for seed in (0..CLUSTERS).chain([0]) {
         let outcome = run::<cluster::relay::World>(seed);
@@ -119,6 +124,7 @@ fn a_slow_or_broken_store_only_delays_writes_and_repeats_by_seed() {
 
 #[test]
 fn several_controllers_keep_their_promises() {
+    testkit::long_test!(Replication);
     (0..CLUSTERS).for_each(|seed| check(seed, run::<cluster::Controllers>(seed)));
 }
 
@@ -129,6 +135,7 @@ fn transactions_keep_their_promises() {
 
 #[test]
 fn share_groups_keep_their_promises() {
+    testkit::long_test!(Groups);
     let mut accepted = 0;
     // A run may accept almost nothing, so the total needs more seeds than the other worlds.
     for seed in 0..3 * CLUSTERS {
@@ -141,6 +148,7 @@ fn share_groups_keep_their_promises() {
 
 #[test]
 fn tiered_topics_keep_their_records() {
+    testkit::long_test!(Tiering);
     let mut remote_records = 0;
     for seed in 0..CLUSTERS {
         let outcome = run::<cluster::tiering::World>(seed);
@@ -152,9 +160,9 @@ fn tiered_topics_keep_their_records() {
 
 #[test]
 fn restores_bring_back_what_was_backed_up() {
+    testkit::long_test!(Tiering);
     let mut counts = cluster::recovery::Counts::default();
-    // In the last one, records are deleted after the backup and before their upload.
-    for seed in (0..2 * CLUSTERS).chain([4520]) {
+    for seed in 0..2 * CLUSTERS {
         let outcome = run::<cluster::recovery::World>(seed);
         counts += outcome.counts;
         check(seed, outcome);
@@ -163,7 +171,13 @@ fn restores_bring_back_what_was_backed_up() {
 }
 
 #[test]
+fn a_restore_allows_for_records_that_were_deleted_between_the_backup_and_their_upload() {
+    check(4520, run::<cluster::recovery::World>(4520));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_recovery() {
+    testkit::long_test!(Tiering);
     let [one, again, other] = [1, 1, 2].map(|seed| run::<cluster::recovery::World>(seed).hash);
     assert!(one == again && one != other);
 }
@@ -177,12 +191,14 @@ fn what_clusters_broke_once_stays_mended() {
 
 #[test]
 fn the_same_seed_gives_the_same_cluster() {
+    testkit::long_test!(Replication);
     let [one, again, other] = [1, 1, 2].map(|seed| cluster(seed).hash);
     assert!(one == again && one != other);
 }
 
 #[test]
 fn mirrors_keep_their_promises_and_repeat_by_seed() {
+    testkit::long_test!(Mirrors);
     let mut hashes = Vec::new();
     for seed in (0..6).chain([0]) {
         let outcome = run::<cluster::mirrors::World>(seed);
@@ -209,6 +225,7 @@ fn a_restarting_coordinator_hides_no_group_that_has_missed_records() {
 
 #[test]
 fn schema_validation_keeps_its_promises_and_repeats_by_seed() {
+    testkit::long_test!(Schemas);
     let mut counts = cluster::schemas::Counts::default();
     let mut hashes = Vec::new();
     for seed in (0..20).chain([0]) {

@@ -4,15 +4,23 @@
 
 use std::process::Command;
 
+use crate::Area;
+
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
 const RELEASES: [&str; 4] = ["7bde5034", "39fa3469", "81e394ad", "8c9d898"];
 
 /// Returns what `examples_of` finds in a page, such as `docs/cli.md`: in today's manual, then in each release that has the page.
+/// The releases are long tests of `area`.
 ///
 /// Equal examples are returned once. The iterator prints each item's origin, so the output of a failed test names it.
-pub fn in_each_manual<T: PartialEq>(page: &str, examples_of: impl Fn(&str) -> T) -> impl Iterator<Item = T> {
+pub fn in_each_manual<T: PartialEq>(
+    area: Area,
+    page: &str,
+    examples_of: impl Fn(&str) -> T,
+) -> impl Iterator<Item = T> {
     let mut editions = vec![("the working tree", examples_of(&read(page)))];
-    for release in RELEASES {
+    let releases: &[&str] = if area.runs("its page of older manuals") { &RELEASES } else { &[] };
+    for release in releases {
         let Some(text) = archived(release, page) else { continue };
         let examples = examples_of(&with_differences(release, page, text));
         if editions.iter().all(|(_, known)| *known != examples) {

@@ -259,6 +259,7 @@ async fn a_fetch_does_not_wait_where_a_segment_ends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_segments_go_after_their_delay_and_stray_logs_stay() {
+    testkit::long_test!(Storage);
     let settings = ["log.initial.task.delay.ms=2000", "log.retention.check.interval.ms=3600000"];
     let mut node = Cluster::standalone(&settings).started();
     let client = admin(&node).await;

@@ -33,7 +33,9 @@ pub fn said(dir: &Path, line: &str) -> String {
 #[test]
 fn each_command_of_the_page_runs() {
     let examples = |page: &str| (blocks(page, "properties"), blocks(page, "sh").concat());
-    for (configurations, script) in testkit::in_each_manual("docs/cluster.md", examples) {
+    for (configurations, script) in
+        testkit::in_each_manual(testkit::Area::Replication, "docs/cluster.md", examples)
+    {
         run_page(&configurations, &script);
     }
 }

@@ -21,6 +21,8 @@ use std::process::Command;
 use serde_json::Value;
 use testkit::{Process, eventually, ottla_path};
 
+use crate::shared::QUICK_HEARTBEATS;
+
 /// A worker in a process of its own.
 pub struct Worker {
     process: Process,
@@ -117,14 +119,6 @@ pub fn ask(address: &str, method: &str, path: &str, body: &str) -> std::io::Resu
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0);
     Ok((status, body.to_owned()))
 }
-
-/// Broker settings for tests whose sinks start before their topics exist. A sink learns of a new topic at its
-/// next heartbeat.
-pub const QUICK_HEARTBEATS: &[&str] = &[
-    "group.consumer.min.heartbeat.interval.ms=200",
-    "group.consumer.heartbeat.interval.ms=200",
-    "group.consumer.assignment.interval.ms=0",
-];
 
 /// The additional settings of a distributed worker.
 pub const SHARED: &[(&str, &str)] = &[

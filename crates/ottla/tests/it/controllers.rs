@@ -52,6 +52,7 @@ fn voters(cluster: &Cluster, broker: i32, ids: &[&str]) -> Vec<String> {
 
 #[test]
 fn a_static_quorum_becomes_dynamic_grows_and_loses_its_first_voter() {
+    testkit::long_test!(Replication);
     let mut cluster = Cluster::combined(3).with("default.replication.factor=1\ncontroller.quorum.voters=");
     let [a, b] = [1, 2].map(|id| cluster.controller_address(id));
     let servers = format!("controller.quorum.bootstrap.servers={a},{b}");

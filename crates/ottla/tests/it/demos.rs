@@ -42,6 +42,7 @@ fn every_house_that_draws_too_much_gets_its_sms() {
 
 #[test]
 fn of_three_nodes_one_is_killed_and_the_others_go_on() {
+    testkit::long_test!(Console);
     if std::env::var("BOOTSTRAP_SERVERS").is_err() {
         check(
             "meters --nodes 3 --meters 300 --readings 3 --rate 300 --limit-watts 1000",
@@ -52,6 +53,7 @@ fn of_three_nodes_one_is_killed_and_the_others_go_on() {
 
 #[test]
 fn every_invoice_is_stored_once() {
+    testkit::long_test!(Console);
     check(
         "invoices --counters 50 --invoices 20 --rate 200",
         "1000 invoices of 50 counters are in the database",
@@ -60,11 +62,13 @@ fn every_invoice_is_stored_once() {
 
 #[test]
 fn the_last_place_of_every_driver_is_served() {
+    testkit::long_test!(Console);
     check("rides --drivers 200 --places 4 --rate 200 --queries 200", "the latest position of each is served");
 }
 
 #[test]
 fn both_databases_are_equal() {
+    testkit::long_test!(Console);
     let said = play("pipeline --rows 2000 --rate 1000", None);
     assert!(said.contains("Killed: the first worker, the node, the second worker."), "{said}");
     assert!(said.contains("Both tables are equal: 2000 rows"), "{said}");
@@ -72,6 +76,7 @@ fn both_databases_are_equal() {
 
 #[test]
 fn every_log_line_and_every_scrape_is_stored_once() {
+    testkit::long_test!(Console);
     for (line, expected) in [
         ("logs --lines 3000 --rate 2000", "all 3000 lines of 9 files"),
         ("metrics --hosts 20 --scrapes 4", "each whole"),
@@ -87,6 +92,7 @@ fn every_log_line_and_every_scrape_is_stored_once() {
 
 #[test]
 fn every_spammer_is_found() {
+    testkit::long_test!(Console);
     let said = play("spam --users 60 --activities 6000 --rate 2000", None);
     assert!(said.contains("Killed: an instance and the node."), "{said}");
     assert!(said.contains("exactly as expected"), "{said}");
@@ -94,6 +100,7 @@ fn every_spammer_is_found() {
 
 #[test]
 fn every_job_is_done_or_dead_lettered() {
+    testkit::long_test!(Console);
     let output = play("jobs --jobs 600 --workers 5 --kills 4", None);
     assert!(output.contains("Kills: 3 of a worker, 1 of the leader."), "{output}");
     assert!(output.contains("Every job is done or dead-lettered"), "{output}");

@@ -25,6 +25,7 @@ lacks '^[0-9]+<(shard|network)' changes"#,
 
 #[test]
 fn only_a_busy_partition_has_blocks_ahead_and_only_while_its_node_runs() {
+    testkit::long_test!(Storage);
     check(
         r#"
 spare_mib() { echo $(( ($(stat -c '%b * %B - %s' west/$1-0/*0.log)) >> 20 )); }

@@ -2,6 +2,8 @@
 
 mod admin;
 mod ephemeral;
+#[cfg(feature = "services")]
 mod produce;
 mod reachability;
+#[cfg(feature = "services")]
 mod search;

@@ -23,6 +23,7 @@ ls -a west >names; lacks journal names; ottla storage verify --directory west"#
 
 #[test]
 fn an_offline_repair_replays_the_journal_first() {
+    testkit::long_test!(Storage);
     check(&format!(
         r#"{POWER_LOSS}
 says 'is a journal' ottla storage verify --directory west

@@ -99,6 +99,7 @@ deny 127.0.0.0/8; says 'uthoriz' ottla produce t x"#,
 
 #[test]
 fn limits_and_tool_flags_take_effect() {
+    testkit::long_test!(Clients);
     check(
         r#"
 start east 9192; east topic create t -c max.decompressed.message.bytes=1000

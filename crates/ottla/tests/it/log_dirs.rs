@@ -68,6 +68,7 @@ async fn leaders(admin: &Admin) -> BTreeMap<i32, Option<NodeId>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_directory_fails_and_the_other_serves() {
+    testkit::long_test!(Storage);
     let mut node = start(&[]);
     let client = admin(&node).await;
     client.create_topics(&[NewTopic::new("t").partitions(PARTITIONS)], false).await.unwrap();

@@ -1,16 +1,20 @@
 //! End-to-end tests of the `ottla` binary, which they start, kill and restart as a child process.
 
 #![allow(missing_docs, unreachable_pub, clippy::disallowed_methods)]
+// Some helpers are only for the modules that need the services.
+#![cfg_attr(not(feature = "services"), allow(dead_code))]
 
 mod administration;
 mod as_kafka;
 mod clients;
 mod cluster_page;
 mod compaction;
+#[cfg(feature = "services")]
 mod connect;
 mod console;
 mod controllers;
 mod crashes;
+#[cfg(feature = "services")]
 mod demos;
 mod disk_calls;
 mod everyday;
@@ -20,6 +24,7 @@ mod journal;
 mod kafka_4_4;
 mod log_dirs;
 mod manual;
+#[cfg(feature = "services")]
 mod mirror_maker;
 mod mirror_migration;
 mod mirroring;
@@ -33,7 +38,9 @@ mod refusals;
 mod rig;
 mod scaling;
 mod security;
+#[cfg(feature = "services")]
 mod service_tenants;
+#[cfg(feature = "services")]
 mod services;
 mod shared;
 mod signals;

@@ -10,13 +10,17 @@
 //!   block right after it shows output that varies, and is not compared.
 
 mod cluster_runbooks;
+#[cfg(feature = "services")]
 mod command_reference;
 mod listings;
+#[cfg(feature = "services")]
 mod schema_validation;
 
 use std::fmt::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
+
+use testkit::Area;
 
 const ISOLATE: [&str; 7] =
     ["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
@@ -91,7 +95,8 @@ fn script_of(page: &str) -> String {
                 for line in body.replace("\\\n", "").lines().filter(|line| !line.starts_with("cargo ")) {
                     script += &match line.split(" # ").next().unwrap().trim_end().strip_suffix(" &") {
                         Some(server) => {
-                            let ready = if server.contains(" server") { "serving" } else { "^SQL " };
+                            let has_sql = cfg!(feature = "services") && !server.contains(" server");
+                            let ready = if has_sql { "^SQL " } else { "serving" };
                             format!(
                                 ": >server.log; {server} >>server.log 2>&1 &\nuntil grep -q '{ready}' server.log; do kill -0 $!; sleep 0.1; done\n"
                             )
@@ -119,8 +124,8 @@ fn script_of(page: &str) -> String {
 }
 
 /// Runs a page of today's manual and of the released ones.
-fn check_page(path: &str) {
-    for script in testkit::in_each_manual(path, script_of) {
+fn check_page(area: Area, path: &str) {
+    for script in testkit::in_each_manual(area, path, script_of) {
         check_script(&script);
     }
 }
@@ -136,12 +141,16 @@ fn check_script(script: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn security() {
-    check_page("docs/security.md");
+    testkit::long_test!(Security);
+    check_page(Area::Security, "docs/security.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_secure_local_cluster_protects_its_services() {
+    testkit::long_test!(Security);
     check(
         r#"```sh
 ottla cluster --secure --dir c &
@@ -157,6 +166,7 @@ stored
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn commands_reach_a_local_cluster_without_its_first_node() {
     check(
         r"```sh
@@ -175,72 +185,93 @@ survived
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn monitoring() {
-    check_page("docs/monitoring.md");
+    check_page(Area::Tools, "docs/monitoring.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn scaling() {
-    check_page("docs/scaling.md");
+    testkit::long_test!(Replication);
+    check_page(Area::Replication, "docs/scaling.md");
 }
 
 #[test]
 fn tiered_storage() {
-    check_page("docs/tiered-storage.md");
+    testkit::long_test!(Tiering);
+    check_page(Area::Tiering, "docs/tiered-storage.md");
 }
 
 #[test]
 fn backup() {
-    check_page("docs/backup.md");
+    testkit::long_test!(Tiering);
+    check_page(Area::Tiering, "docs/backup.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn local_development() {
-    check_page("docs/local-development.md");
+    check_page(Area::Tools, "docs/local-development.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn standard_sql() {
-    check_page("docs/standard-sql.md");
+    testkit::long_test!(Sql);
+    check_page(Area::Sql, "docs/standard-sql.md");
 }
 
 #[test]
 fn runbooks_for_the_store() {
-    check_page("docs/runbooks-store.md");
+    testkit::long_test!(Tiering);
+    check_page(Area::Tiering, "docs/runbooks-store.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn mirroring() {
-    check_page("docs/mirroring.md");
+    testkit::long_test!(Mirrors);
+    check_page(Area::Mirrors, "docs/mirroring.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn queues() {
-    check_page("docs/queues.md");
+    testkit::long_test!(Groups);
+    check_page(Area::Groups, "docs/queues.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn cli() {
-    check_page("docs/cli.md");
+    testkit::long_test!(Tools);
+    check_page(Area::Tools, "docs/cli.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn console() {
-    check_page("docs/console.md");
+    check_page(Area::Console, "docs/console.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn plugins() {
-    check_page("docs/plugins.md");
+    testkit::long_test!(Connect);
+    check_page(Area::Connect, "docs/plugins.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn http() {
-    check_page("docs/http.md");
+    check_page(Area::Console, "docs/http.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn views() {
+    testkit::long_test!(Sql);
     // PostgreSQL refuses to run as root, which the script is in its namespace.
     const START_POSTGRES: &str = "PATH=$PATH:$(printf '%s:' /usr/lib/postgresql/*/bin)
         unshare --map-user=1000 --map-group=1000 sh -c 'initdb --no-sync -E UTF8 -A trust -U postgres database &&
@@ -248,17 +279,18 @@ fn views() {
     if testkit::servers::postgres().is_none() {
         return;
     }
-    for script in testkit::in_each_manual("docs/views.md", script_of) {
+    for script in testkit::in_each_manual(Area::Sql, "docs/views.md", script_of) {
         check_script(&format!("{START_POSTGRES}{script}"));
     }
 }
 
 #[test]
 fn readme() {
-    check_page("README.md");
+    check_page(Area::Tools, "README.md");
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn tutorial() {
-    check_page("docs/tutorial.md");
+    check_page(Area::Tools, "docs/tutorial.md");
 }

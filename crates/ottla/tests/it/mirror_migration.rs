@@ -28,6 +28,7 @@ fn check_secured(script: &str) {
 
 #[test]
 fn wide_acls_of_the_source_do_not_reach_other_tenants() {
+    testkit::long_test!(Mirrors);
     check_secured(
         r#"
 ottla topic create local; ottla acl create ben write --topic local
@@ -48,6 +49,7 @@ grep 'mirror_acl_deleted.*ALL CLUSTER' west.audit"#,
 
 #[test]
 fn a_promotion_hands_over_the_acls_and_group_configs_of_its_topics() {
+    testkit::long_test!(Mirrors);
     check_secured(
         r#"
 limit() { $1 kafka-configs --alter --group queue-$2 --add-config share.delivery.count.limit=$3; }
@@ -70,6 +72,7 @@ says 'handed over.*READ TOPIC a .*READ GROUP queue-a' ottla mirror status m"#,
 
 #[test]
 fn a_reversed_cluster_follows_the_revocations_since_the_failover() {
+    testkit::long_test!(Mirrors);
     check_secured(
         r#"
 for user in ann ben; do east acl create $user read --topic a --group billing; done; east acl create ben read --topic local
@@ -100,6 +103,7 @@ grep 'only this cluster has these ACLs.*DENY User:ben' said"#,
 
 #[test]
 fn notes_on_wide_acls_are_brief_after_a_command_and_advise_no_setting_that_is_set() {
+    testkit::long_test!(Mirrors);
     check_secured(
         r#"
 for user in ann ben cay dan; do east acl create $user read --topic '*'; done
@@ -110,7 +114,9 @@ says 'handed over.*User:dan' ottla mirror status m; lacks 'set acls.wide.include
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_client_file_is_a_login_and_a_lost_permission_is_named() {
+    testkit::long_test!(Mirrors);
     check_secured(
         r#"
 east acl create ann read,describe-configs --topic a; east acl create ann describe --cluster
@@ -147,6 +153,7 @@ for group in classic consumer share; do says "group $group still has members" ot
 
 #[test]
 fn a_topic_that_is_never_idle_is_named_and_released_by_exclusion() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; east topic create heartbeat; east topic create early; mirror -c promote.idle.ms=600000
@@ -162,6 +169,7 @@ mirror --update -c promote.idle.ms=200; wait $!; grep 'early was failed over ear
 
 #[test]
 fn unchanged_group_offsets_are_committed_again_only_if_they_are_missing() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; mirror; says '^0 10$' offsets

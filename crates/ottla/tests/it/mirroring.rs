@@ -59,6 +59,7 @@ refuses read-only ottla produce t x"#,
 
 #[test]
 fn a_copy_follows_the_log_start_and_that_is_a_loss_only_to_a_group_of_this_cluster() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; east group reset copied --topic t:0 --to 3 --yes; mirror; says '^t +0 +3 ' ottla group describe copied
@@ -73,6 +74,7 @@ ottla mirror resume m --accept-loss --yes; ottla mirror promote m"#,
 
 #[test]
 fn the_markers_of_a_failover_are_not_listed_as_records_of_the_rehearsal() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; seq 5 | east produce t -p 1; mirror; says '^0 10$' offsets; says '^5$' ottla consume t -p 1
@@ -86,6 +88,7 @@ ottla mirror resume m --truncate --yes; says '^0 10$' offsets"#,
 
 #[test]
 fn a_rehearsal_is_undone_except_for_promoted_topics_and_a_refusal_changes_nothing() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; source=$!; east topic create moved --partitions 1; east group reset g --topic t:0 --to 3 --yes
@@ -104,6 +107,7 @@ east produce moved x; kill -9 $source; refuses 'cannot be read' ottla mirror res
 
 #[test]
 fn a_rehearsal_leaves_no_offset_where_the_source_has_none() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; east group reset g --topic t:0 --to 3 --yes; mirror; says '^t +0 +3 ' ottla group describe g
@@ -115,6 +119,7 @@ lacks '^t +1 +[0-9]' said"#,
 
 #[test]
 fn a_group_that_the_source_deleted_is_named_and_follows_when_it_starts_over() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; east group reset g --topic t:0 --to 8 --yes; mirror; says '^t +0 +8 ' ottla group describe g
@@ -139,6 +144,7 @@ lacks 'copied too|groups.exclude' warned; says '^t +0 +7 ' east group describe g
 
 #[test]
 fn a_failover_and_a_reversal_name_what_they_leave_behind() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; east topic create app-changelog; east group reset behind --topic t:0 --to 2 --yes; mirror; says '^0 10$' offsets
@@ -159,6 +165,7 @@ east mirror promote back --topics t"#,
 
 #[test]
 fn a_tiered_copy_is_truncated_in_the_store_too() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 tiered() {
@@ -200,6 +207,7 @@ mirror; says 'ReplicationFactor: 2' ottla kafka-topics --describe --topic t"#,
 
 #[test]
 fn a_source_that_is_recreated_down_or_replaced_leaves_the_copy() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; mirror; says '^0 10$' offsets
@@ -221,6 +229,7 @@ fn a_start_time_beyond_the_log_copies_no_history() {
 
 #[test]
 fn missed_tombstones_are_reported_and_a_fresh_copy_has_no_deleted_key() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both log.cleaner.backoff.ms=100
@@ -238,6 +247,7 @@ ottla consume c -k other | grep value; test -z "$(ottla consume c -k deleted)""#
 
 #[test]
 fn group_offsets_are_copied_unless_the_group_is_active_here() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both group.initial.rebalance.delay.ms=0 share.coordinator.state.topic.num.partitions=1; mirror
@@ -255,6 +265,7 @@ says '^t +0 +(4|10) ' ottla group describe idle"#,
 
 #[test]
 fn reversal_quarantines_what_was_never_copied() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; mirror; says '^0 10$' offsets; ottla mirror pause m
@@ -280,7 +291,9 @@ east kafka-acls --remove --topic x --force; says '^kept own shared$' users"#,
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_secured_source_is_copied_with_its_schema_ids_and_no_secret_is_shown() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 ottla security init --dir keys; echo ottla.services=registry >>keys/node-1.properties
@@ -306,6 +319,7 @@ east mirror failover m --yes; says '"id":10003' register long"#,
 
 #[test]
 fn the_tool_of_the_proposal_runs_a_mirror() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; east topic create other; echo bootstrap.servers=127.0.0.1:9192 >m.properties
@@ -320,6 +334,7 @@ test "$(ottla kafka-topics --list --exclude-internal)" = t"#,
 
 #[test]
 fn a_late_start_skips_neither_state_nor_later_topics_and_a_reversal_keeps_the_history() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; east topic create c --partitions 1 -c cleanup.policy=compact; east produce c value -k key
@@ -332,6 +347,7 @@ refuses '0-9 of t-0 were never copied' east mirror reverse back --source 127.0.0
 
 #[test]
 fn a_failover_names_the_topics_and_partitions_that_were_never_copied() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; refuses commas mirror -c 'topics.exclude=a;b'; mirror -c groups.include=biling
@@ -346,6 +362,7 @@ grep 'topic later, which is not copied' losses; grep -E '^t +2 +- +5 ' losses"#,
 
 #[test]
 fn a_promotion_copies_group_configs_and_does_not_choose_between_two_offsets() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; east group reset g --topic t:0 --to 2 --yes; mirror; says '^t +0 +2 ' ottla group describe g
@@ -358,7 +375,9 @@ says read_committed ottla kafka-configs --describe --group queue"#,
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_running_registry_forgets_the_schemas_that_a_reversal_quarantines() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 start west 9092; start east 9192 ottla.services=registry
@@ -371,6 +390,7 @@ says '^\["int"\]' curl -s localhost:8081/subjects"#,
 
 #[test]
 fn a_reversal_restores_the_keys_that_diverged_records_replaced() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both log.cleaner.backoff.ms=100
@@ -385,6 +405,7 @@ says original east consume c; says 'only the source still has offsets 0-7' east 
 
 #[test]
 fn a_reversal_needs_no_records_of_a_repartition_topic_that_its_application_has_read() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 both; east topic create app-repartition --partitions 1 -c retention.ms=-1; seq 10 | east produce app-repartition
@@ -398,7 +419,9 @@ read_up_to app 8; east mirror promote back"#,
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn queries_start_at_a_failover_and_forget_quarantined_state() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 sql() { ottla sql http://127.0.0.1:8088 --execute "$1"; }

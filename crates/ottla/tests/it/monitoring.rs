@@ -99,7 +99,9 @@ fn traffic_and_lag_add_up_over_a_cluster() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn every_dashboard_query_has_data_and_every_alert_fires_in_its_test() {
+    testkit::long_test!(Tools);
     let Some(tested) = testkit::require(
         Command::new("promtool")
             .args(["test", "rules", "alerts.test.yml"])
@@ -145,6 +147,7 @@ fn every_dashboard_query_has_data_and_every_alert_fires_in_its_test() {
 
 #[test]
 fn a_java_client_pushes_its_metrics() {
+    testkit::long_test!(Tools);
     let Some(oracle) = testkit::oracle() else { return };
     let jars = String::from_utf8(Command::new(oracle).arg("jars").output().unwrap().stdout).unwrap();
     let script = format!(

@@ -7,7 +7,9 @@ use crate::manual::run_isolated;
 const START: &str = "start() { : > server.log; ottla server \"$@\" >> server.log 2>&1 & until grep -q serving server.log; do kill -0 $!; sleep 0.1; done; }";
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_portable_node_serves_its_records_and_services_after_a_kill() {
+    testkit::long_test!(Tools);
     let script = r#"
         export OTTLA_PORTABLE=1
         printf '%s\n' ottla.services=sql ottla.http.address=127.0.0.1:9644 log.segment.bytes=1048576 > own
@@ -55,7 +57,9 @@ fn a_partition_whose_log_cannot_be_created_is_unhealthy() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn tiering_a_restore_and_the_connectors_work_on_azure_and_gcs() {
+    testkit::long_test!(Tiering);
     let Some(output) = testkit::compat("faults/clouds/run", &[ottla_path()]) else { return };
     assert!(output.contains("azure: passed") && output.contains("gcs: passed"), "{output}");
 }

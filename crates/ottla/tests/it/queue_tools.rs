@@ -142,6 +142,7 @@ fn a_share_group_is_consumed_described_reset_and_deleted() {
 
 #[test]
 fn the_test_tools_count_every_record() {
+    testkit::long_test!(Groups);
     let queue = Queue::new("a\nb\nc\n");
     let line = "kafka-verifiable-share-consumer --topic NAME --group-id NAME-v --offset-reset-strategy earliest --max-messages 3";
     let events: Vec<Value> =

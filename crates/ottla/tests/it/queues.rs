@@ -191,6 +191,7 @@ fn sessions_check_their_epochs_and_end_with_their_connection() {
 
 #[test]
 fn dead_letters_wait_for_their_topic_across_a_restart() {
+    testkit::long_test!(Groups);
     let mut rig = single("");
     let (is_ok, said) = rig.try_tool("kafka-configs --alter --entity-type groups --entity-name g --add-config errors.deadletterqueue.topic.name=other");
     assert!(!is_ok && said.contains("must start with dlq."), "{said}");
@@ -421,6 +422,7 @@ fn a_share_group_follows_a_log_that_was_truncated() {
 
 #[test]
 fn a_leader_without_a_controller_delivers_nothing() {
+    testkit::long_test!(Groups);
     let mut rig = single("broker.session.timeout.ms=6000 broker.heartbeat.interval.ms=500");
     configure(&rig, "");
     let mut member = Member::join(&rig, "a");
@@ -436,6 +438,7 @@ fn a_leader_without_a_controller_delivers_nothing() {
 
 #[test]
 fn a_dead_letter_is_copied_up_to_its_topics_limit() {
+    testkit::long_test!(Groups);
     let rig = single("message.max.bytes=8000000");
     rig.tool("kafka-topics --create --topic dlq.t --config errors.deadletterqueue.group.enable=true --config max.message.bytes=3000000");
     configure(
@@ -479,6 +482,7 @@ fn a_corrupt_batch_is_repaired_before_it_is_delivered() {
 
 #[test]
 fn status_names_a_group_whose_state_is_lost() {
+    testkit::long_test!(Groups);
     let mut rig = single("");
     configure(&rig, "");
     rig.write(1, 10);

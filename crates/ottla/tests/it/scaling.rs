@@ -123,6 +123,7 @@ fn load(address: String, stop: Arc<AtomicBool>) -> std::thread::JoinHandle<u32> 
 
 #[test]
 fn a_loaded_cluster_grows_and_shrinks_through_controller_kills() {
+    testkit::long_test!(Replication);
     let mut rig = rig(3, 6, "");
     fill(&rig, 36, 3, 1500);
     let stop = Arc::new(AtomicBool::new(false));
@@ -166,6 +167,7 @@ fn a_loaded_cluster_grows_and_shrinks_through_controller_kills() {
 
 #[test]
 fn moves_are_refused_cancelled_and_resumed() {
+    testkit::long_test!(Replication);
     let mut rig =
         rig(1, 3, "offsets.topic.replication.factor=1 min.insync.replicas=1 replica.fetch.max.bytes=100000");
     fill(&rig, 3, 1, 900);

@@ -6,6 +6,7 @@ mod https;
 mod logins;
 mod quotas;
 mod signing_keys;
+#[cfg(feature = "services")]
 mod validation;
 
 use std::ops::{Deref, DerefMut};

@@ -164,6 +164,7 @@ fn fixed(size: usize) -> Value {
 
 #[tokio::test]
 async fn only_an_operator_chooses_schema_ids_and_recovers_from_the_last() {
+    testkit::long_test!(Security);
     let mut node = Node::start("");
     node.add_alice();
     let (import, mut last) = (json!({"mode": "IMPORT"}), fixed(1));
@@ -190,6 +191,7 @@ async fn only_an_operator_chooses_schema_ids_and_recovers_from_the_last() {
 
 #[tokio::test]
 async fn schemas_are_found_by_guid_and_resolved_for_those_who_see_them() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     node.add_alice();
     let guid = node.registry("admin", "POST /subjects/hidden/versions", fixed(1)).await.1["guid"].clone();
@@ -213,6 +215,7 @@ async fn schemas_are_found_by_guid_and_resolved_for_those_who_see_them() {
 
 #[tokio::test]
 async fn a_schema_that_does_not_fit_is_a_client_error() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     let register = async |size: usize| {
         let schema = json!({"type": "fixed", "name": "F", "size": 1, "doc": "x".repeat(size)}).to_string();
@@ -227,6 +230,7 @@ async fn a_schema_that_does_not_fit_is_a_client_error() {
 
 #[tokio::test]
 async fn a_large_produce_request_takes_memory_near_its_size() {
+    testkit::long_test!(Security);
     const COUNT: usize = 100_000;
     let node = Node::start("");
     node.sh("ottla topic create t -p 1 @admin");
@@ -245,6 +249,7 @@ async fn a_large_produce_request_takes_memory_near_its_size() {
 
 #[tokio::test]
 async fn bodies_that_would_expand_are_refused_on_every_port() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     node.sh("ottla topic create t @admin");
     let (cookie, values) = (node.log_in("admin").await, json!({"a": vec![1; 600_000]}));
@@ -268,6 +273,7 @@ async fn bodies_that_would_expand_are_refused_on_every_port() {
 
 #[tokio::test]
 async fn a_live_tail_ends_with_its_login() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     node.add_alice();
     let tail = async |cookie: &str| {
@@ -313,6 +319,7 @@ async fn a_streaming_produce_request_ends_with_its_login() {
 
 #[tokio::test]
 async fn unfinished_uploads_do_not_keep_out_others_and_end_with_their_login() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     node.add_alice();
     let unfinished = |address: &str, path: &str, declared: usize, sent: usize| {
@@ -346,6 +353,7 @@ async fn unfinished_uploads_do_not_keep_out_others_and_end_with_their_login() {
 
 #[tokio::test]
 async fn a_consumer_of_the_proxy_leaves_its_group_when_its_password_changes() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     node.add_alice();
     node.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --group g");
@@ -365,6 +373,7 @@ async fn a_consumer_of_the_proxy_leaves_its_group_when_its_password_changes() {
 
 #[tokio::test]
 async fn a_connector_with_an_ignored_login_or_a_control_character_is_refused() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     let mut config = json!({"connector.class": "FileStreamSink", "file": "out", "topics": "t"});
     let create = async |name: &str, config: &Value| {
@@ -385,6 +394,7 @@ async fn a_connector_with_an_ignored_login_or_a_control_character_is_refused() {
 
 #[tokio::test]
 async fn ordinary_commands_do_not_change_internal_topics() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     assert_eq!(node.registry("admin", "POST /subjects/a/versions", fixed(1)).await.0, 200);
     node.sh("ottla topic create t @admin; ottla produce t 1 @admin");
@@ -453,6 +463,7 @@ async fn ordinary_commands_do_not_change_internal_topics() {
 
 #[tokio::test]
 async fn a_registry_without_its_topic_says_so_and_reuses_no_id() {
+    testkit::long_test!(Security);
     let mut node = Node::start("");
     assert_eq!(node.registry("admin", "POST /subjects/a/versions", fixed(1)).await.1["id"], 1);
     node.sh("ottla kafka-topics @admin --delete --topic _schemas");
@@ -507,6 +518,7 @@ async fn an_s3_sink_uses_its_own_endpoint_and_keys_or_those_of_the_profile() {
 
 #[tokio::test]
 async fn connectors_of_a_secured_node_cannot_use_its_keys_configuration_or_data() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     node.sh("echo public >public; ln -s keys/admin.password link; ottla topic create t @admin; ottla produce t 1 @admin");
     let preview = async |file: &str| {

@@ -181,6 +181,7 @@ async fn services_start_on_first_use_and_refuse_web_pages() {
 
 #[tokio::test]
 async fn a_panic_in_a_service_leaves_producers_undisturbed() {
+    testkit::long_test!(Tools);
     let platform = Platform::start(&[]).await;
     platform.execute("CREATE STREAM s (v INT) WITH (KAFKA_TOPIC='s', VALUE_FORMAT='JSON', PARTITIONS=4); CREATE TABLE t AS SELECT v, COUNT(*) AS n FROM s GROUP BY v;").await;
     platform
@@ -242,6 +243,7 @@ async fn offsets_of_ottla_connect_continue_under_plain_ottla() {
 
 #[tokio::test]
 async fn ksqldb_clients_of_npm_and_pypi_work_unchanged() {
+    testkit::long_test!(Sql);
     let platform = Platform::start(&[]).await;
     let Some(output) = testkit::compat("sql/ksqldb-clients/run", &[&platform.sql]) else { return };
     assert_eq!(output.matches(": ok").count(), 3, "{output}");

@@ -5,7 +5,13 @@ use std::sync::{Arc, Weak};
 use base::sync::Mutex;
 use testkit::Cluster;
 
-use crate::connect::QUICK_HEARTBEATS;
+/// Broker settings for tests whose sinks start before their topics exist. A sink learns of a new topic at its
+/// next heartbeat.
+pub const QUICK_HEARTBEATS: &[&str] = &[
+    "group.consumer.min.heartbeat.interval.ms=200",
+    "group.consumer.heartbeat.interval.ms=200",
+    "group.consumer.assignment.interval.ms=0",
+];
 
 /// The Ottla or Apache Kafka cluster that `BOOTSTRAP_SERVERS` names, or else a node that ends with its last user.
 pub struct SharedCluster {

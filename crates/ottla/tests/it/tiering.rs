@@ -7,6 +7,7 @@ mod repair;
 mod restore;
 mod restore_safety;
 mod rollback;
+#[cfg(feature = "services")]
 mod services;
 mod tables;
 
@@ -178,6 +179,7 @@ fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
 
 #[test]
 fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica() {
+    testkit::long_test!(Tiering);
     let Some(minio) = testkit::require(testkit::servers::start_minio("tiers")) else { return };
     let store = format!(
         "rsm.config.storage.s3.bucket.name=tiers rsm.config.storage.s3.endpoint.url=http://127.0.0.1:{} rsm.config.key.prefix=one/ \
@@ -263,6 +265,7 @@ fn a_bucket_serves_committed_records_through_an_outage_a_kill_and_a_new_replica(
 
 #[test]
 fn a_corrupt_or_missing_object_stops_readers_until_it_is_back() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let (rig, mut written) = (single(store.path(), ""), BTreeMap::new());
     write(&rig.address(1), 1, 15, &mut written);
@@ -302,6 +305,7 @@ fn a_corrupt_or_missing_object_stops_readers_until_it_is_back() {
 
 #[test]
 fn a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let (mut rig, mut written) = (single(store.path(), "rsm.config.orphan.grace.ms=1000"), BTreeMap::new());
     write(&rig.address(1), 1, 15, &mut written);
@@ -321,6 +325,7 @@ fn a_deleted_metadata_topic_is_rebuilt_from_the_store_and_orphans_are_swept() {
 
 #[test]
 fn retention_and_disabling_delete_objects_and_invalid_configs_are_refused() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let (rig, mut written) = (single(store.path(), "rsm.config.orphan.grace.ms=1000"), BTreeMap::new());
     for (configs, expected) in [

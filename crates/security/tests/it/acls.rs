@@ -6,6 +6,7 @@ use testkit::Random;
 
 #[test]
 fn random_acl_sets_decide_as_in_apache_kafka() {
+    testkit::long_test!(Security);
     let Some(oracle) = testkit::oracle() else { return };
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/Decisions.java");
     let output = Command::new(oracle).args(["java", "-Dfile.encoding=UTF-8", source]).output().unwrap();

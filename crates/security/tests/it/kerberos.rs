@@ -152,6 +152,7 @@ impl Kdc for Realm {
 /// Alice needs pre-authentication, Bob has only an AES-128 key, and Jürgen's name is not ASCII.
 #[test]
 fn a_client_logs_in_with_a_keytab_or_a_ticket_cache() {
+    testkit::long_test!(Security);
     let Some(realm) = Realm::start() else { return };
     for user in ["alice", "bob", "jürgen"] {
         assert_eq!(realm.log_in(&keytab(user)).unwrap(), user);
@@ -164,6 +165,7 @@ fn a_client_logs_in_with_a_keytab_or_a_ticket_cache() {
 
 #[test]
 fn errors_of_the_kdc_and_replays_are_reported() {
+    testkit::long_test!(Security);
     let Some(realm) = Realm::start() else { return };
     assert_fails(realm.log_in("keyTab=\"stale.keytab\" principal=alice"), "the keytab is out of date");
     assert_fails(realm.initiate(&keytab("alice"), "unknown"), "the service principal is unknown");
@@ -174,6 +176,7 @@ fn errors_of_the_kdc_and_replays_are_reported() {
 
 #[test]
 fn included_directories_are_read_without_their_backups() {
+    testkit::long_test!(Security);
     let Some(realm) = Realm::start() else { return };
     let path = |name| realm.directory.path().join(name);
     std::fs::create_dir(path("conf.d")).unwrap();
@@ -188,6 +191,7 @@ fn included_directories_are_read_without_their_backups() {
 /// The first list is that of FreeIPA.
 #[test]
 fn the_sha2_encryption_types_work_with_the_kdc_and_with_java() {
+    testkit::long_test!(Security);
     for encryptions in ["aes256-sha2 aes128-sha2 aes256-sha1 aes128-sha1", "aes128-sha2 aes128-sha1"] {
         let Some(realm) = Realm::with_keys(encryptions) else { return };
         // The names bring the authenticators to every length within a block.
@@ -208,6 +212,7 @@ fn the_sha2_encryption_types_work_with_the_kdc_and_with_java() {
 
 #[test]
 fn java_logs_in_to_our_acceptor_and_accepts_our_initiator() {
+    testkit::long_test!(Security);
     Realm::start().iter().for_each(exchange_with_java);
 }
 
@@ -244,6 +249,7 @@ fn exchange_with_java(realm: &Realm) {
 
 #[test]
 fn malformed_tokens_are_rejected() {
+    testkit::long_test!(Security);
     let Some(realm) = Realm::start() else { return };
     let server = realm.server();
     let step = |token: &[u8]| server.start("GSSAPI").unwrap().step(&server, token, &Users, now().wall);

@@ -37,6 +37,7 @@ fn fuzz<T: std::fmt::Debug>(rounds: usize, make: impl Fn(&mut Random) -> T, acce
 
 #[test]
 fn statements() {
+    testkit::long_test!(Sql);
     let corpus = concat!(
         include_str!("../../testdata/corpus/joins.txt"),
         include_str!("../../testdata/corpus/settings.txt")
@@ -54,6 +55,7 @@ fn statements() {
 
 #[test]
 fn function_arguments() {
+    testkit::long_test!(Sql);
     let engine = engine("CREATE STREAM s (v BOOLEAN) WITH (KAFKA_TOPIC='s', FORMAT='JSON');");
     let signatures: Vec<_> = crate::functions::names()
         .filter_map(crate::functions::find)
@@ -115,6 +117,7 @@ fn date_patterns() {
 
 #[test]
 fn records_and_schemas() {
+    testkit::long_test!(Sql);
     for format in ["AVRO", "PROTOBUF", "JSON_SR"] {
         let columns =
             "a ARRAY<STRUCT<x INT>>, m MAP<STRING, DOUBLE>, d DECIMAL(6,2), t TIMESTAMP, e DATE, c TIME";

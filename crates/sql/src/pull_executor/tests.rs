@@ -114,6 +114,7 @@ fn queries_return_the_expected_rows() {
 
 #[test]
 fn results_do_not_depend_on_memory_threads_or_the_optimizer() {
+    testkit::long_test!(Sql);
     let fixture = Fixture::new(900);
     let joins = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"].map(|join| {
         format!("SELECT s.k, v, name FROM s {join} u ON s.k = u.k AND v > 2 AND name <> 'n3' WHERE NOT (t = 't1') AND NOT (name = 'n6')")
@@ -148,6 +149,7 @@ fn results_do_not_depend_on_memory_threads_or_the_optimizer() {
 /// These rows exceed the least memory of DataFusion's operators, which then merge several files.
 #[test]
 fn spilled_rows_keep_their_order_and_values() {
+    testkit::long_test!(Sql);
     let fixture = Fixture::new(900);
     let wide = "WITH w AS (SELECT k, v, rowoffset AS o, LPAD(t, CASE WHEN rowoffset = 700 THEN 50000 ELSE 4000 END, 'x') AS p,
                 CAST(v AS DECIMAL(90, 2)) AS d, FROM_UNIXTIME(9000000000000000000 + v) AS ts FROM s)";

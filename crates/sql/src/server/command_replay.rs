@@ -541,6 +541,7 @@ mod tests {
 
     #[test]
     fn count_distinct_gives_the_results_of_plan_5_with_a_linear_changelog() {
+        testkit::long_test!(Sql);
         let mut random = testkit::Random::seeded();
         for window in [
             "",

@@ -223,6 +223,7 @@ fn recent(topic: &str, operator: &str) -> String {
 
 #[tokio::test]
 async fn generated_views_equal_postgresql_after_every_commit() {
+    testkit::long_test!(Sql);
     let mut random = Random::seeded();
     let leaves = [recent("e", ">"), recent("p", ">=")];
     let mut failures = Vec::new();

@@ -137,6 +137,7 @@ async fn remove_objects(node: &SecuredNode) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn awkward_text_changes_nothing_outside_its_own_object() {
+    testkit::long_test!(Sql);
     let root = tempfile::tempdir().unwrap();
     let state = root.path().join("a/b/state");
     let canaries = ["CANARY", "a/CANARY", "a/b/CANARY", "a/b/state/CANARY"]

@@ -242,9 +242,10 @@ impl Run {
 }
 
 macro_rules! corpus {
-    ($($test:ident: $file:literal, $partitions:literal;)*) => {$(
+    ($($test:ident: $file:literal, $partitions:literal $(, long in $area:ident)?;)*) => {$(
         #[tokio::test(flavor = "multi_thread")]
         async fn $test() {
+            $(testkit::long_test!($area);)?
             let Some(mut run) = Run::start().await else { return };
             run.play(&include_str!(concat!("../../testdata/corpus/", $file)).replace("{p}", $partitions)).await;
         }
@@ -252,36 +253,37 @@ macro_rules! corpus {
 }
 
 corpus! {
-    joins_on_one_partition: "joins.txt", "1";
-    joins_on_four_partitions: "joins.txt", "4";
-    partitioners: "partitioners.txt", "4";
-    defaults: "defaults.txt", "1";
+    joins_on_one_partition: "joins.txt", "1", long in Sql;
+    joins_on_four_partitions: "joins.txt", "4", long in Sql;
+    partitioners: "partitioners.txt", "4", long in Sql;
+    defaults: "defaults.txt", "1", long in Sql;
     no_record_counts_twice_after_kills: "kills.txt", "1";
     windows: "windows.txt", "4";
-    idle_windows: "idle.txt", "4";
-    outer_joins: "outer.txt", "4";
-    state_stays_exact: "state.txt", "4";
-    a_table_is_created_again: "recreate.txt", "2";
-    stops_and_refusals: "stops.txt", "2";
-    nulls_and_empty_inputs: "nulls.txt", "2";
-    chained_joins: "chains.txt", "2";
+    idle_windows: "idle.txt", "4", long in Sql;
+    outer_joins: "outer.txt", "4", long in Sql;
+    state_stays_exact: "state.txt", "4", long in Sql;
+    a_table_is_created_again: "recreate.txt", "2", long in Sql;
+    stops_and_refusals: "stops.txt", "2", long in Sql;
+    nulls_and_empty_inputs: "nulls.txt", "2", long in Sql;
+    chained_joins: "chains.txt", "2", long in Sql;
     values_are_read_exactly: "values.txt", "1";
-    growth: "growth.txt", "1";
+    growth: "growth.txt", "1", long in Sql;
     arithmetic: "arithmetic.txt", "1";
     schema_evolution: "evolution.txt", "1";
-    operators: "operators.txt", "4";
-    schemas: "schemas.txt", "4";
-    settings: "settings.txt", "4";
+    operators: "operators.txt", "4", long in Sql;
+    schemas: "schemas.txt", "4", long in Sql;
+    settings: "settings.txt", "4", long in Sql;
     failures: "failures.txt", "1";
     functions: "functions.txt", "4";
     registry: "registry.txt", "1";
-    warnings: "warnings.txt", "4";
-    order_on_one_partition: "order.txt", "1";
-    order_on_four_partitions: "order.txt", "4";
+    warnings: "warnings.txt", "4", long in Sql;
+    order_on_one_partition: "order.txt", "1", long in Sql;
+    order_on_four_partitions: "order.txt", "4", long in Sql;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn order_on_two_servers_with_exactly_once() {
+    testkit::long_test!(Sql);
     let Some(mut run) = Run::start().await else { return };
     let _second = Server::start(&run.node, &["--registry", "127.0.0.1:0", "--set", "ksql.service.id=corpus"]);
     let script = include_str!("../../testdata/corpus/order.txt").replace("{p}", "4");
@@ -352,6 +354,7 @@ async fn a_query_says_that_it_falls_back_to_at_least_once() {
 /// Both inputs once took minutes.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_distinct_values_and_unknown_schema_ids_are_answered() {
+    testkit::long_test!(Sql);
     let Some(mut run) = Run::start().await else { return };
     for n in 0..100_000 {
         run.producer.send(Record::new("n").value(n.to_string())).await.unwrap();

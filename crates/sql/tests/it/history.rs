@@ -41,6 +41,7 @@ async fn topics_are_joined_and_sorted_without_a_declaration() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_spills_at_its_memory_limit_and_fails_at_its_disk_limit() {
+    testkit::long_test!(Sql);
     let Some(node) = Node::start().await else { return };
     write_orders(&node, 20_000).await;
     let server = Server::start(&node, &["--set", "ksql.query.pull.memory.bytes=65536"]);

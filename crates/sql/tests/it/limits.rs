@@ -45,6 +45,7 @@ async fn a_row_or_request_that_expands_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_operator_limits_threads_and_queries_for_each_user() {
+    testkit::long_test!(Sql);
     let limits = "ksql.user.max.persistent.queries=2\nksql.user.max.concurrent.queries=2\n\
                   ksql.session.max.num.standby.replicas=0";
     let Some(node) = SecuredNode::start(limits).await else { return };
@@ -94,6 +95,7 @@ async fn the_operator_limits_threads_and_queries_for_each_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_that_expands_stops_only_the_readers_of_its_topic() {
+    testkit::long_test!(Sql);
     let Some(node) = SecuredNode::start(&format!("{BUDGET}=200000")).await else { return };
     let sources = |name: &str, topic: &str| {
         format!(

@@ -29,7 +29,10 @@ fn examples(text: &str, input: &str, output: &str) -> Vec<(String, String)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_manual_of_sql_is_right() {
-    for examples in testkit::in_each_manual("docs/sql.md", |text| examples(text, "sql", "text")) {
+    testkit::long_test!(Sql);
+    for examples in
+        testkit::in_each_manual(testkit::Area::Sql, "docs/sql.md", |text| examples(text, "sql", "text"))
+    {
         check_statements(&examples).await;
     }
 }
@@ -62,8 +65,9 @@ async fn check_statements(examples: &[(String, String)]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_manual_of_the_registry_is_right() {
-    for examples in testkit::in_each_manual("docs/schema-registry.md", |text| examples(text, "http", "json"))
-    {
+    for examples in testkit::in_each_manual(testkit::Area::Schemas, "docs/schema-registry.md", |text| {
+        examples(text, "http", "json")
+    }) {
         check_requests(&examples).await;
     }
 }

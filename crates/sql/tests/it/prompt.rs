@@ -53,6 +53,7 @@ impl<'a> Prompt<'a> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_whole_history_is_summed_up() {
+    testkit::long_test!(Sql);
     let Some(node) = Node::start().await else { return };
     let prompt = Prompt::open(&node, &[]).await;
     prompt.check(SALES, "created").await;
@@ -103,6 +104,7 @@ async fn a_whole_history_is_summed_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_share_tables_and_nothing_of_their_clients() {
+    testkit::long_test!(Sql);
     let Some(node) = Node::start().await else { return };
     let (one, other) = (Prompt::open(&node, &[]).await, Prompt::open(&node, &[]).await);
     for key in ["old", "new"] {
@@ -136,6 +138,7 @@ async fn servers_share_tables_and_nothing_of_their_clients() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_statement_is_too_deep_for_the_server() {
+    testkit::long_test!(Sql);
     let Some(node) = Node::start().await else { return };
     let prompt = Prompt::open(&node, &[]).await;
     prompt.check(&format!("{SALES} INSERT INTO s VALUES ('a', 1);"), "created").await;

@@ -144,6 +144,7 @@ async fn whichever_server_dies_the_others_answer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_share_the_rows_of_a_table_and_take_over_from_a_dead_one() {
+    testkit::long_test!(Sql);
     let Some(node) = Node::start_without_sql().await else { return };
     let price = |index: usize| (format!("item {}", index % 500), json!({"cents": index}).to_string());
     node.write("prices", 4, (0..1500).map(price)).await;

@@ -124,6 +124,7 @@ async fn start_on(port: u16, broker_properties: &str) -> Option<(Node, Server, C
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_return_what_postgresql_returns() {
+    testkit::long_test!(Sql);
     let Some((_node, server, client)) = start().await else { return };
     server.execute(ROWS).await;
     server.execute(NESTED).await;
@@ -144,6 +145,7 @@ async fn queries_return_what_postgresql_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
+    testkit::long_test!(Sql);
     let Some((_node, _server, client)) = start().await else { return };
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("rows.csv").display().to_string();
@@ -195,6 +197,7 @@ async fn statements_that_would_write_read_files_or_be_wrong_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_format_and_type_is_read() {
+    testkit::long_test!(Sql);
     let Some((_node, server, client)) = start().await else { return };
     for format in ["JSON", "AVRO", "PROTOBUF", "PROTOBUF_NOSR", "JSON_SR"] {
         server
@@ -223,6 +226,7 @@ async fn every_format_and_type_is_read() {
 /// A column of headers makes a stream use the row decoder.
 #[tokio::test(flavor = "multi_thread")]
 async fn both_json_decoders_accept_the_same_records() {
+    testkit::long_test!(Sql);
     let Some((node, server, client)) = start().await else { return };
     let record = r#"{"i":2147483647,"l":-12,"d":99.5,"f":0.25,"s":"ab","dt":"2024-02-29","ts":5,"I":1}"#;
     let changes = (0..record.len()).flat_map(|at| {
@@ -291,6 +295,7 @@ async fn scans_read_only_committed_records_within_their_bounds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_fails_if_its_records_are_deleted() {
+    testkit::long_test!(Sql);
     let Some((node, server, client)) = start().await else { return };
     let admin = client::Admin::connect(client::ClientOptions::new(&node.address)).await.unwrap();
     let value = json!({"v": "x".repeat(5000)}).to_string();
@@ -321,6 +326,7 @@ async fn printed(node: &Node, server: &Server, dialect: &str, sql: &str) -> Stri
 
 #[tokio::test(flavor = "multi_thread")]
 async fn values_that_are_changed_or_left_out_are_reported() {
+    testkit::long_test!(Sql);
     let Some((node, server, client)) = start().await else { return };
     for (topic, values) in [
         ("twins", &[r#"{"t":1,"T":2}"#, r#"{"T":3}"#, r#"{"t":4}"#][..]),
@@ -374,6 +380,7 @@ async fn values_that_are_changed_or_left_out_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fields_outside_the_sample_are_reported() {
+    testkit::long_test!(Sql);
     let Some((node, server, client)) = start().await else { return };
     let value = |n| match n {
         1001 => json!({"a": n, "rare": 1}),
@@ -445,6 +452,7 @@ async fn scans_include_tiered_history() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_queries_spill_and_end_with_their_client() {
+    testkit::long_test!(Sql);
     const COUNT: u64 = 40_000;
     let Some((node, server, client)) = start().await else { return };
     write_orders(&node, COUNT as usize).await;
@@ -542,6 +550,7 @@ async fn the_prompt_selects_the_dialect_and_exports() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn inferred_times_compare_as_instants_and_stay_text() {
+    testkit::long_test!(Sql);
     let Some((node, server, client)) = start().await else { return };
     let times = ["2025-03-02T05:00:00Z", "2025-03-02T00:30:00+02:00", "2025-03-01T23:00:00.5Z"];
     let record = |(id, at)| ("k".to_owned(), json!({"id": id, "at": at, "meta": {"seen": at}}).to_string());
@@ -583,6 +592,7 @@ async fn the_prompt_escapes_control_characters() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn distinct_values_spill_and_queries_borrow_memory() {
+    testkit::long_test!(Sql);
     let Some((_node, _server, client)) = start().await else { return };
     let unspillable = "SELECT cardinality(array_agg(lpad(n::text, 2000))) FROM generate_series(1, 40000) n";
     client.expect(unspillable, "40000").await;
@@ -622,6 +632,7 @@ async fn a_query_for_keys_in_unsupported_syntax_gets_none_and_a_warning() {
 /// A sample is kept for a minute, so a column that is added after it would be missing.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_columns_of_one_topic_need_no_sample_of_another() {
+    testkit::long_test!(Sql);
     let Some((node, _server, client)) = start().await else { return };
     for topic in ["asked", "other"] {
         node.write(topic, 1, [("k".to_owned(), r#"{"x": 1}"#.to_owned())]).await;
@@ -637,6 +648,7 @@ async fn the_columns_of_one_topic_need_no_sample_of_another() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_and_views_warn_of_the_values_that_they_use() {
+    testkit::long_test!(Sql);
     let port = testkit::free_port();
     let Some((node, server, client)) = start_on(port, "").await else { return };
     let first = r#"{"n": 1, "price": 1.234, "props": {"a": 1}, "late": null, "body": "x", "at": "2024-03-01T02:00:00.123456Z"}"#;
@@ -691,6 +703,7 @@ async fn expect_notice(port: u16, sql: &str, notice: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_whole_price_from_connect_is_no_integer() {
+    testkit::long_test!(Sql);
     let Some((node, _server, client)) = start().await else { return };
     let hash = "ungWv48Bz-pBQUDe";
     let price = json!({"field": "price", "type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}});

@@ -11,6 +11,7 @@ use crate::secured_node::{SecuredNode, stream};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_is_paused_while_its_owner_lacks_a_permission_or_a_password() {
+    testkit::long_test!(Sql);
     let Some(mut node) = SecuredNode::start("").await else { return };
     let insert = |value: &str| format!("INSERT INTO hr VALUES ('k', '{value}');");
     node.execute("admin", &(stream("hr", "hr") + &insert("a"))).await;
@@ -274,6 +275,7 @@ async fn a_record_is_not_decoded_with_the_schema_of_another_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_table_is_followed_only_while_its_owner_may_read_it() {
+    testkit::long_test!(Sql);
     let Some(node) = SecuredNode::start("").await else { return };
     let table = |name: &str| {
         format!(
@@ -302,6 +304,7 @@ async fn a_source_table_is_followed_only_while_its_owner_may_read_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_that_is_slow_to_stop_delays_no_other() {
+    testkit::long_test!(Sql);
     let Some(node) = SecuredNode::start("").await else { return };
     // Each call scans the whole column, so the second row takes the time limit of its lambdas.
     let slow = "CREATE STREAM s (k INT KEY, n INT, a ARRAY<INT>) WITH (kafka_topic='alice.s', value_format='JSON', partitions=1);
@@ -411,6 +414,7 @@ async fn no_statement_changes_an_internal_topic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_way_to_read_and_write_waits_for_the_users_quota() {
+    testkit::long_test!(Sql);
     const RECORDS: usize = 200;
     let Some(node) = SecuredNode::start("").await else { return };
     let admin = node.admin().await;

@@ -144,6 +144,7 @@ async fn plain_views_schemas_and_transactions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn views_and_records_in_a_time_zone() {
+    testkit::long_test!(Sql);
     play("time_zones.txt").await
 }
 
@@ -159,6 +160,7 @@ async fn materialized_views_follow_their_input() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_keeps_every_type_and_its_rows_expire() {
+    testkit::long_test!(Sql);
     let Some((_node, server, client)) = start().await else { return };
     server.execute("CREATE STREAM s (k INT KEY, d DECIMAL(40,1), b BYTES, dt DATE, tm TIME, a ARRAY<TIMESTAMP>, m MAP<STRING, DOUBLE>, r STRUCT<x STRING, y DATE>)
         WITH (KAFKA_TOPIC='s', VALUE_FORMAT='AVRO', PARTITIONS=2);
@@ -180,6 +182,7 @@ async fn a_view_keeps_every_type_and_its_rows_expire() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_stops_at_a_gap_until_it_is_resumed() {
+    testkit::long_test!(Sql);
     let Some(node) = Node::start_without_sql().await else { return };
     let mut member = Member::start(&node).await;
     let admin = admin(&node).await;
@@ -215,6 +218,7 @@ async fn a_view_stops_at_a_gap_until_it_is_resumed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_acls_of_topics_apply_to_views() {
+    testkit::long_test!(Sql);
     let port = testkit::free_port();
     let Some(node) = SecuredNode::start(&format!(
         "postgres.listener=127.0.0.1:{port}\nksql.user.max.persistent.queries=2"

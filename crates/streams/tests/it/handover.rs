@@ -38,6 +38,7 @@ fn application() -> Topology {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_of_kafka_streams_goes_on_in_rust() {
+    testkit::long_test!(Streams);
     let Some(oracle) = testkit::oracle() else { return };
     let Some(node) = Node::start() else { return };
     node.create(&[("lines", 2), ("events", 1), ("counts", 1), ("finals", 1)]).await;

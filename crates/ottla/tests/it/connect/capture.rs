@@ -23,6 +23,7 @@ fn task_with(worker: &Worker, name: &str, text: &str) -> Value {
 
 #[tokio::test]
 async fn a_failing_snapshot_is_not_repeated_and_losses_are_counted() {
+    testkit::long_test!(Connect);
     let Some(server) = start() else { return };
     let sql = open(server.port, "postgres").await;
     let tables =

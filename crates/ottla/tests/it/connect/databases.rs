@@ -61,6 +61,7 @@ pub fn capture_of(server: &Server) -> Value {
 
 #[tokio::test]
 async fn each_change_of_a_database_arrives_in_another() {
+    testkit::long_test!(Connect);
     let Some(server) = start() else { return };
     let admin = open(server.port, "postgres").await;
     admin.batch_execute("CREATE DATABASE inventory").await.unwrap();
@@ -104,6 +105,7 @@ fn number(name: &str, default: usize) -> usize {
 /// For the long run, set `CONNECT_CONNECTORS=20 CONNECT_KILLS=20`.
 #[tokio::test]
 async fn both_sides_are_equal_whatever_is_killed() {
+    testkit::long_test!(Connect);
     let (pairs, kills) = (number("CONNECT_CONNECTORS", 4).div_ceil(2), number("CONNECT_KILLS", 4));
     let Some(mut server) = start() else { return };
     let admin = open(server.port, "postgres").await;

@@ -45,7 +45,7 @@ fn the_configurations_of_the_connector_pages_are_valid() {
     ["in", "done", "failed"].iter().for_each(|name| std::fs::create_dir(folder.path().join(name)).unwrap());
     for page in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/connectors")).unwrap() {
         let path = format!("docs/connectors/{}", page.unwrap().file_name().display());
-        for block in testkit::in_each_manual(&path, yaml_blocks).flatten() {
+        for block in testkit::in_each_manual(testkit::Area::Connect, &path, yaml_blocks).flatten() {
             std::fs::write(folder.path().join("c.yaml"), &block).unwrap();
             let run = Command::new(ottla_path())
                 .args(["connect", "validate", "c.yaml"])
@@ -59,10 +59,11 @@ fn the_configurations_of_the_connector_pages_are_valid() {
 
 #[test]
 fn the_examples_do_what_the_page_says() {
+    testkit::long_test!(Connect);
     for tool in ["bash", "curl", "timeout"] {
         let Some(()) = testkit::require_program(tool) else { return };
     }
-    for (commands, expect) in testkit::in_each_manual("docs/connect.md", examples) {
+    for (commands, expect) in testkit::in_each_manual(testkit::Area::Connect, "docs/connect.md", examples) {
         run_examples(&commands, &expect);
     }
 }

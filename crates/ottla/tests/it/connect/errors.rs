@@ -108,6 +108,7 @@ fn a_task_that_lacks_room_ends_alone_and_says_why() {
 
 #[tokio::test]
 async fn a_source_shows_that_its_topic_or_partition_is_missing() {
+    testkit::long_test!(Connect);
     let folder = tempfile::tempdir().unwrap();
     let node = Cluster::standalone(&["auto.create.topics.enable=false"]).started();
     let admin = Admin::connect(ClientOptions::new(node.servers())).await.unwrap();

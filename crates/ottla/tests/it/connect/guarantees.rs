@@ -68,6 +68,7 @@ impl Setup {
 
 #[tokio::test]
 async fn retries_and_restarts_do_not_insert_again() {
+    testkit::long_test!(Connect);
     let script = "CREATE TABLE t (id int); CREATE SEQUENCE deadlocks; CREATE SEQUENCE failures;
         CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
             IF NEW.id = 3 AND nextval('deadlocks') <= 2 THEN RAISE deadlock_detected; END IF;
@@ -90,6 +91,7 @@ async fn retries_and_restarts_do_not_insert_again() {
 
 #[tokio::test]
 async fn dead_letters_identify_their_rows() {
+    testkit::long_test!(Connect);
     let script = "CREATE TABLE t (id serial, v text, a int[]);
         INSERT INTO t (v, a) VALUES (repeat('x', 1200000), NULL), (repeat('x', 5000), NULL), ('', '{{1},{2}}'), ('', NULL)";
     let Some(setup) = Setup::start(&[], script).await else { return };
@@ -112,6 +114,7 @@ async fn dead_letters_identify_their_rows() {
 
 #[tokio::test]
 async fn exactly_once_commits_reads_that_have_no_offsets() {
+    testkit::long_test!(Connect);
     let script = "CREATE TABLE t AS SELECT 19.99::numeric price, date '2024-01-02' AS day";
     let Some(setup) = Setup::start(
         &[("exactly.once.source.support", "enabled"), ("value.converter.logical.format", "text")],
@@ -133,6 +136,7 @@ async fn exactly_once_commits_reads_that_have_no_offsets() {
 
 #[tokio::test]
 async fn a_delete_is_unwrapped_without_source_tombstones_and_idle_wal_is_released() {
+    testkit::long_test!(Connect);
     let Some(setup) =
         Setup::start(&[], "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await
     else {
@@ -157,6 +161,7 @@ async fn a_delete_is_unwrapped_without_source_tombstones_and_idle_wal_is_release
 
 #[tokio::test]
 async fn validation_reports_unused_keys_and_hides_secrets() {
+    testkit::long_test!(Connect);
     let Some(setup) = Setup::start(&[("config.providers", "env")], "").await else { return };
     let validate = |key: &str, value: &str| {
         let config = setup.capture(&json!({ "name": "c", key: value }));
@@ -187,6 +192,7 @@ async fn validation_reports_unused_keys_and_hides_secrets() {
 
 #[tokio::test]
 async fn a_signal_in_a_topic_starts_one_snapshot() {
+    testkit::long_test!(Connect);
     let Some(()) = testkit::require_program("mariadb") else { return };
     let script = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)";
     let Some(setup) = Setup::start(&[("offset.flush.interval.ms", "200")], script).await else { return };

@@ -98,6 +98,7 @@ async fn sinks_of_both_protocols_find_a_topic_that_comes_later() {
 
 #[test]
 fn no_task_is_without_an_owner_for_long() {
+    testkit::long_test!(Connect);
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
     let node = Cluster::standalone(&[]).started();

@@ -89,6 +89,7 @@ impl Rig {
 
 #[tokio::test]
 async fn group_offsets_are_translated_whatever_the_timestamps() {
+    testkit::long_test!(Connect);
     let (rig, source) = (Rig::start().await, TopicPartition::new("t", 0));
     let topics =
         [NewTopic::new("a.t").config("message.timestamp.type", "LogAppendTime"), NewTopic::new("private")];
@@ -129,6 +130,7 @@ async fn a_mirror_stops_at_a_recreated_topic_and_at_deleted_records() {
 
 #[tokio::test]
 async fn a_recreated_topic_overwrites_no_object_even_after_an_offset_reset() {
+    testkit::long_test!(Connect);
     let rig = Rig::start().await;
     rig.produce(2).await;
     rig.put("out", json!({"connector.class": "S3SinkConnector", "topics": "t", "flush.size": 1, "store.url": format!("file://{}", rig.folder.path().display())}));
@@ -144,6 +146,7 @@ async fn a_recreated_topic_overwrites_no_object_even_after_an_offset_reset() {
 
 #[tokio::test]
 async fn a_sink_stops_at_deleted_records_but_not_at_a_deleted_marker() {
+    testkit::long_test!(Connect);
     let (rig, partition) = (Rig::start().await, TopicPartition::new("t", 0));
     let mut producer = Producer::builder(rig.node.servers()).transactional("p").await.unwrap();
     let mut transaction = producer.begin().await.unwrap();
@@ -201,6 +204,7 @@ async fn a_sink_offset_of_an_earlier_release_passes_an_expired_marker() {
 
 #[tokio::test]
 async fn a_mirror_stays_stopped_at_a_truncated_copy() {
+    testkit::long_test!(Connect);
     let rig = Rig::start().await;
     rig.produce(5).await;
     rig.mirror("Source", "a");
@@ -226,6 +230,7 @@ async fn a_mirror_stays_stopped_at_a_truncated_copy() {
 
 #[tokio::test]
 async fn a_sink_stops_at_a_log_that_was_truncated_and_has_grown_again() {
+    testkit::long_test!(Connect);
     let mut rig = Rig::start().await;
     let data = rig.node.dir(1);
     let log = data.join("t-0/00000000000000000000.log");

@@ -89,6 +89,7 @@ impl Place {
 
 #[tokio::test]
 async fn tables_and_changes_of_postgresql() {
+    testkit::long_test!(Connect);
     let Some(server) = start() else { return };
     let admin = open(server.port, "postgres").await;
     admin.batch_execute("CREATE DATABASE mydatabase").await.unwrap();
@@ -115,6 +116,7 @@ async fn tables_and_changes_of_postgresql() {
 
 #[tokio::test]
 async fn tables_of_mysql() {
+    testkit::long_test!(Connect);
     // MySQL is not available everywhere, and MariaDB speaks the same protocol.
     let Some(server) = testkit::require(servers::start_mariadb()) else { return };
     let sql = "CREATE DATABASE logs_db; USE logs_db; \

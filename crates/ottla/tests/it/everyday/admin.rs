@@ -114,6 +114,7 @@ impl Shell {
 
 #[test]
 fn a_group_commits_only_what_was_printed() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]);
     shell.run("ottla topic create a b -p 3");
     shell.run("seq 1000 | sed 's/.*/&:&/' | ottla produce a -K:; seq 1001 1200 | ottla produce b");
@@ -146,6 +147,7 @@ async fn a_group_reads_past_aborted_transactions() {
 
 #[test]
 fn members_share_the_partitions_and_leave_on_a_signal() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]);
     shell.run("ottla topic create t -p 2; ottla produce t first");
     let member = Process::spawn(&mut shell.command("exec ottla consume t --group g --follow"));
@@ -189,6 +191,7 @@ async fn a_format_string_takes_the_tokens_of_kcat_and_rpk() {
 
 #[tokio::test]
 async fn every_command_takes_the_same_positions() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]);
     shell.create_clock().await;
     let all = ["0", "1", "2", "3", "4", "5"];
@@ -267,6 +270,7 @@ async fn a_script_gets_the_change_that_it_asks_for_and_a_terminal_is_asked() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn an_internal_topic_is_guarded_only_if_it_holds_data() {
     let old = Shell::start(&["registry"]);
     old.run("ottla topic create connect-configs");
@@ -286,6 +290,7 @@ fn an_internal_topic_is_guarded_only_if_it_holds_data() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn instants_are_printed_with_their_zone_and_written_back() {
     let shell = Shell::start(&["registry"]);
     let field = |name: &str, kind: &str| {
@@ -317,7 +322,9 @@ fn instants_are_printed_with_their_zone_and_written_back() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 async fn the_keys_of_a_windowed_table_show_their_window() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&["registry", "sql"]);
     shell.run("ottla topic create views -c retention.ms=-1");
     let view = |(page, minute): (&str, i64)| {

@@ -85,7 +85,9 @@ fn await_no_remains(temporary: &Path) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn fifty_start_at_once() {
+    testkit::long_test!(Tools);
     let temporary = tempfile::tempdir().unwrap();
     let mut clusters: Vec<_> = (0..50).map(|_| Ephemeral::spawn(temporary.path(), &[])).collect();
     let mut ports = BTreeSet::new();
@@ -113,6 +115,7 @@ fn fifty_start_at_once() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn nothing_remains_of_a_killed_test_even_with_a_paused_node_and_a_service() {
     for kills_group in [false, true] {
         let temporary = tempfile::tempdir().unwrap();
@@ -131,6 +134,7 @@ fn nothing_remains_of_a_killed_test_even_with_a_paused_node_and_a_service() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn records_survive_kills_pauses_and_restarts() {
     let temporary = tempfile::tempdir().unwrap();
     let mut cluster = Ephemeral::spawn(temporary.path(), &["--nodes", "3", "--override", "num.partitions=3"]);
@@ -183,6 +187,7 @@ fn the_first_group_and_the_first_transaction_find_their_coordinator_without_a_re
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_node_without_services_validates_with_the_registry_of_its_cluster() {
     let temporary = tempfile::tempdir().unwrap();
     let mut cluster = Ephemeral::spawn(temporary.path(), &["--nodes", "2"]);

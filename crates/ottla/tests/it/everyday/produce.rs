@@ -31,6 +31,7 @@ async fn a_new_key_gets_the_hash_that_fits_or_else_murmur2() {
 
 #[tokio::test]
 async fn lines_are_bytes_and_are_sent_while_the_input_is_open() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]).await;
     shell.run("ottla topic create logs braces live keyed");
     warns_once(
@@ -71,6 +72,7 @@ async fn standard_input_may_be_indented_json_or_whole_records() {
 
 #[tokio::test]
 async fn a_missing_topic_is_created_where_the_broker_would() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]).await;
     shell.refuses("ottla produce fresh hello --dry-run", "ottla topic create fresh");
     shell.refuses("ottla produce fresh --file missing.csv", "missing.csv");

@@ -32,7 +32,9 @@ fn has_ipv6() -> bool {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn every_default_port_is_on_both_loopback_addresses() {
+    testkit::long_test!(Tools);
     if has_ipv6() {
         check(
             r#"start node
@@ -44,6 +46,7 @@ fn every_default_port_is_on_both_loopback_addresses() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_node_starts_quietly_without_ipv6() {
     check(
         "ip -6 address flush dev lo; start node
@@ -76,7 +79,9 @@ fn an_acl_for_127_0_0_1_applies_to_clients_of_its_alias() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn commands_leave_other_programs_on_the_usual_ports_alone() {
+    testkit::long_test!(Tools);
     check(
         r#"for port in 8081 8083 8088; do
             python3 -m http.server -b 127.0.0.1 $port >/dev/null 2>>requests &
@@ -96,6 +101,7 @@ fn commands_leave_other_programs_on_the_usual_ports_alone() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_standalone_registry_on_its_usual_port_is_found() {
     check(
         "start bare --override ottla.services=none
@@ -106,7 +112,9 @@ fn a_standalone_registry_on_its_usual_port_is_found() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn each_node_encodes_with_its_own_registry() {
+    testkit::long_test!(Tools);
     check(
         r#"start first --listen 19092 --data-dir first
         start second
@@ -125,7 +133,9 @@ fn each_node_encodes_with_its_own_registry() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn every_node_of_a_secured_cluster_names_its_services_and_one_login_opens_them() {
+    testkit::long_test!(Tools);
     check(
         r#"start cluster cluster 2 --port 19092 --secure
         ottla profile set admin --command-config ottla-cluster/security/admin.properties; export OTTLA_PROFILE=admin
@@ -140,6 +150,7 @@ fn every_node_of_a_secured_cluster_names_its_services_and_one_login_opens_them()
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn services_stay_on_loopback_until_opened_and_get_no_login_in_the_clear() {
     // Only this namespace has the address.
     check(
@@ -158,6 +169,7 @@ fn services_stay_on_loopback_until_opened_and_get_no_login_in_the_clear() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn status_names_the_default_profile_and_sql_finds_the_local_node() {
     check(
         "start node; start other --listen 19092 --data-dir other --override ottla.services=none

@@ -83,6 +83,7 @@ async fn the_search_box_reads_its_input_as_the_records_suggest() {
 
 #[test]
 fn everyday_jobs_work_in_a_small_browser_window() {
+    testkit::long_test!(Console);
     let (node, console) = start(&["registry", "connect", "sql", "console"]);
     let Some(output) = testkit::compat("console/run", &["everyday", &console, &node.address(1)]) else {
         return;

@@ -31,13 +31,14 @@ fn rehearse(title: &str, disaster: &str) {
             page.split("\n## ").find(|section| section.starts_with(title)).expect("the page has it");
         section.split("Stop the broker").map(script_of).collect()
     };
-    for steps in testkit::in_each_manual("docs/runbooks-cluster.md", steps_of) {
+    for steps in testkit::in_each_manual(testkit::Area::Replication, "docs/runbooks-cluster.md", steps_of) {
         check_script(&format!("{HELPERS}{disaster}\n{}", steps.join("\nkill ${pids[2]}; wait ${pids[2]}\n")));
     }
 }
 
 #[test]
 fn a_lost_broker() {
+    testkit::long_test!(Replication);
     rehearse(
         "A lost broker",
         "cluster 4
@@ -51,6 +52,7 @@ fn a_lost_broker() {
 
 #[test]
 fn a_failed_disk() {
+    testkit::long_test!(Replication);
     rehearse(
         "A failed disk",
         "cluster 3 log.initial.task.delay.ms=0 log.flush.offset.checkpoint.interval.ms=200
@@ -64,6 +66,7 @@ fn a_failed_disk() {
 
 #[test]
 fn a_stuck_move() {
+    testkit::long_test!(Replication);
     rehearse(
         "A stuck move",
         r#"cluster 2 replica.lag.time.max.ms=1000 replica.fetch.max.bytes=100000
@@ -77,6 +80,7 @@ fn a_stuck_move() {
 
 #[test]
 fn waiting_dead_letters() {
+    testkit::long_test!(Replication);
     rehearse(
         "Waiting dead letters",
         "cluster 1 {offsets.topic,share.coordinator.state.topic}.{replication.factor,num.partitions}=1 \
@@ -92,6 +96,7 @@ fn waiting_dead_letters() {
 
 #[test]
 fn a_stale_backup() {
+    testkit::long_test!(Replication);
     rehearse(
         "A stale backup",
         "cluster 1 remote.log.storage.system.enable=true rsm.config.storage.root=bucket ottla.backup.interval.ms=300 \

@@ -4,11 +4,12 @@ use super::{check, check_page};
 
 #[test]
 fn from_counting_to_refusing() {
-    check_page("docs/schema-validation.md");
+    check_page(testkit::Area::Schemas, "docs/schema-validation.md");
 }
 
 #[test]
 fn configs_that_would_refuse_every_record_are_refused_and_not_mirrored() {
+    testkit::long_test!(Schemas);
     check(
         r#"```properties
 # east.properties
@@ -48,6 +49,7 @@ ottla produce orders text
 
 #[test]
 fn a_restore_needs_no_registry_and_keeps_the_config() {
+    testkit::long_test!(Schemas);
     check(
         r#"```properties
 # server.properties
@@ -80,6 +82,7 @@ users: schemas cannot be validated: the broker has no schema registry
 
 #[test]
 fn a_dead_letter_is_not_checked_by_another_leader() {
+    testkit::long_test!(Schemas);
     check(
         r#"```sh
 ottla cluster --dir c &
@@ -103,6 +106,7 @@ broken job
 
 #[test]
 fn a_mirror_of_one_topic_copies_its_validation_and_the_schemas_of_connect() {
+    testkit::long_test!(Schemas);
     check(
         r#"```properties
 # east.properties

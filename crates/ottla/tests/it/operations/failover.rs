@@ -57,6 +57,7 @@ fn a_restarted_broker_ends_the_session_of_its_predecessor() {
 
 #[test]
 fn a_copy_of_a_running_broker_cannot_end_its_session() {
+    testkit::long_test!(Replication);
     let mut rig = Rig::replicated(LONG_SESSIONS);
     rig.write(1, 10);
     rig.end(3, "-TERM");

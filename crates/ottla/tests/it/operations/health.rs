@@ -13,6 +13,7 @@ fn await_ready(rig: &Rig, id: i32) {
 
 #[test]
 fn a_restarted_broker_is_ready_once_it_is_back_in_its_isrs() {
+    testkit::long_test!(Replication);
     const THROTTLE: &str = "kafka-configs --alter --entity-type brokers --entity-default";
     let mut rig = Rig::replicated("replica.fetch.max.bytes=100000");
     rig.tool("kafka-configs --alter --topic t --add-config follower.replication.throttled.replicas=*");
@@ -43,6 +44,7 @@ fn a_restarted_broker_is_ready_once_it_is_back_in_its_isrs() {
 
 #[test]
 fn a_backup_that_no_broker_attempts_becomes_stale() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let settings = format!(
         "remote.log.storage.system.enable=true rsm.config.storage.root={} remote.log.manager.task.interval.ms=200 \
@@ -79,6 +81,7 @@ fn a_backup_that_no_broker_attempts_becomes_stale() {
 
 #[test]
 fn waiting_and_lost_dead_letters_name_their_group() {
+    testkit::long_test!(Groups);
     let settings = "offsets.topic.replication.factor=1 offsets.topic.num.partitions=1 \
         share.coordinator.state.topic.replication.factor=1 share.coordinator.state.topic.min.isr=1 \
         share.coordinator.state.topic.num.partitions=1";
@@ -115,6 +118,7 @@ fn waiting_and_lost_dead_letters_name_their_group() {
 
 #[test]
 fn a_cluster_is_unhealthy_while_groups_wait_for_their_topic() {
+    testkit::long_test!(Replication);
     let rig = Rig::new(1, 1, "offsets.topic.replication.factor=3").started();
     rig.create("t", "1");
     rig.await_status(true, "healthy");

@@ -43,6 +43,7 @@ fn remove_folder(rig: &Rig) {
 
 #[test]
 fn a_killed_leader_without_its_folder_is_not_elected() {
+    testkit::long_test!(Storage);
     check_last_leader_loses(["-TERM", "-KILL"], remove_folder);
 }
 
@@ -53,6 +54,7 @@ fn a_cleanly_stopped_leader_without_its_folder_is_not_elected() {
 
 #[test]
 fn a_leader_with_a_shortened_segment_is_not_elected() {
+    testkit::long_test!(Storage);
     check_last_leader_loses(["-TERM", "-KILL"], |rig| {
         open(&rig.files(1, "t-0", ".log")[2]).set_len(150_000).unwrap()
     });
@@ -60,6 +62,7 @@ fn a_leader_with_a_shortened_segment_is_not_elected() {
 
 #[test]
 fn a_leader_without_an_older_segment_fetches_it_again() {
+    testkit::long_test!(Storage);
     check_last_leader_loses(["-TERM", "-TERM"], |rig| {
         fs::remove_file(&rig.files(1, "t-0", ".log")[0]).unwrap()
     });
@@ -70,6 +73,7 @@ fn a_leader_without_an_older_segment_fetches_it_again() {
 
 #[test]
 fn a_replaced_last_leader_defers_to_replicas_that_lost_power() {
+    testkit::long_test!(Storage);
     check_last_leader_loses(["-KILL", "-KILL"], |rig| {
         // Without this file nothing proves that the page cache survived.
         [2, 3].into_iter().for_each(|id| _ = fs::remove_file(rig.dir(id).join(".ottla_incarnation")));
@@ -80,6 +84,7 @@ fn a_replaced_last_leader_defers_to_replicas_that_lost_power() {
 
 #[test]
 fn a_partition_removed_from_all_brokers_comes_back_empty_with_an_error() {
+    testkit::long_test!(Storage);
     let mut rig = Rig::replicated("");
     rig.write(3, 10);
     for id in [3, 2, 1] {
@@ -95,6 +100,7 @@ fn a_partition_removed_from_all_brokers_comes_back_empty_with_an_error() {
 
 #[test]
 fn records_lost_to_an_unclean_election_can_be_recovered_from_quarantine() {
+    testkit::long_test!(Storage);
     let mut rig = Rig::new(1, 2, "").started();
     rig.create("t", "1:2");
     rig.write(2, 10);
@@ -173,6 +179,7 @@ fn corruption_without_an_intact_copy_is_reported_and_writes_go_on() {
 
 #[test]
 fn replicas_deleted_or_moved_during_downtime_are_removed_and_unknown_ones_stay() {
+    testkit::long_test!(Storage);
     let mut rig = Rig::replicated("log.segment.delete.delay.ms=0");
     ["deleted", "kept"].into_iter().for_each(|topic| rig.create(topic, "3"));
     eventually("the logs exist", || rig.dir(3).join("kept-0"), |path| path.exists());
@@ -194,6 +201,7 @@ fn replicas_deleted_or_moved_during_downtime_are_removed_and_unknown_ones_stay()
 
 #[test]
 fn a_leader_restored_from_a_hot_backup_is_not_elected() {
+    testkit::long_test!(Storage);
     // The last form skips the lock file, as rsync skips an unchanged file.
     for restore in ["cp -a $B/. $D", "cp -r $B/. $D", "rm $B/.lock; cp -a $B/. $D"] {
         let mut rig = Rig::replicated("");
@@ -222,6 +230,7 @@ fn a_leader_restored_from_a_hot_backup_is_not_elected() {
 
 #[test]
 fn files_removed_under_a_running_broker_are_noticed() {
+    testkit::long_test!(Storage);
     let mut rig = Rig::replicated("log.segment.bytes=1048576 ottla.scrub.interval.ms=1000");
     rig.write(25, 100_000);
     fs::remove_file(&rig.files(2, "t-0", ".log")[0]).unwrap();
@@ -248,6 +257,7 @@ fn a_removed_leader_epoch_checkpoint_is_rebuilt() {
 
 #[test]
 fn segments_copied_into_a_younger_topic_are_consumed_once() {
+    testkit::long_test!(Storage);
     let mut rig = Rig::new(1, 1, "").started();
     rig.create("t", "1");
     for _ in 0..3 {
@@ -326,6 +336,7 @@ fn an_empty_replica_does_not_win_an_automatic_unclean_election() {
 
 #[test]
 fn an_absent_replica_still_gets_tombstones() {
+    testkit::long_test!(Storage);
     let mut rig = Rig::new(1, 2, "log.cleaner.backoff.ms=50").started();
     rig.tool(
         "kafka-topics --create --topic t --replica-assignment 1:2 --config cleanup.policy=compact --config segment.ms=1 \
@@ -360,6 +371,7 @@ fn an_absent_replica_still_gets_tombstones() {
 
 #[test]
 fn a_replaced_disk_whose_replicas_have_copies_needs_no_command() {
+    testkit::long_test!(Storage);
     let rig = Rig::new(1, 2, "");
     let disk = rig.path("disk");
     rig.set(

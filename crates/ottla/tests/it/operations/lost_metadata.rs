@@ -18,7 +18,8 @@ fn documented(rig: &Rig, id: i32, end: &str) -> String {
         let line = page.lines().map(str::trim).find(|line| line.starts_with("ottla ") && line.ends_with(end));
         line.map(str::to_owned)
     };
-    let lines: Vec<_> = testkit::in_each_manual("docs/runbooks-quorum.md", command_in).collect();
+    let lines: Vec<_> =
+        testkit::in_each_manual(testkit::Area::Replication, "docs/runbooks-quorum.md", command_in).collect();
     let [Some(line)] = &lines[..] else { panic!("the manuals differ, so each needs its own run: {lines:?}") };
     let line = line
         .replace("server.properties", &rig.file(id))
@@ -101,11 +102,13 @@ fn check_wiped_majority(is_static: bool) {
 
 #[test]
 fn a_wiped_majority_is_rebuilt_from_one_survivor() {
+    testkit::long_test!(Replication);
     check_wiped_majority(false);
 }
 
 #[test]
 fn a_wiped_majority_of_static_voters_is_rebuilt_from_one_survivor() {
+    testkit::long_test!(Replication);
     check_wiped_majority(true);
 }
 
@@ -227,6 +230,7 @@ fn an_old_copy_does_not_issue_a_producer_id_again() {
 
 #[test]
 fn status_names_a_partition_that_is_ahead_of_an_old_copy() {
+    testkit::long_test!(Replication);
     let mut rig = Rig::new(1, 1, "").started();
     rig.create("t", "1");
     let (own, copy) = (rig.dir(CONTROLLER), rig.path("copy"));

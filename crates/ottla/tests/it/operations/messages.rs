@@ -50,6 +50,7 @@ fn add_controller_takes_a_node_file_without_warnings() {
 
 #[test]
 fn a_stalled_high_watermark_is_reported() {
+    testkit::long_test!(Tools);
     let rig = Rig::replicated("broker.session.timeout.ms=600000 replica.lag.time.max.ms=600000");
     rig.write(1, 10);
     rig.await_isr(&[1, 2, 3]);
@@ -67,6 +68,7 @@ fn a_stalled_high_watermark_is_reported() {
 
 #[test]
 fn status_and_the_producer_name_min_isr_although_internal_partitions_lack_replicas_too() {
+    testkit::long_test!(Tools);
     let settings = "min.insync.replicas=2 offsets.topic.replication.factor=2 offsets.topic.num.partitions=12";
     let mut rig = Rig::new(1, 2, settings).started();
     rig.create("t", "1:2");

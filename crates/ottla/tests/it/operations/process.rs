@@ -44,6 +44,7 @@ fn no_field_starts_a_line_of_the_log() {
 
 #[test]
 fn idle_connections_to_the_metrics_port_leave_descriptors_for_kafka_clients() {
+    testkit::long_test!(Tools);
     let script = r#"
         (ulimit -n 256; exec ottla server 2>server.log >/dev/null) &
         until grep -qs serving server.log; do sleep 0.1; done

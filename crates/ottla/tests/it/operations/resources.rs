@@ -73,6 +73,7 @@ fn a_leader_with_a_full_disk_resigns_and_rejoins_when_space_returns() {
 
 #[test]
 fn more_partitions_than_descriptors_survive_a_kill() {
+    testkit::long_test!(Storage);
     let mut rig = Rig::new(1, 2, "log.flush.interval.messages=1");
     rig.prelude = "ulimit -n 200";
     let mut rig = rig.started();

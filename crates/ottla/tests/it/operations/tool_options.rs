@@ -40,6 +40,7 @@ fn tools_accept_what_apache_kafkas_accept() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn servers_print_their_own_help() {
     for command in ["registry", "sql server"] {
         let (is_ok, said) = ottla(&format!("{command} --help"));

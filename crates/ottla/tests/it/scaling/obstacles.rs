@@ -105,6 +105,7 @@ fn the_replicas_of_a_failed_directory_are_recreated() {
 
 #[test]
 fn moves_fit_their_directory_and_leave_space_for_live_traffic() {
+    testkit::long_test!(Replication);
     let probe =
         Command::new("unshare").args("--map-root-user --mount mount -t tmpfs tmpfs /mnt".split(' ')).output();
     let can_mount = probe.ok().filter(|output| output.status.success());
@@ -185,6 +186,7 @@ fn the_traffic_of_a_tiered_partition_is_measured_on_its_local_log() {
 
 #[test]
 fn the_balancer_obeys_its_dynamic_configs_and_keeps_the_throttles_of_others() {
+    testkit::long_test!(Replication);
     let settings = "ottla.balancer.enable=true ottla.balancer.throttle=1000 replica.fetch.max.bytes=100000";
     let mut rig = Rig::new(1, 3, &format!("{BALANCER} {settings}"));
     rig.set(3, "replica.lag.time.max.ms=1000");
@@ -254,6 +256,7 @@ fn a_round_is_reverted_after_a_restart_of_its_broker() {
 
 #[test]
 fn a_round_is_finished_after_a_restart_of_its_broker() {
+    testkit::long_test!(Replication);
     let rig = restarted_during_a_round();
     rig.tool("kafka-configs --alter --entity-type brokers --entity-name 1 --add-config ottla.balancer.interval.ms=300,ottla.balancer.throttle=100MB");
     rig.await_log(1, "the cluster is balanced");
@@ -264,6 +267,7 @@ fn a_round_is_finished_after_a_restart_of_its_broker() {
 
 #[test]
 fn a_cancelled_repair_fails_the_status_until_it_is_finished() {
+    testkit::long_test!(Replication);
     let checkpoints = "log.initial.task.delay.ms=0 log.flush.offset.checkpoint.interval.ms=200";
     let rig = Rig::new(1, 2, &format!("{checkpoints} replica.fetch.max.bytes=100000"));
     let disk = rig.path("disk");

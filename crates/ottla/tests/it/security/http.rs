@@ -63,7 +63,9 @@ fn platform_with(more: &str) -> (Site, [String; 3]) {
 
 /// CVE-2026-115644.
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("curl") else { return };
     let (site, [registry, connect, sql]) = platform();
     let state = || {
@@ -170,7 +172,9 @@ fn console_call(site: &Site, console: &str, user: &str, operation: &str, params:
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_rights() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("curl") else { return };
     let [console, proxy] = [(); 2].map(|()| format!("https://{}", address()));
     let (site, [registry, connect, sql]) =
@@ -292,6 +296,7 @@ fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_righ
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_console_login_ends_with_its_password() {
     let Some(()) = testkit::require_program("curl") else { return };
     let console = format!("http://{}", address());
@@ -307,7 +312,9 @@ fn a_console_login_ends_with_its_password() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn the_console_applies_logins_and_acls_in_a_browser() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("curl") else { return };
     let console = format!("http://{}", address());
     let (site, _) = platform_with(&format!(
@@ -319,6 +326,7 @@ fn the_console_applies_logins_and_acls_in_a_browser() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_secured_node_without_sasl_runs_all_services_but_the_console_and_the_proxy() {
     for protocol in ["SSL", "PLAINTEXT"] {
         let site = Site::start(&format!(
@@ -332,7 +340,9 @@ fn a_secured_node_without_sasl_runs_all_services_but_the_console_and_the_proxy()
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn topic_acls_decide_about_statements_and_subjects() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("curl") else { return };
     let (site, [registry, _, sql]) = platform();
     site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --topic own --resource-pattern-type prefixed");
@@ -388,6 +398,7 @@ fn topic_acls_decide_about_statements_and_subjects() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn postgresql_clients_need_tls_a_login_and_rights() {
     let Some(()) = testkit::require_program("psql") else { return };
     let postgres = address();
@@ -417,6 +428,7 @@ fn postgresql_clients_need_tls_a_login_and_rights() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_separate_registry_takes_password_files_tokens_or_kafka_users() {
     let Some(()) = testkit::require_program("curl") else { return };
     let mut site = Site::start("");
@@ -468,6 +480,7 @@ fn a_separate_registry_takes_password_files_tokens_or_kafka_users() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn connect_workers_forward_over_https_with_the_users_login() {
     let Some(()) = testkit::require_program("curl") else { return };
     let mut site = Site::start("");
@@ -499,7 +512,9 @@ fn connect_workers_forward_over_https_with_the_users_login() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("curl") else { return };
     let (mut site, [_, _, sql]) = platform();
     site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Read --topic target
@@ -522,7 +537,9 @@ fn a_reader_sees_no_other_queries_or_schemas_and_its_query_ends_with_its_acl() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_query_runs_as_its_owner_and_its_statement_is_audited() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("curl") else { return };
     let (site, [_, connect, sql]) = platform();
     let owner = call(&site, "admin", "GET", &format!("{connect}/connectors/target/owner"), "").1;
@@ -557,6 +574,7 @@ fn a_query_runs_as_its_owner_and_its_statement_is_audited() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_registry_names_the_acl_that_it_lacks_and_needs_no_create() {
     let Some(()) = testkit::require_program("curl") else { return };
     let mut site = Site::start("");

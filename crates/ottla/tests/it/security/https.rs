@@ -11,7 +11,9 @@ fn serial(site: &Site, port: &str) -> String {
 
 /// The registry names the file by another path, so it checks renewals itself. The others follow the node.
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn https_ports_refuse_the_renewals_that_kafka_ports_refuse() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("openssl") else { return };
     let [metrics, registry, console] = [(); 3].map(|()| address());
     let site = Site::start(&format!(
@@ -52,6 +54,7 @@ fn https_ports_refuse_the_renewals_that_kafka_ports_refuse() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn services_follow_a_dynamic_key_store_and_ignore_a_refused_one() {
     let Some(()) = testkit::require_program("curl") else { return };
     let Some(()) = testkit::require_program("openssl") else { return };
@@ -80,7 +83,9 @@ fn a_p521_authority_stops_the_start() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn three_hosts_with_all_services_pass_a_renewal_and_a_change_of_ca() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("curl").and(testkit::require_program("openssl")) else { return };
     let output = run_isolated(tempfile::tempdir().unwrap().path(), include_str!("three_hosts.sh"));
     assert!(output.as_deref().is_none_or(|output| output.ends_with("finished\n")), "{output:?}");
@@ -88,7 +93,9 @@ fn three_hosts_with_all_services_pass_a_renewal_and_a_change_of_ca() {
 
 /// The registry checks renewals itself, as above.
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn a_trust_store_is_renewed_beside_a_refused_key_store() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("openssl") else { return };
     let registry = address();
     let site = Site::start(&format!(

@@ -69,6 +69,7 @@ fn failures_are_logged_with_their_fix_and_no_log_or_response_has_a_secret() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn settings_that_cannot_be_honored_stop_the_start() {
     for (setting, expected) in [
         ("authorizer.class.name=kafka.security.authorizer.AclAuthorizer", "StandardAuthorizer"),
@@ -87,6 +88,7 @@ fn settings_that_cannot_be_honored_stop_the_start() {
 
 #[test]
 fn a_login_expires_unless_the_same_user_renews_it() {
+    testkit::long_test!(Security);
     let site = Site::start("connections.max.reauth.ms=1500");
     let [mut renewed, mut expired, mut other] = [(); 3].map(|()| log_in(&site.raw, "alice"));
     assert_eq!(authenticate(&mut other, "admin").error_code, ErrorCode::SASL_AUTHENTICATION_FAILED);
@@ -197,6 +199,7 @@ fn a_request_cannot_name_arbitrary_files_urls_or_providers() {
 /// CVE-2022-34917, CVE-2026-111108, CVE-2026-111115.
 #[test]
 fn ten_thousand_stalled_logins_cost_little_and_time_out() {
+    testkit::long_test!(Security);
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile).maximum;
     if limit.is_some_and(|limit| limit < 16_000) {

@@ -15,6 +15,7 @@ use crate::wire::Connection;
 
 #[test]
 fn byte_rates_delay_a_client_and_lose_nothing() {
+    testkit::long_test!(Security);
     let site = Site::start("quota.window.num=2");
     // The user's own quota takes precedence, or this would take days.
     site.sh("ottla kafka-configs @admin --alter --client-defaults --add-config producer_byte_rate=1,consumer_byte_rate=1

@@ -32,12 +32,14 @@ fn check_verdicts(site: &Site) {
 
 #[test]
 fn the_node_asks_its_own_registry_without_any_setting() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("curl") else { return };
     check_verdicts(&start(&format!("https://{}", address()), ""));
 }
 
 #[test]
 fn a_configured_login_needs_describe_on_the_topic() {
+    testkit::long_test!(Security);
     let Some(()) = testkit::require_program("curl") else { return };
     let registry = format!("https://{}", address());
     let settings = format!(

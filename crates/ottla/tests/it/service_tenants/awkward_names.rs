@@ -95,6 +95,7 @@ async fn others(node: &Node) -> Vec<Value> {
 
 #[tokio::test]
 async fn awkward_names_change_no_other_object() {
+    testkit::long_test!(Security);
     let node = populated().await;
     let (before, cookie) = (others(&node).await, node.log_in("admin").await);
     let source =
@@ -146,6 +147,7 @@ async fn awkward_names_change_no_other_object() {
 
 #[tokio::test]
 async fn awkward_settings_and_records_change_no_other_file() {
+    testkit::long_test!(Security);
     let node = populated().await;
     let (texts, mut random) = (texts(), Random::seeded());
     let directory = node.path("files/1/2/3/4/own").display().to_string();

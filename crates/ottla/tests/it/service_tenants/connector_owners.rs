@@ -61,6 +61,7 @@ fn with(mut config: Value, name: &str, value: &str) -> Value {
 
 #[tokio::test]
 async fn a_sink_pauses_while_its_owner_lacks_a_permission_or_a_password() {
+    testkit::long_test!(Security);
     let mut node = Node::start("");
     node.add_operator().await;
     node.sh("ottla topic create hr -p 1 @admin");
@@ -143,6 +144,7 @@ async fn a_connector_of_an_earlier_release_runs_without_an_owner_until_it_gets_o
 
 #[tokio::test]
 async fn connectors_stay_within_the_quotas_of_their_owner() {
+    testkit::long_test!(Security);
     const LINES: usize = 2000;
     let node = Node::start("");
     node.add_operator().await;
@@ -180,6 +182,7 @@ async fn connectors_stay_within_the_quotas_of_their_owner() {
 
 #[tokio::test]
 async fn only_a_reader_of_the_input_sees_its_values_in_a_status() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     node.add_operator().await;
     node.sh("ottla topic create hr -p 1 @admin");

@@ -7,6 +7,7 @@ use crate::connect::databases::{capture_of, open, start};
 
 #[tokio::test]
 async fn a_new_column_with_a_default_keeps_the_schema_compatible() {
+    testkit::long_test!(Connect);
     let Some(server) = start() else { return };
     let sql = open(server.port, "postgres").await;
     sql.batch_execute("CREATE TABLE t AS SELECT 1 id").await.unwrap();

@@ -97,6 +97,7 @@ const SHIPMENTS: &str =
 
 #[tokio::test]
 async fn every_encoding_survives_consume_and_produce_and_an_export() {
+    testkit::long_test!(Tools);
     let [a, b] = [Platform::start(&[]).await, Platform::start(&[]).await];
     let arguments = [ottla_path(), &a.kafka, &a.registry, &b.kafka, &b.registry];
     let Some(output) = testkit::compat("clients/schemas/round-trip", &arguments) else { return };
@@ -153,6 +154,7 @@ async fn a_write_is_encoded_like_the_topics_records() {
 
 #[tokio::test]
 async fn an_old_record_keeps_its_type_its_partition_and_its_order() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]).await;
     shell.run("ottla topic create events bare prices; ottla topic create grown -p 2; ottla topic create merged -p 7");
     let schema = r#"syntax = "proto3"; message Created { int32 id = 1; } message Deleted { int32 id = 1; int32 why = 2; }"#;
@@ -200,6 +202,7 @@ async fn an_old_record_keeps_its_type_its_partition_and_its_order() {
 
 #[tokio::test]
 async fn a_search_sees_times_text_and_binary_records() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]).await;
     shell.run("ottla topic create paid mail bare");
     let time = |unit: &str| json!({"type": "long", "logicalType": format!("timestamp-{unit}")});
@@ -237,6 +240,7 @@ async fn a_search_sees_times_text_and_binary_records() {
 
 #[tokio::test]
 async fn an_import_or_replay_is_checked_before_its_first_record() {
+    testkit::long_test!(Tools);
     let (shell, other) = (Shell::start(&[]).await, Shell::start(&[]).await);
     shell.run("ottla topic create old -p 3 -c retention.ms=-1; ottla topic create wide -p 6; ottla topic create new t dlt orders");
     for key in 0..12 {
@@ -304,6 +308,7 @@ async fn an_import_or_replay_is_checked_before_its_first_record() {
 
 #[tokio::test]
 async fn deletions_are_counted_first_and_lag_says_what_it_cannot_know() {
+    testkit::long_test!(Tools);
     let address = format!("127.0.0.1:{}", testkit::free_port());
     let shell = Shell::start(&[&format!("ottla.http.address={address}")]).await;
     shell.run("ottla topic create t -p 2; seq 100 | ottla produce t -p 0; seq 30 | ottla produce t -p 1; ottla group reset g -t t:0 --to 10 -y");
@@ -334,6 +339,7 @@ async fn deletions_are_counted_first_and_lag_says_what_it_cannot_know() {
 
 #[tokio::test]
 async fn json_and_text_keep_the_conventions_of_their_topic() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]).await;
     shell.run("ottla topic create json wrapped latin; ottla topic create placed copy -p 4");
     shell.run(r#"ottla produce json -k '{"id": 1, "in": "\u00fc"}' '{"zip":"01067","n":1}'"#);
@@ -364,6 +370,7 @@ async fn json_and_text_keep_the_conventions_of_their_topic() {
 
 #[tokio::test]
 async fn input_with_two_readings_gets_a_warning() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]).await;
     shell.run("ottla topic create t h");
     let import = |text: &str, flags: &str| format!("printf '{text}' | ottla produce t --dry-run {flags}");
@@ -402,6 +409,7 @@ async fn input_with_two_readings_gets_a_warning() {
 
 #[tokio::test]
 async fn a_copy_respects_the_schemas_of_its_target() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]).await;
     shell.run("ottla topic create orders users named newer bare bytes times");
     shell.register("orders-value", avro("Order", json!({"id": "long"}))).await;
@@ -447,6 +455,7 @@ async fn a_copy_respects_the_schemas_of_its_target() {
 
 #[tokio::test]
 async fn a_doubtful_filter_or_an_impossible_change_is_reported() {
+    testkit::long_test!(Tools);
     let shell = Shell::start(&[]).await;
     shell.run("ottla topic create t out dead tx; ottla topic create c docker-connect-offsets -c cleanup.policy=compact");
     shell.run(r#"printf '%s\n' '2:{"n":2}' '3:{"n":"3"}' | ottla produce t -K:"#);

@@ -7,8 +7,8 @@ use testkit::servers::{PASSWORD, Server};
 use tokio_postgres::Client;
 
 use super::{Platform, request, until};
-use crate::connect::QUICK_HEARTBEATS;
 use crate::connect::databases::{capture_of, open, rows, start};
+use crate::shared::QUICK_HEARTBEATS;
 
 const ACLS: [&str; 2] = [
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -78,6 +78,7 @@ impl Platform {
 
 #[tokio::test]
 async fn an_older_connector_keeps_its_dead_letters() {
+    testkit::long_test!(Connect);
     let Some(server) = start() else { return };
     let database = open(server.port, "postgres").await;
     database.batch_execute("CREATE TABLE t (n numeric); INSERT INTO t VALUES ('NaN'), (1)").await.unwrap();
@@ -96,6 +97,7 @@ async fn an_older_connector_keeps_its_dead_letters() {
 
 #[tokio::test]
 async fn a_captured_table_keeps_its_types_through_topics_and_mirrors() {
+    testkit::long_test!(Connect);
     let Some(server) = start() else { return };
     let database = open(server.port, "postgres").await;
     let create = "CREATE TABLE t (day date, n numeric(10), price numeric(10,2) NOT NULL, raw bytea, at timestamp, \
@@ -187,6 +189,7 @@ async fn a_captured_table_keeps_its_types_through_topics_and_mirrors() {
 
 #[tokio::test]
 async fn a_sink_reads_every_format_and_variables_choose_that_of_new_sources() {
+    testkit::long_test!(Connect);
     let mut platform = Platform::start(QUICK_HEARTBEATS).await;
     let sources = [
         ("plain", json!({})),

@@ -135,6 +135,7 @@ async fn a_numeric_without_a_precision_keeps_its_value_and_an_existing_schema_id
 
 #[tokio::test]
 async fn console_tools_and_serdes_read_each_other() {
+    testkit::long_test!(Schemas);
     let platform = Platform::start(&[]).await;
     for (format, schema, line) in [
         (
@@ -172,6 +173,7 @@ async fn console_tools_and_serdes_read_each_other() {
 
 #[tokio::test]
 async fn no_record_is_skipped_while_an_external_registry_is_down() {
+    testkit::long_test!(Schemas);
     let external = format!("127.0.0.1:{}", testkit::free_port());
     let platform = Platform::start(&[&format!("ottla.sql.ksql.schema.registry.url=http://{external}")]).await;
     let start_registry = || {

@@ -70,6 +70,7 @@ async fn first_record(platform: &Platform, topic: &str) -> ConsumerRecord {
 
 #[tokio::test]
 async fn sql_reads_header_ids_and_forwards_only_those_that_stay_true() {
+    testkit::long_test!(Schemas);
     let platform = Platform::start(&[]).await;
     write_avro(&platform).await;
     write_others(&platform).await;

@@ -32,6 +32,7 @@ async fn await_response(platform: &Platform, method: &str, path: &str, body: Val
 
 #[tokio::test]
 async fn an_export_survives_a_reset_and_a_new_cluster_and_is_imported_whole() {
+    testkit::long_test!(Connect);
     let Some(minio) = testkit::require(start_minio("exports")) else { return };
     let config = |class: &str, own: Value| {
         let mut config = json!({

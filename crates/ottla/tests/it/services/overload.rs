@@ -87,6 +87,7 @@ fn overload_postgres(address: &str) {
 /// that the broker stays within the other half.
 #[tokio::test]
 async fn the_broker_keeps_to_its_memory_and_a_producer_loses_nothing() {
+    testkit::long_test!(Security);
     let namespaces = ["--user", "--map-root-user", "--mount"];
     let probe = Command::new("unshare").args(namespaces).arg("true").status();
     let probe = probe.ok().filter(std::process::ExitStatus::success);
@@ -186,6 +187,7 @@ async fn the_broker_keeps_to_its_memory_and_a_producer_loses_nothing() {
 
 #[tokio::test]
 async fn an_unfinished_request_does_not_keep_the_memory_of_others() {
+    testkit::long_test!(Security);
     let platform = Platform::start(&["message.max.bytes=20000000"]).await;
     let mut stalled = TcpStream::connect(&platform.kafka).unwrap();
     // The socket buffers hold less than this, so the broker is reading the request once it is written.

@@ -102,21 +102,25 @@ async fn run(converter: &str, format: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn avro() {
+    testkit::long_test!(Connect);
     run("io.confluent.connect.avro.AvroConverter", "AVRO").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn protobuf() {
+    testkit::long_test!(Connect);
     run("io.confluent.connect.protobuf.ProtobufConverter", "PROTOBUF").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn json_schema() {
+    testkit::long_test!(Connect);
     run("io.confluent.connect.json.JsonSchemaConverter", "JSON_SR").await;
 }
 
 #[tokio::test]
 async fn an_outbox_row_becomes_its_event() {
+    testkit::long_test!(Connect);
     let Some(server) = start() else { return };
     let (database, platform) = (open(server.port, "postgres").await, Platform::start(&[]).await);
     let table = "CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text, payload jsonb);";

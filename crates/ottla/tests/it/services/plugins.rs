@@ -36,6 +36,7 @@ fn is_running(pid: &str) -> bool {
 
 #[tokio::test]
 async fn python_connectors_lose_nothing_when_they_or_the_worker_are_killed() {
+    testkit::long_test!(Connect);
     let Some(mut platform) = with_python().await else { return };
     platform.connector("in", json!({"connector.class": "Slow", "task.restart.delay.ms": 100})).await;
     platform
@@ -61,6 +62,7 @@ async fn python_connectors_lose_nothing_when_they_or_the_worker_are_killed() {
 
 #[tokio::test]
 async fn a_faulty_plugin_fails_its_task_with_the_cause() {
+    testkit::long_test!(Connect);
     let Some(mut platform) = with_python().await else { return };
     let faults = [
         ("garbage", "sent an invalid response (expected value at line 1 column 1): <html>"),
@@ -119,6 +121,7 @@ async fn python_connectors_keep_every_type_and_have_dead_letters() {
 
 #[tokio::test]
 async fn kafkas_own_file_connectors_transforms_and_converters_run_in_the_java_host() {
+    testkit::long_test!(Connect);
     const JSON: &str = "org.apache.kafka.connect.json.JsonConverter";
     const EXTRACT: &str = "org.apache.kafka.connect.transforms.ExtractField$Value";
     let Some(oracle) = testkit::oracle() else { return };
@@ -192,6 +195,7 @@ async fn kafkas_own_file_connectors_transforms_and_converters_run_in_the_java_ho
 
 #[tokio::test]
 async fn overlapped_puts_of_a_java_sink_keep_their_order_through_retries_a_seek_and_a_failure() {
+    testkit::long_test!(Connect);
     let Some(oracle) = testkit::oracle() else { return };
     let jars =
         String::from_utf8(std::process::Command::new(oracle).arg("jars").output().unwrap().stdout).unwrap();
@@ -232,6 +236,7 @@ async fn overlapped_puts_of_a_java_sink_keep_their_order_through_retries_a_seek_
 
 #[tokio::test]
 async fn retriable_calls_are_repeated_and_a_bad_value_loses_only_its_record() {
+    testkit::long_test!(Connect);
     let Some(platform) = with_python().await else { return };
     platform
         .connector(

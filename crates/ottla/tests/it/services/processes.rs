@@ -139,6 +139,7 @@ const SUSPENDED: &str = "suspended, because it ended its service, which has happ
 
 #[tokio::test]
 async fn a_query_that_keeps_ending_its_service_is_suspended_and_others_go_on() {
+    testkit::long_test!(Connect);
     let (platform, node) = start(&[
         MEMORY,
         ROW_MEMORY,
@@ -170,6 +171,7 @@ async fn a_query_that_keeps_ending_its_service_is_suspended_and_others_go_on() {
 
 #[tokio::test]
 async fn a_connector_that_keeps_ending_its_service_is_suspended_and_others_go_on() {
+    testkit::long_test!(Connect);
     let (platform, node) = start(&["ottla.services.memory.bytes=67108864"]).await;
     for topic in ["small", "huge"] {
         platform.tool(&format!("topic create {topic} -p 1"), "").unwrap();
@@ -286,6 +288,7 @@ async fn costly_expressions_do_not_hold_up_other_requests() {
 
 #[tokio::test]
 async fn a_table_that_keeps_ending_its_service_is_suspended_and_others_go_on() {
+    testkit::long_test!(Connect);
     // The record can be decompressed within this limit, but not stored.
     let (platform, node) = start(&["ottla.services.memory.bytes=184549376"]).await;
     for name in ["small", "huge"] {

@@ -4,6 +4,7 @@ use crate::mirroring::check;
 
 #[test]
 fn services_continue_after_a_rehearsal_a_failover_and_a_failback() {
+    testkit::long_test!(Mirrors);
     check(
         r#"
 declare -A port=([east]=81 [west]=80) pid

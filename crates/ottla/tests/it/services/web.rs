@@ -25,6 +25,7 @@ fn sorted(text: &str) -> Vec<&str> {
 
 #[tokio::test]
 async fn the_console_works_in_a_browser() {
+    testkit::long_test!(Console);
     let (platform, console, _) = start().await;
     let Some(output) = testkit::compat("console/run", &["actions", &console, &platform.kafka]) else {
         return;
@@ -34,6 +35,7 @@ async fn the_console_works_in_a_browser() {
 
 #[tokio::test]
 async fn everyday_jobs_take_at_most_five_clicks() {
+    testkit::long_test!(Console);
     let (platform, console, _) = start().await;
     let Some(output) = testkit::compat("console/run", &["jobs", &console, &platform.kafka]) else { return };
     assert_eq!(output.matches(": ok").count(), 10, "{output}");
@@ -59,6 +61,7 @@ async fn the_validation_report_adds_up_all_brokers() {
 
 #[tokio::test]
 async fn a_read_only_console_works_without_its_services() {
+    testkit::long_test!(Console);
     let [console, down] = [(); 2].map(|()| format!("http://127.0.0.1:{}", testkit::free_port()));
     let urls =
         ["schema.registry.url", "connect.url", "sql.url"].map(|name| format!("ottla.console.{name}={down}"));
@@ -79,6 +82,7 @@ async fn a_read_only_console_works_without_its_services() {
 
 #[tokio::test]
 async fn a_file_is_written_whole_or_not_at_all_and_its_export_is_lossless() {
+    testkit::long_test!(Console);
     let (platform, _, _) = start().await;
     let run = |line: &str| platform.tool(line, "").unwrap();
     run("topic create a b -p 3");
@@ -103,6 +107,7 @@ async fn a_file_is_written_whole_or_not_at_all_and_its_export_is_lossless() {
 
 #[tokio::test]
 async fn a_search_returns_the_oldest_or_newest_matches_of_all_partitions() {
+    testkit::long_test!(Console);
     let (platform, _, _) = start().await;
     let run = |line: &str| platform.tool(line, "");
     run("topic create t -p 3").unwrap();
@@ -142,6 +147,7 @@ async fn a_search_returns_the_oldest_or_newest_matches_of_all_partitions() {
 
 #[tokio::test]
 async fn a_scan_reports_what_it_cannot_read_and_follows_new_partitions() {
+    testkit::long_test!(Console);
     use operations::records::{Query, Scan};
 
     let (mut platform, _, _) = start().await;
@@ -187,6 +193,7 @@ async fn a_scan_reports_what_it_cannot_read_and_follows_new_partitions() {
 
 #[tokio::test]
 async fn a_share_group_is_described_reset_and_deleted() {
+    testkit::long_test!(Console);
     let (platform, _, _) = start().await;
     let run = |line: &str| platform.tool(line, "").unwrap();
     run("topic create jobs");
@@ -211,6 +218,7 @@ async fn a_share_group_is_described_reset_and_deleted() {
 
 #[tokio::test]
 async fn a_schema_keeps_a_value_exactly_or_refuses_it() {
+    testkit::long_test!(Console);
     let (platform, _, _) = start().await;
     let protobuf = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto";
         message U { uint64 u = 1; google.protobuf.Timestamp at = 2; oneof one { int32 a = 3; int32 b = 4; } }"#;
@@ -238,6 +246,7 @@ async fn a_schema_keeps_a_value_exactly_or_refuses_it() {
 
 #[tokio::test]
 async fn a_proxy_consumer_loses_no_record_when_the_process_is_killed() {
+    testkit::long_test!(Console);
     let (mut platform, _, proxy) = start().await;
     platform.tool("topic create t -p 3", "").unwrap();
     let produce = async |values: Value| {

@@ -17,6 +17,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn a_restore_fences_the_former_owner() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let mut old = start(store.path());
     fill(&old, "t", 60);
@@ -45,6 +46,7 @@ fn a_restore_fences_the_former_owner() {
 
 #[test]
 fn after_a_restore_the_marker_does_not_depend_on_the_journal() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let old = start(store.path());
     fill(&old, "t", 50);
@@ -62,6 +64,7 @@ fn after_a_restore_the_marker_does_not_depend_on_the_journal() {
 
 #[test]
 fn a_restore_leaves_the_topics_under_an_overlapping_prefix_alone() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let start = |prefix: &str, backup_ms: i32| {
         let own = format!("rsm.config.key.prefix={prefix} ottla.backup.interval.ms={backup_ms}");
@@ -169,6 +172,7 @@ fn a_store_that_lost_objects_gets_them_again_from_the_local_log() {
 
 #[test]
 fn the_objects_of_an_unknown_topic_are_kept_and_reported() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let mut rig = single(store.path(), "rsm.config.orphan.grace.ms=500");
     fill(&rig, "deleted", 60);

@@ -20,6 +20,7 @@ fn start_of(object: &Path) -> i64 {
 
 #[test]
 fn indexes_are_rebuilt_and_a_lost_segment_is_reported_and_can_be_skipped() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let (rig, mut written) = (single(store.path(), SCRUB), BTreeMap::new());
     write(&rig.address(1), 1, 21, &mut written);

@@ -58,6 +58,7 @@ pub(super) fn await_backup(store: &Path) {
 
 #[test]
 fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let (old, mut written) = (cluster(store.path()), BTreeMap::new());
     let address = old.address(1);
@@ -208,6 +209,7 @@ fn every_uploaded_record_returns_at_its_offset_with_configs_acls_and_groups() {
 
 #[test]
 fn gaps_timestamps_and_expired_records_survive_a_restore() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let settings = "ottla.backup.interval.ms=300 log.cleaner.backoff.ms=100 log.initial.task.delay.ms=100 log.retention.check.interval.ms=100";
     let start = || {

@@ -42,6 +42,7 @@ pub(super) fn verify(store: &Path) -> (bool, String) {
 
 #[test]
 fn a_second_run_undoes_nothing_and_no_offset_is_used_twice() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let old = start(store.path());
     fill(&old, "t", 50);
@@ -93,6 +94,7 @@ fn a_second_run_undoes_nothing_and_no_offset_is_used_twice() {
 
 #[test]
 fn a_running_cluster_is_refused_and_unrelated_backups_need_a_choice() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let production = start(store.path());
     fill(&production, "t", 60);
@@ -122,6 +124,7 @@ fn a_running_cluster_is_refused_and_unrelated_backups_need_a_choice() {
 
 #[test]
 fn deleted_keys_stay_deleted_large_records_return_and_secrets_are_protected() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let old = start(store.path());
     let address = old.address(1);
@@ -192,6 +195,7 @@ fn deleted_keys_stay_deleted_large_records_return_and_secrets_are_protected() {
 
 #[test]
 fn a_damaged_object_is_found_by_a_rehearsal_and_costs_only_its_own_offsets() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let old = start(store.path());
     fill(&old, "intact", 80);
@@ -249,6 +253,7 @@ fn a_damaged_object_is_found_by_a_rehearsal_and_costs_only_its_own_offsets() {
 
 #[test]
 fn a_rolled_back_store_is_reported_and_a_topic_deleted_after_the_backup_returns() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let mut old = start(store.path());
     fill(&old, "t", 100);
@@ -327,6 +332,7 @@ fn excluded_records_are_not_stored_and_repeated_jobs_are_counted() {
 
 #[test]
 fn rules_are_restored_exactly_or_reported() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let secured = |store: &Path| {
         let mut rig = start(store);

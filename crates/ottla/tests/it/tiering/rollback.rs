@@ -24,6 +24,7 @@ fn stop_and(rig: &mut Rig, change: impl Fn(&Path, &Path)) {
 
 #[test]
 fn a_cluster_that_is_put_back_continues_after_the_store() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let mut rig = start(store.path());
     fill(&rig, "t", 50);
@@ -74,6 +75,7 @@ fn a_cluster_that_is_put_back_continues_after_the_store() {
 
 #[test]
 fn a_log_that_reused_offsets_during_an_outage_is_closed_and_not_uploaded() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let mut rig = start(store.path());
     fill(&rig, "t", 50);
@@ -103,6 +105,7 @@ fn a_log_that_reused_offsets_during_an_outage_is_closed_and_not_uploaded() {
 
 #[test]
 fn a_topic_that_is_tiered_again_after_a_rollback_uploads_no_second_history() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let mut rig = start(store.path());
     fill(&rig, "other", 50);

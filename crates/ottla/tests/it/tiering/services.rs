@@ -67,6 +67,7 @@ expect 'archive .*RUNNING' 'ottla connector list'
 
 #[test]
 fn connectors_come_back_stopped_and_no_output_or_schema_id_is_reused() {
+    testkit::long_test!(Tiering);
     if let Some(output) = crate::manual::run_isolated(tempfile::tempdir().unwrap().path(), SCRIPT) {
         assert!(!output.contains("MISSING"), "{output}");
     }

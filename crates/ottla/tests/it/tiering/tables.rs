@@ -16,6 +16,7 @@ fn create(rig: &Rig, topic: &str, configs: &str) {
 
 #[test]
 fn topics_that_clients_have_created_are_configured_or_refused() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let old = start(store.path());
     fill(&old, "t", 50);
@@ -73,6 +74,7 @@ fn topics_that_clients_have_created_are_configured_or_refused() {
 
 #[test]
 fn the_backup_follows_a_log_that_was_cut_and_repairs_its_objects() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let mut old = start(store.path());
     fill(&old, "t", 50);
@@ -123,6 +125,7 @@ fn the_backup_follows_a_log_that_was_cut_and_repairs_its_objects() {
 
 #[test]
 fn backups_continue_after_a_restore_without_tiered_topics() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let mut rig = start(store.path());
     create(&rig, "t", TIERED);
@@ -164,6 +167,7 @@ fn a_backup_is_stale_although_the_heartbeat_stopped_with_it() {
 
 #[test]
 fn only_the_topics_of_services_are_adapted() {
+    testkit::long_test!(Tiering);
     const CONFIG: (&str, &str) = ("connector-a", r#"{"properties":{"connector.class":"A"}}"#);
     const QUERY: &str = "_confluent-ksql-default_query_CTAS_T_1";
     let store = tempfile::tempdir().unwrap();
@@ -194,6 +198,7 @@ fn only_the_topics_of_services_are_adapted() {
 
 #[test]
 fn a_repeated_restore_of_a_damaged_config_topic_leaves_a_resumed_connector_running() {
+    testkit::long_test!(Tiering);
     const STARTED: &str = r#"{"state.v2":"STARTED"}"#;
     let store = tempfile::tempdir().unwrap();
     let old = start(store.path());

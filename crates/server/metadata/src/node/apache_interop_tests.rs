@@ -117,6 +117,7 @@ fn formatted(data: &Path, port: u16, disk: &Arc<dyn Disk>) -> NodeSettings {
 
 #[test]
 fn the_metadata_log_round_trips_through_apache_kafka() {
+    testkit::long_test!(Replication);
     let Some(script) = testkit::oracle() else { return };
     let root = tempfile::tempdir().expect("a directory");
     let port = testkit::Port::reserve_with(&[1000]);

@@ -151,6 +151,7 @@ fn offsets(reader: &LogReader) -> Vec<i64> {
 
 #[test]
 fn kafka_and_ottla_share_a_log_directory() {
+    testkit::long_test!(Storage);
     let Some(script) = testkit::oracle() else { return };
     let dir = tempfile::tempdir().unwrap();
     let apache = Apache { script, dir: dir.path().to_owned(), port: 21_192 };

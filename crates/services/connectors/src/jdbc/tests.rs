@@ -46,16 +46,19 @@ impl Place {
     }
 
     async fn postgres() -> Option<Self> {
+        testkit::Area::Connect.runs("its part for PostgreSQL").then_some(())?;
         let server = tokio::task::spawn_blocking(servers::postgres).await.unwrap()?;
         Some(Self::made(&format!("jdbc:postgresql://127.0.0.1:{}/", server.port), "postgres").await)
     }
 
     async fn mariadb() -> Option<Self> {
+        testkit::Area::Connect.runs("its part for MariaDB").then_some(())?;
         let server = tokio::task::spawn_blocking(servers::mariadb).await.unwrap()?;
         Some(Self::made(&format!("jdbc:mariadb://127.0.0.1:{}/", server.port), "").await)
     }
 
     async fn mysql() -> Option<Self> {
+        testkit::Area::Connect.runs("its part for MySQL").then_some(())?;
         let server = tokio::task::spawn_blocking(servers::mysql).await.unwrap()?;
         Some(Self::made(&format!("jdbc:mysql://127.0.0.1:{}/", server.port), "").await)
     }

@@ -146,6 +146,7 @@ mod tests {
 
     #[tokio::test]
     async fn records_arrive_in_order_with_each_qos() {
+        testkit::long_test!(Connect);
         let started = tokio::task::spawn_blocking(testkit::servers::start_mosquitto).await.unwrap();
         let Some(server) = testkit::require(started) else { return };
         let uri = format!("tcp://127.0.0.1:{}", server.port);

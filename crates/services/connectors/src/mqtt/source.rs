@@ -239,6 +239,7 @@ mod tests {
 
     #[tokio::test]
     async fn messages_are_repeated_until_their_records_are_delivered() {
+        testkit::long_test!(Connect);
         let started = tokio::task::spawn_blocking(testkit::servers::start_mosquitto).await.unwrap();
         let Some(server) = testkit::require(started) else { return };
         let (uri, port) = (
@@ -294,6 +295,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_older_connector_without_an_offset_finds_its_session() {
+        testkit::long_test!(Connect);
         let started = tokio::task::spawn_blocking(testkit::servers::start_mosquitto).await.unwrap();
         let Some(server) = testkit::require(started) else { return };
         let port = server.port.to_string();
@@ -320,6 +322,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_cluster_has_its_own_session_which_gets_a_retained_message_once() {
+        testkit::long_test!(Connect);
         let started = tokio::task::spawn_blocking(testkit::servers::start_mosquitto).await.unwrap();
         let Some(server) = testkit::require(started) else { return };
         let (uri, port) = (format!("tcp://127.0.0.1:{}", server.port), server.port.to_string());

@@ -93,6 +93,7 @@ async fn changes(task: &mut dyn SourceTask, offsets: &StoredOffsets, count: usiz
 
 #[tokio::test]
 async fn rows_come_first_and_then_each_change_once() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run("CREATE TABLE orders (id int PRIMARY KEY, name text NOT NULL); INSERT INTO orders VALUES (1, 'one'), (2, 'two'); CREATE TABLE other (id int)").await;
     let offsets = StoredOffsets::default();
@@ -153,6 +154,7 @@ async fn started_again(
 
 #[tokio::test]
 async fn what_is_wrong_is_said() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run("CREATE TABLE orders (id int PRIMARY KEY)").await;
     let offsets = StoredOffsets::default();
@@ -211,6 +213,7 @@ fn modes_are_read_in_any_letter_case_as_in_debezium() {
 
 #[tokio::test]
 async fn a_requested_snapshot_is_repeated_after_a_crash_and_precedes_later_changes() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run(SIGNAL_TABLES).await;
     let offsets = StoredOffsets::default();
@@ -234,6 +237,7 @@ async fn a_requested_snapshot_is_repeated_after_a_crash_and_precedes_later_chang
 
 #[tokio::test]
 async fn heartbeats_run_their_query() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run("CREATE TABLE beats (id int PRIMARY KEY)").await;
     let offsets = StoredOffsets::default();
@@ -247,6 +251,7 @@ async fn heartbeats_run_their_query() {
 
 #[tokio::test]
 async fn key_columns_are_patterns_and_default_to_the_primary_key() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     for table in ["a", "b"] {
         database
@@ -268,6 +273,7 @@ async fn key_columns_are_patterns_and_default_to_the_primary_key() {
 
 #[tokio::test]
 async fn a_chosen_key_column_may_be_null() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run("CREATE TABLE t (id int PRIMARY KEY, shop text); INSERT INTO t VALUES (1, NULL)").await;
     let mut task = database
@@ -285,6 +291,7 @@ async fn a_chosen_key_column_may_be_null() {
 
 #[tokio::test]
 async fn transactions_have_boundaries_and_offsets_name_their_log() {
+    testkit::long_test!(Connect);
     let (Some(database), offsets) = (Database::new().await, StoredOffsets::default()) else { return };
     database.run("CREATE TABLE t (id int PRIMARY KEY)").await;
     let mut task = database

@@ -4,6 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn parameters_cursors_and_copy() {
+    testkit::long_test!(Sql);
     let Some((node, server, client)) = start().await else { return };
     write_orders(&node, 2000).await;
     let sql = "SELECT id, $4::text[] FROM orders WHERE id = ANY ($1) AND customer <> $2 ORDER BY 1 LIMIT $3::INTEGER";
@@ -115,6 +116,7 @@ async fn a_client_of_the_port_starts_the_service_of_a_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeatable_transaction_keeps_its_end_offsets() {
+    testkit::long_test!(Sql);
     let Some((_node, server, client)) = start().await else { return };
     server.execute(ROWS).await;
     client.expect("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t", "4").await;
@@ -154,6 +156,7 @@ async fn idle_sessions_leave_descriptors_for_http() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_has_the_days_of_its_time_zone() {
+    testkit::long_test!(Sql);
     let port = testkit::free_port();
     let Some((_node, server, client)) = start_on(port, "").await else { return };
     server.execute(ROWS).await;

@@ -17,6 +17,7 @@ fn record(event: &Event) -> Record {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn generated_views_equal_postgresql_after_failures() {
+    testkit::long_test!(Sql);
     let mut random = Random::seeded();
     for _ in 0..oracle::view_count(1).div_ceil(OPERATORS.len()) {
         check_a_view_of_each_operator(&mut random).await;

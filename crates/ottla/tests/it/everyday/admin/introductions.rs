@@ -74,7 +74,9 @@ const KAFKACTL: &[Job] = &[
 ];
 
 #[tokio::test]
+#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 async fn each_job_is_one_command() {
+    testkit::long_test!(Tools);
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let shell = Shell::with_settings(&["registry"], &[authorizer, "super.users=User:ANONYMOUS"]);
     shell.create_clock().await;

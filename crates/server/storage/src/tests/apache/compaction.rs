@@ -170,6 +170,7 @@ fn await_compaction(data: &Path, end: i64) {
 
 #[test]
 fn kafka_and_ottla_compact_alike() {
+    testkit::long_test!(Storage);
     let Some(script) = testkit::oracle() else { return };
     let dir = tempfile::tempdir().unwrap();
     let apache = Apache { script, dir: dir.path().to_owned(), port: 21_194 };

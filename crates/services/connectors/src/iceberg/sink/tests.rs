@@ -248,6 +248,7 @@ async fn no_row_is_repeated_after_a_lost_response_or_by_a_task_that_was_replaced
 
 #[tokio::test]
 async fn a_commit_that_the_catalog_drops_fails_the_task_before_its_offsets_are_committed() {
+    testkit::long_test!(Connect);
     let (lake, records) = (Lake::new().await, [0, 1, 2].map(|offset| record(offset, &[])));
     let committable = async |task: &mut IcebergTask| {
         task.pre_commit([(records[0].origin.clone(), 3)].into()).await.unwrap()[&records[0].origin]

@@ -178,6 +178,7 @@ mod tests {
 
     #[tokio::test]
     async fn mysqls_generated_certificates_are_verified_and_presented() {
+        testkit::long_test!(Connect);
         let Some(server) = tokio::task::spawn_blocking(servers::mysql).await.unwrap() else { return };
         let connect = async |user: &str, password: &str, parameters: &str| {
             let address = format!("jdbc:mysql://127.0.0.1:{}/?{parameters}", server.port).parse().unwrap();

@@ -20,6 +20,7 @@ async fn proxied() -> Vec<(Place, FaultProxy, String)> {
 
 #[tokio::test]
 async fn the_source_loses_no_row() {
+    testkit::long_test!(Connect);
     for (place, proxy, url) in proxied().await {
         let rows: Vec<_> = (0..60).map(|id| format!("({id}, '2020-01-01', repeat('x', 1000))")).collect();
         place.run(&format!("CREATE TABLE t (id int PRIMARY KEY, at timestamp NOT NULL, pad text);\nINSERT INTO t VALUES {}", rows.join(","))).await;
@@ -55,6 +56,7 @@ async fn the_source_loses_no_row() {
 
 #[tokio::test]
 async fn the_sink_loses_no_record() {
+    testkit::long_test!(Connect);
     for (place, proxy, url) in proxied().await {
         let records = [record(0, "1", r#"{"v":1}"#), record(1, "2", r#"{"v":2}"#), record(2, "1", "null")];
         for step in 1.. {

@@ -147,6 +147,7 @@ async fn open(properties: &Properties) -> Connection {
 
 #[tokio::test]
 async fn changes_follow_the_snapshot_and_keep_their_columns_through_ddl() {
+    testkit::long_test!(Connect);
     for mut database in Database::all().await {
         database.run("CREATE TABLE t (id INT PRIMARY KEY, name TEXT, card TEXT); INSERT INTO t VALUES (1, 'one', '4'), (2, 'two', '5'); CREATE TABLE other (id INT)").await;
         let settings = [
@@ -182,6 +183,7 @@ async fn changes_follow_the_snapshot_and_keep_their_columns_through_ddl() {
 
 #[tokio::test]
 async fn a_requested_snapshot_is_repeated_after_a_crash_and_precedes_later_changes() {
+    testkit::long_test!(Connect);
     for mut database in Database::all().await {
         database.run(SIGNAL_TABLES).await;
         let signals = format!("{}.signals", database.name);
@@ -215,6 +217,7 @@ async fn a_requested_snapshot_is_repeated_after_a_crash_and_precedes_later_chang
 
 #[tokio::test]
 async fn heartbeats_run_their_query() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         database.run("CREATE TABLE beats (id INT PRIMARY KEY)").await;
         let query = format!("INSERT INTO {}.beats VALUES (1)", database.name);
@@ -233,6 +236,7 @@ async fn heartbeats_run_their_query() {
 
 #[tokio::test]
 async fn rows_that_were_logged_and_rolled_back_are_dropped() {
+    testkit::long_test!(Connect);
     // MySQL with GTIDs does not allow these transactions.
     let Some(server) = tokio::task::spawn_blocking(servers::mariadb).await.unwrap() else { return };
     let mut database = Database::on(server).await;
@@ -327,6 +331,7 @@ const MARIADB_TYPES: &[(&str, &str, &str)] = &[
 
 #[tokio::test]
 async fn the_snapshot_and_the_binlog_agree_on_every_type() {
+    testkit::long_test!(Connect);
     fn shown(value: &Value) -> String {
         match value {
             Value::Bytes(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
@@ -380,6 +385,7 @@ async fn the_snapshot_and_the_binlog_agree_on_every_type() {
 
 #[tokio::test]
 async fn changes_that_cannot_be_captured_fail_with_their_position() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         database
             .run("CREATE TABLE t (id INT PRIMARY KEY, n BIGINT UNSIGNED); INSERT INTO t VALUES (1, 1)")
@@ -415,6 +421,7 @@ async fn changes_that_cannot_be_captured_fail_with_their_position() {
 
 #[tokio::test]
 async fn a_large_row_and_ddl_arrive_for_a_user_with_the_documented_privileges() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         let user = database.name.clone();
         // The shared user cannot grant privileges.
@@ -450,6 +457,7 @@ async fn a_large_row_and_ddl_arrive_for_a_user_with_the_documented_privileges() 
 
 #[tokio::test]
 async fn no_row_is_lost_wherever_the_connection_drops() {
+    testkit::long_test!(Connect);
     let Some(server) = tokio::task::spawn_blocking(servers::mariadb).await.unwrap() else { return };
     let (mut database, proxy) = (Database::on(server).await, testkit::FaultProxy::start(server.port));
     database.run("CREATE TABLE t (id INT PRIMARY KEY)").await;
@@ -483,6 +491,7 @@ async fn no_row_is_lost_wherever_the_connection_drops() {
 
 #[tokio::test]
 async fn a_server_crash_is_survived_and_a_purged_binlog_is_reported() {
+    testkit::long_test!(Connect);
     let started = tokio::task::spawn_blocking(servers::start_mariadb).await.unwrap();
     let Some(mut server) = testkit::require(started) else { return };
     let mut database = Database::on(&server).await;

@@ -24,6 +24,7 @@ async fn drop_slot(database: &Database) {
 
 #[tokio::test]
 async fn no_row_is_lost_wherever_the_connection_drops() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run(TABLE).await;
     let proxy = testkit::FaultProxy::start(database.port);
@@ -57,6 +58,7 @@ async fn no_row_is_lost_wherever_the_connection_drops() {
 
 #[tokio::test]
 async fn the_slot_is_dropped_on_stop_during_a_poll() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     let mut task = database
         .task(
@@ -72,6 +74,7 @@ async fn the_slot_is_dropped_on_stop_during_a_poll() {
 
 #[tokio::test]
 async fn a_recreated_slot_is_noticed() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run(TABLE).await;
     let offsets = StoredOffsets::default();
@@ -94,6 +97,7 @@ async fn a_recreated_slot_is_noticed() {
 
 #[tokio::test]
 async fn tables_cannot_be_rewritten_during_the_snapshot() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run(TABLE).await;
     let offsets = StoredOffsets::default();
@@ -108,6 +112,7 @@ async fn tables_cannot_be_rewritten_during_the_snapshot() {
 
 #[tokio::test]
 async fn client_certificates_and_verify_ca() {
+    testkit::long_test!(Connect);
     let Some(()) = testkit::require_program("openssl") else { return };
     let Some(server) = testkit::require(servers::start_postgres()) else { return };
     let address = format!("jdbc:postgresql://127.0.0.1:{}/postgres", server.port).parse().unwrap();
@@ -165,6 +170,7 @@ fn mutated_messages_and_dates_do_not_panic() {
 
 #[tokio::test]
 async fn changes_that_would_be_missed_stop_a_strict_task() {
+    testkit::long_test!(Connect);
     for (change, expected) in [
         ("TRUNCATE t".to_owned(), "was truncated"),
         (format!("DROP TABLE t; {TABLE}"), "has rows that were not captured"),
@@ -192,6 +198,7 @@ async fn changes_that_would_be_missed_stop_a_strict_task() {
 
 #[tokio::test]
 async fn a_second_connector_is_refused_the_slot_even_during_the_snapshot() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run(TABLE).await;
     let offsets = StoredOffsets::default();

@@ -101,6 +101,7 @@ async fn unchanged_arrays_have_a_placeholder() {
 
 #[tokio::test]
 async fn values_and_defaults_are_those_of_debezium() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run("CREATE EXTENSION hstore;
              CREATE TABLE t (n numeric(9,2), z timestamptz, h hstore, i timestamp, p point, ok boolean NOT NULL DEFAULT false);
@@ -153,6 +154,7 @@ async fn settings_narrow_the_snapshot_and_the_updates() {
 
 #[tokio::test]
 async fn a_strict_task_needs_a_setting_for_a_value_that_its_type_would_change() {
+    testkit::long_test!(Connect);
     for (value, setting, expected) in [
         ("'NaN'::numeric", ("decimal.handling.mode", "string"), "NaN"),
         ("interval '1 month'", ("interval.handling.mode", "numeric"), "2629800000000"),
@@ -205,6 +207,7 @@ async fn temporal_values_can_be_iso_text() {
 
 #[tokio::test]
 async fn logical_messages_arrive_once_across_a_restart() {
+    testkit::long_test!(Connect);
     let (Some(database), offsets) = (Database::new().await, StoredOffsets::default()) else { return };
     let settings = [
         ("snapshot.mode", "no_data"),
@@ -247,6 +250,7 @@ async fn a_null_from_before_a_not_null_constraint_stays_null() {
 
 #[tokio::test]
 async fn a_computed_default_has_a_placeholder_in_new_connectors() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database.run("CREATE TABLE t (c timestamptz NOT NULL DEFAULT now(), u uuid NOT NULL DEFAULT gen_random_uuid(), n serial); INSERT INTO t DEFAULT VALUES").await;
     let placeholders = "1970-01-01T00:00:00.000000Z 00000000-0000-0000-0000-000000000000 0";

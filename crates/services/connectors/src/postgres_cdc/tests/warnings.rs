@@ -5,6 +5,7 @@ use crate::common::cdc::testing::warned;
 
 #[tokio::test]
 async fn values_without_a_representation_and_truncations_are_counted() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     let insert = "INSERT INTO t VALUES ('1 month', 'NaN', '{{1}}', '{{1,2},{3,4}}', '{1,NaN}')";
     database.run("CREATE TABLE t (i interval, n numeric, r int[] NOT NULL, a int[], e numeric(3)[])").await;
@@ -28,6 +29,7 @@ async fn values_without_a_representation_and_truncations_are_counted() {
 
 #[tokio::test]
 async fn unpublished_tables_and_filled_columns_are_reported() {
+    testkit::long_test!(Connect);
     let Some(database) = Database::new().await else { return };
     database
         .run("CREATE TABLE t (a int); CREATE TABLE u (a int); CREATE PUBLICATION dbz_publication FOR TABLE t")

@@ -81,6 +81,7 @@ fn now() -> std::time::Instant {
 
 #[tokio::test]
 async fn upkeep_changes_no_row_and_leaves_exactly_the_reachable_files() {
+    testkit::long_test!(Connect);
     let mut random = testkit::Random::seeded();
     for (partitioning, global) in [("", "false"), ("n", "false"), ("n", "true")] {
         let lake = Lake::new().await;

@@ -385,6 +385,7 @@ impl Sequence<'_> {
 
 #[tokio::test]
 async fn every_row_equals_that_of_a_select() {
+    testkit::long_test!(Connect);
     let count = std::env::var("DDL_SEQUENCES").map_or(15, |count| count.parse().unwrap());
     // For MySQL and for MariaDB: the compared rows, and the sequences that stopped the task.
     let (mut random, mut totals) = (Random::seeded(), [(0, 0); 2]);

@@ -35,6 +35,7 @@ const STATEMENTS: &[&str] = &[
 
 #[tokio::test]
 async fn ddl_statements_give_the_definitions_of_the_catalog() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         let mut history = History::default();
         apply(&mut history, &format!("CREATE DATABASE {} CHARACTER SET utf8mb4", database.name), "");
@@ -92,6 +93,7 @@ fn truncated_statements_do_not_panic() {
 
 #[tokio::test]
 async fn an_offset_without_definitions_uses_the_catalog_only_for_unchanged_tables() {
+    testkit::long_test!(Connect);
     for mut database in Database::without_names().await {
         database.run("CREATE TABLE same (id INT PRIMARY KEY); CREATE TABLE t (a INT PRIMARY KEY, b INT); INSERT INTO same VALUES (1)").await;
         database.expect(&mut database.start(&[]).await.unwrap(), &["same {id=1} r null {id=1}"]).await;
@@ -118,6 +120,7 @@ async fn an_offset_without_definitions_uses_the_catalog_only_for_unchanged_table
 
 #[tokio::test]
 async fn migrations_are_followed_without_the_catalog() {
+    testkit::long_test!(Connect);
     for mut database in Database::without_names().await {
         database.run("CREATE TABLE t (id INT NOT NULL UNIQUE); CREATE TABLE _t_gho (id INT NOT NULL UNIQUE, a INT)").await;
         let settings = [("table.include.list", r".*\.t")];

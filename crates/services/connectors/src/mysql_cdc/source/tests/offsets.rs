@@ -61,6 +61,7 @@ impl Database {
 
 #[tokio::test]
 async fn another_binlog_is_refused_or_entered_by_gtid() {
+    testkit::long_test!(Connect);
     for start in [servers::start_mysql, servers::start_mariadb].map(tokio::task::spawn_blocking) {
         let Some(server) = testkit::require(start.await.unwrap()) else { continue };
         let mut database = Database::on(&server).await;
@@ -105,6 +106,7 @@ async fn another_binlog_is_refused_or_entered_by_gtid() {
 
 #[tokio::test]
 async fn an_xa_transaction_is_captured_when_it_commits_even_if_it_was_prepared_before_the_snapshot() {
+    testkit::long_test!(Connect);
     for mut database in Database::all().await {
         let name = database.name.clone();
         let insert = |id: u32| format!("XA START '{name}'; INSERT INTO t VALUES ({id}); XA END '{name}'");
@@ -129,6 +131,7 @@ async fn an_xa_transaction_is_captured_when_it_commits_even_if_it_was_prepared_b
 
 #[tokio::test]
 async fn large_definitions_are_stored_when_they_change() {
+    testkit::long_test!(Connect);
     let Some(mut database) = Database::without_names().await.pop() else { return };
     let mut random = testkit::Random::seeded();
     let columns: String = (0..400).map(|_| format!(", c{} INT", random.bits())).collect();
@@ -148,6 +151,7 @@ async fn large_definitions_are_stored_when_they_change() {
 
 #[tokio::test]
 async fn definitions_of_format_1_continue_and_wrong_ones_are_replaced() {
+    testkit::long_test!(Connect);
     for mut database in Database::without_names().await {
         database.run("CREATE TABLE t (a INT, b INT); CREATE TABLE moved (b INT, a INT)").await;
         database.expect(&mut database.start(&[]).await.unwrap(), &[]).await;

@@ -4,6 +4,7 @@ use super::*;
 
 #[tokio::test]
 async fn zero_dates_and_truncations_are_counted_unless_a_setting_refuses_them() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         database
             .run(
@@ -27,6 +28,7 @@ async fn zero_dates_and_truncations_are_counted_unless_a_setting_refuses_them() 
 
 #[tokio::test]
 async fn added_tables_and_filled_columns_are_reported() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         database.run("CREATE TABLE t (a INT); CREATE TABLE u AS SELECT 1 n").await;
         let mut task = database.start(&[("table.include.list", r".*\.t")]).await.unwrap();
@@ -43,6 +45,7 @@ async fn added_tables_and_filled_columns_are_reported() {
 
 #[tokio::test]
 async fn settings_narrow_the_snapshot_and_the_updates() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         database.run("CREATE TABLE t (b BLOB, n INT); INSERT INTO t VALUES ('a', 1), ('b', 2); CREATE TABLE u AS SELECT 1 n").await;
         let table = format!("{}.t", database.name);
@@ -66,6 +69,7 @@ async fn settings_narrow_the_snapshot_and_the_updates() {
 
 #[tokio::test]
 async fn an_extended_lock_lasts_until_the_snapshot_ends() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         database.run("CREATE TABLE t (n INT); SET lock_wait_timeout = 1").await;
         let mut task = database.start(&[("snapshot.locking.mode", "extended")]).await.unwrap();
@@ -78,6 +82,7 @@ async fn an_extended_lock_lasts_until_the_snapshot_ends() {
 
 #[tokio::test]
 async fn a_change_has_its_statement_unless_that_exposes_a_column() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         let settings = [("include.query", "true"), ("column.exclude.list", ".*card")];
         assert!(database.start(&settings).await.is_err());
@@ -94,6 +99,7 @@ async fn a_change_has_its_statement_unless_that_exposes_a_column() {
 
 #[tokio::test]
 async fn changes_are_chosen_by_their_gtid_source() {
+    testkit::long_test!(Connect);
     for setting in
         [("gtid.source.includes", "0"), ("gtid.source.includes", "0-77-1"), ("gtid.source.excludes", "9-.*")]
     {

@@ -74,6 +74,7 @@ async fn a_restored_dump_is_followed() {
 
 #[tokio::test]
 async fn ddl_that_was_not_logged_stops_the_task() {
+    testkit::long_test!(Connect);
     for mut database in Database::without_names().await {
         database.run(T).await;
         let mut task = database.start(&SETTINGS).await.unwrap();
@@ -92,6 +93,7 @@ async fn ddl_that_was_not_logged_stops_the_task() {
 
 #[tokio::test]
 async fn a_sequence_is_not_a_table() {
+    testkit::long_test!(Connect);
     for database in Database::all().await.into_iter().filter(|database| database.connection.is_mariadb) {
         let after =
             "CREATE SEQUENCE r START WITH 5; INSERT INTO t VALUES (NEXTVAL(s) + NEXTVAL(r)); DROP SEQUENCE r";
@@ -102,6 +104,7 @@ async fn a_sequence_is_not_a_table() {
 
 #[tokio::test]
 async fn a_partial_json_update_matters_only_in_a_captured_table() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await.into_iter().filter(|database| !database.connection.is_mariadb)
     {
         database.run("CREATE TABLE t (j JSON); CREATE TABLE other (j JSON)").await;
@@ -130,6 +133,7 @@ async fn a_partial_json_update_matters_only_in_a_captured_table() {
 
 #[tokio::test]
 async fn an_index_does_not_hide_a_newly_included_table() {
+    testkit::long_test!(Connect);
     for mut database in Database::without_names().await {
         database.run(&format!("{T}; CREATE TABLE u (x INT)")).await;
         database.expect(&mut database.start(&[("table.include.list", r".*\.t")]).await.unwrap(), &[]).await;
@@ -140,6 +144,7 @@ async fn an_index_does_not_hide_a_newly_included_table() {
 
 #[tokio::test]
 async fn transactions_have_boundaries_and_counts() {
+    testkit::long_test!(Connect);
     for mut database in Database::both().await {
         database.run("CREATE TABLE t (id INT KEY); CREATE TABLE u (id INT)").await;
         let mut task = database.start(&[("provide.transaction.metadata", "true")]).await.unwrap();
@@ -159,6 +164,7 @@ async fn transactions_have_boundaries_and_counts() {
 
 #[tokio::test]
 async fn a_table_may_be_altered_under_another_name() {
+    testkit::long_test!(Connect);
     for database in Database::without_names().await {
         let after = "INSERT INTO t VALUES (1); RENAME TABLE t TO w; ALTER TABLE w ADD e ENUM('x') CHARSET binary; RENAME TABLE w TO t; INSERT INTO t VALUES (2, 1)";
         check(database, "CREATE TABLE t (a INT)", after, &["t null c null {a=1}", "t null c null {a=2,e=x}"])
@@ -168,6 +174,7 @@ async fn a_table_may_be_altered_under_another_name() {
 
 #[tokio::test]
 async fn a_two_phase_alter_applies_once() {
+    testkit::long_test!(Connect);
     for database in
         Database::without_names().await.into_iter().filter(|database| database.connection.is_mariadb)
     {
@@ -178,6 +185,7 @@ async fn a_two_phase_alter_applies_once() {
 
 #[tokio::test]
 async fn a_label_that_a_conversion_has_damaged_reads_as_in_a_select() {
+    testkit::long_test!(Connect);
     let (table, convert) = (
         "CREATE TABLE t (s SET('café', 'b')) CHARSET latin1",
         "ALTER TABLE t CONVERT TO CHARSET utf8mb4; INSERT INTO t VALUES (1)",
@@ -203,6 +211,7 @@ async fn a_copied_table_keeps_labels_with_backslashes_and_question_marks() {
 
 #[tokio::test]
 async fn if_not_exists_applies_to_a_key_apart_from_its_column() {
+    testkit::long_test!(Connect);
     for (key, change, expected) in [
         ("UNIQUE x (a)", "ADD IF NOT EXISTS x INT NOT NULL UNIQUE", "null"),
         ("KEY x (a)", "ADD IF NOT EXISTS x INT NOT NULL UNIQUE", "null"),
