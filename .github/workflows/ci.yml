@@ -1,6 +1,14 @@
 name: CI
 
-on: [push, pull_request]
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+  # These run every test and script.
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
@@ -8,13 +16,15 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 130
+    timeout-minutes: 320
     container:
       image: rust:1.95-bookworm
       # The tests create namespaces and mounts.
       options: --privileged --init
     steps:
+      # The history selects the long tests, and has the releases that the upgrade tests start from.
       - uses: actions/checkout@v4
+        with: {fetch-depth: 0}
       - uses: actions/setup-go@v5
         with: {go-version: stable, cache: false}
       - uses: actions/setup-node@v4
@@ -25,6 +35,7 @@ jobs:
           path: |
             ~/.cache/ottla-ci
             ~/.cache/ottla-compat
+            ~/.cache/ottla-releases
             /usr/local/cargo/registry
           key: ci-${{ hashFiles('rust-toolchain.toml') }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
           restore-keys: ci-${{ hashFiles('rust-toolchain.toml') }}-
@@ -32,5 +43,8 @@ jobs:
           git config --global --add safe.directory "$PWD"
           apt-get update && apt-get install -y kcat python3-venv
       # Only a run that passes saves the cache, so the first one needs the time to compile everything.
-      - run: .ci/run
+      - if: github.ref_type == 'branch' && (github.event_name == 'push' || github.event_name == 'pull_request')
+        run: .ci/run
         env: {CI_MINUTES: 120}
+      - if: github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: .ci/run all

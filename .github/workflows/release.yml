@@ -26,6 +26,10 @@ jobs:
           test "$(awk '/^## / { print $2; exit }' CHANGELOG.md)" = "$version" || { echo "CHANGELOG.md does not start with $version"; exit 1; }
           test "$HAS_SECRETS $HAS_VARIABLES" = "true true" || { echo "add the secrets and variables that CONTRIBUTING.md lists"; exit 1; }
 
+  test:
+    needs: prerequisites
+    uses: ./.github/workflows/ci.yml
+
   build:
     needs: prerequisites
     strategy:
@@ -54,7 +58,7 @@ jobs:
           path: target/artifacts
 
   assemble:
-    needs: build
+    needs: [build, test]
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
