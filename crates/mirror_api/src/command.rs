@@ -79,7 +79,8 @@ pub enum TopicCommand {
 #[non_exhaustive]
 pub enum PartitionChange {
     Begin(i64),
-    /// A range below `begin` is not wanted, and is added to `skipped` instead.
+    /// A range below `begin` is not wanted, and is added to `skipped` instead. Any other sets `keeps_records`, until a
+    /// `Begin` passes it.
     Lost(Range<i64>),
     MissedTombstones,
     Failure(String),

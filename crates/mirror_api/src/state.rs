@@ -119,8 +119,11 @@ pub struct Stop {
 pub struct PartitionMirror {
     /// The offset from which records are wanted.
     pub begin: i64,
-    /// Offsets that the source deleted before they were copied, and that a group of this cluster had yet to read. In order.
+    /// Offsets that the source deleted before they were copied, and that an operator has yet to accept. In order.
     pub lost: Vec<Range<i64>>,
+    /// The copy continues after the `lost` offsets and deletes nothing, as 1.0.0 promised when it reported them.
+    #[serde(default)]
+    pub keeps_records: bool,
     /// The other offsets that the source deleted before they were copied.
     pub skipped: Option<Skipped>,
     /// The source may have removed tombstones before they were copied.
@@ -146,6 +149,22 @@ pub struct Skipped {
 }
 
 impl PartitionMirror {
+    /// Parses the stored form of any release.
+    pub fn decode(text: &str) -> Option<Self> {
+        let mut stored: Self = crate::decode(text)?;
+        if stored.position(0) > stored.begin {
+            // Later releases always write this field.
+            let is_of_first_release = crate::decode::<serde_json::Value>(text)?.get("skipped").is_none();
+            stored.keeps_records |= is_of_first_release;
+        }
+        Some(stored)
+    }
+
+    /// Returns the offset at which a log restarts if it ends below it.
+    pub fn restart_offset(&self) -> i64 {
+        if self.keeps_records { self.begin } else { self.position(0) }
+    }
+
     /// Returns the number of offsets that the source deleted before they were copied.
     pub fn missed_offsets(&self) -> i64 {
         let lost: i64 = self.lost.iter().map(|lost| lost.end - lost.start).sum();
@@ -166,10 +185,45 @@ impl PartitionMirror {
         }
         let ranges: Vec<_> =
             self.lost.iter().map(|lost| format!("{}-{}", lost.start, lost.end - 1)).collect();
+        let consequence = if self.keeps_records {
+            "so this copy deletes no records; resume with --accept-loss to delete those that the source no longer has"
+        } else {
+            "so consumers of this cluster have missed them; resume with --accept-loss to clear this report"
+        };
         Some(format!(
-            "the source deleted offsets {} before they were copied, so consumers of this cluster have missed them; resume with \
-             --accept-loss to clear this report",
+            "the source deleted offsets {} before they were copied, {consequence}",
             ranges.join(", ")
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_loss_that_the_first_release_stored_keeps_its_records() {
+        let rest = r#""missed_tombstones":false,"failure":null,"truncate_to":null,"stopped_at":null,"last_epoch":null,"aborted_from":null"#;
+        for (case, fields, keeps_records, restart_offset) in [
+            ("1.0.0", r#""begin":0,"lost":[{"start":10,"end":15}]"#, true, 0),
+            ("1.0.0, accepted", r#""begin":15,"lost":[]"#, false, 15),
+            (
+                "a controller of 1.0.0, for a later leader",
+                r#""begin":15,"lost":[{"start":10,"end":15}]"#,
+                false,
+                15,
+            ),
+            ("1.1.0", r#""begin":0,"lost":[{"start":10,"end":15}],"skipped":null"#, false, 15),
+        ] {
+            let stored = PartitionMirror::decode(&format!("{{{fields},{rest}}}")).unwrap();
+            assert_eq!(stored.keeps_records, keeps_records, "{case}");
+            assert_eq!(stored.restart_offset(), restart_offset, "{case}");
+            assert_eq!(stored.position(10), 15, "{case}");
+            assert_eq!(
+                PartitionMirror::decode(&crate::encode(&stored)),
+                Some(stored),
+                "{case}, stored again"
+            );
+        }
     }
 }

@@ -100,9 +100,10 @@ async fn prepare_stopping(mirror: &Mirror) {
     loop {
         let (view, mut partitions) = (mirror.view(), mirror.partitions.all());
         partitions.retain(|one| one.topic.state == State::Stopping && !one.is_ready());
-        let results =
-            join_all(partitions.iter().map(|one| one.apply(MirrorOp::Begin(Offset(one.stored.position(0))))))
-                .await;
+        let results = join_all(
+            partitions.iter().map(|one| one.apply(MirrorOp::Begin(Offset(one.stored.restart_offset())))),
+        )
+        .await;
         partition::checkpoint_cuts(&mirror.local, &results);
         for (one, result) in
             partitions.iter().zip(join_all(partitions.iter().map(|one| end_producers(one))).await)

@@ -50,7 +50,7 @@ pub(crate) enum Command {
         /// after a failover, return to mirroring
         #[arg(long)]
         truncate: bool,
-        /// Clear the reported losses
+        /// Clear the reported losses, and delete the records that a copy has kept because of them
         #[arg(long)]
         accept_loss: bool,
     },

@@ -46,7 +46,7 @@ impl Image {
     pub fn partition_mirror(&self, topic: &str, partition: i32) -> PartitionMirror {
         self.topic_config(topic)
             .get(key(partition).as_str())
-            .and_then(|value| decode(value))
+            .and_then(|value| PartitionMirror::decode(value))
             .unwrap_or_default()
     }
 }

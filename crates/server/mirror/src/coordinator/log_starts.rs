@@ -74,9 +74,11 @@ fn note_uncopied_history(mirror: &Mirror, view: &View, findings: &mut Findings) 
         view.topics.values().filter(|one| one.stored.since_ms > first_ms + mirror.refresh_interval_ms() / 2);
     for (name, index) in later.flat_map(|one| one.keys()) {
         let stored = view.image.partition_mirror(&name, index);
-        if let (begin @ 1.., None) = (stored.begin, stored.skipped) {
+        // A restart after a loss has moved `begin` too.
+        if stored.begin > 0 && stored.missed_offsets() == 0 {
             findings.notes.push(format!(
-                "{name}-{index} was discovered later, and its offsets below {begin} were never copied"
+                "{name}-{index} was discovered later, and its offsets below {} were never copied",
+                stored.begin
             ));
         }
     }

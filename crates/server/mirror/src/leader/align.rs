@@ -50,7 +50,7 @@ pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<P
     let metadata = source.metadata_from(channel, Some(&partition::topics(partitions))).await?;
     let prepare = async |one: &Rc<Partition>| {
         metadata.topic(&one.key.0, one.source_id)?;
-        let begin = one.stored.position(0);
+        let begin = one.stored.restart_offset();
         if one.topic.state == State::Truncating && one.log_end() >= begin {
             truncate(local, one, one.stored.truncate_to.unwrap_or(i64::MAX)).await
         } else {

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a copy that the source's log start offset has overtaken restarts there, but only once the metadata log has
 //! the missed range: the offset comes from [`mirror_api::PartitionMirror::position`]. The simulator's world `mirrors`
-//! checks that a copy has no gap, and that the range is reported.
+//! checks that a copy has no gap, and that the range is reported. Only a copy with
+//! [`mirror_api::PartitionMirror::keeps_records`] continues after a gap instead.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -181,12 +182,18 @@ impl Fetcher<'_> {
     }
 }
 
-/// Returns the source's log start offset.
+/// Returns the offset below which the copy deletes its records: the source's log start offset.
 fn log_start(partition: &Partition) -> Offset {
+    if partition.stored.keeps_records {
+        return Offset::ZERO;
+    }
     Offset(partition.progress.source.get().map_or(0, |(start, _)| start))
 }
 
 async fn copy(partition: &Partition, data: Option<PartitionData>, now: Now) -> Result<Commands> {
+    if let Some(failure) = missed_marker(partition) {
+        return Ok(vec![partition.change(failure)]);
+    }
     let (progress, mut batches) = (&partition.progress, Bytes::new());
     if let Some(data) = data {
         batches = batches::records(&data)?;
@@ -212,6 +219,23 @@ async fn copy(partition: &Partition, data: Option<PartitionData>, now: Now) -> R
     progress.appended_at.set(now.mono);
     partition.on_fetched(now);
     Ok(Vec::new())
+}
+
+/// Fails a copy that would continue after a gap with an open transaction, which a later marker of its producer would decide.
+fn missed_marker(partition: &Partition) -> Option<PartitionChange> {
+    if !partition.stored.keeps_records || !partition.progress.log.get().has_open_transaction {
+        return None;
+    }
+    let gap = partition.log_end()..partition.position();
+    if gap.is_empty() {
+        return None;
+    }
+    Some(PartitionChange::Failure(format!(
+        "the source deleted offsets {}-{} before they were copied, and with them the end of a transaction; resume with \
+         --accept-loss to delete the older records here too",
+        gap.start,
+        gap.end - 1
+    )))
 }
 
 /// The source has compacted records that were not copied yet. It keeps tombstones and markers only for `delete.retention.ms`.
@@ -259,9 +283,12 @@ async fn out_of_range(
 }
 
 /// The copy would have deleted the `missed` records anyway, so they are lost only to a `reader`: a group of this cluster.
-/// The restart also ends the transactions whose markers were among them.
+/// The restart also ends the transactions whose markers were among them. A copy that keeps its records does not restart.
 fn restart_after(partition: &Partition, missed: Range<i64>, reader: Option<&String>) -> Commands {
     let lost = partition.change(PartitionChange::Lost(missed.clone()));
+    if partition.stored.keeps_records {
+        return vec![lost];
+    }
     let Some(group) = reader else {
         return vec![partition.change(PartitionChange::Begin(missed.end)), lost];
     };
@@ -273,7 +300,7 @@ fn restart_after(partition: &Partition, missed: Range<i64>, reader: Option<&Stri
         ?missed,
         "the source deleted records that a group had yet to read"
     );
-    vec![lost]
+    vec![lost, partition.change(PartitionChange::Begin(missed.end))]
 }
 
 fn beyond_the_end(partition: &Partition, end: i64) -> Result<Commands> {

@@ -290,18 +290,24 @@ fn resume(stored: &mut PartitionMirror, truncate: bool, accept_loss: bool) {
     if accept_loss {
         (stored.begin, stored.missed_tombstones) = (stored.position(0), false);
         stored.lost.clear();
+        stored.keeps_records = false;
         stored.skipped = None;
     }
 }
 
 fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Result<(), Refusal> {
     match change {
-        PartitionChange::Begin(offset @ 0..) => stored.begin = offset,
+        PartitionChange::Begin(offset @ 0..) => {
+            stored.begin = offset;
+            stored.keeps_records &= offset < stored.position(0);
+        }
+        // A leader repeats a command whose response it has missed.
+        PartitionChange::Lost(range)
+            if stored.lost.last().is_some_and(|last| last.start <= range.start && last.end == range.end) => {}
         PartitionChange::Lost(range)
             if (0..range.end).contains(&range.start) && range.end <= stored.begin =>
         {
             let skipped = stored.skipped.get_or_insert_default();
-            // A leader repeats a command whose response it has missed.
             if range.end > skipped.latest.end {
                 skipped.count += range.end - range.start.max(skipped.latest.end);
                 skipped.latest = range;
@@ -318,6 +324,7 @@ fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Re
                 stored.lost.pop();
             }
             stored.lost.push(lost);
+            stored.keeps_records = true;
         }
         PartitionChange::MissedTombstones => stored.missed_tombstones = true,
         PartitionChange::Failure(text) => stored.failure = Some(format!("{text:.1000}")),
@@ -329,4 +336,35 @@ fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Re
         _ => return Err(reserved()),
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(changes: &[PartitionChange]) -> PartitionMirror {
+        let mut stored = PartitionMirror::default();
+        for change in changes {
+            change_partition(&mut stored, change.clone()).unwrap();
+        }
+        stored
+    }
+
+    #[test]
+    fn a_loss_without_a_restart_keeps_the_records_until_it_is_accepted() {
+        let mut stored = after(&[PartitionChange::Lost(10..15), PartitionChange::Lost(20..25)]);
+        resume(&mut stored, true, false);
+        rejoin(&mut stored);
+        assert_eq!((stored.keeps_records, stored.restart_offset()), (true, 0));
+        resume(&mut stored, false, true);
+        assert_eq!((stored.keeps_records, stored.restart_offset(), stored.loss()), (false, 25, None));
+    }
+
+    #[test]
+    fn a_loss_with_a_restart_is_counted_once() {
+        let commands = [PartitionChange::Lost(10..15), PartitionChange::Begin(15)];
+        let stored = after(&[commands.clone(), commands].concat());
+        assert_eq!((stored.keeps_records, stored.restart_offset(), stored.missed_offsets()), (false, 15, 5));
+        assert!(stored.loss().is_some());
+    }
 }
