@@ -24,7 +24,7 @@ pub struct Error {
     message: String,
     /// The Kafka error code, if a broker returned the error.
     code: Option<ErrorCode>,
-    depends_on_destination: bool,
+    depends_on_external_state: bool,
 }
 
 /// The result type of this crate.
@@ -33,7 +33,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 impl Error {
     /// Creates an error of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), code: None, depends_on_destination: false }
+        Self { kind, message: message.into(), code: None, depends_on_external_state: false }
     }
 
     /// Creates a retriable error.
@@ -74,12 +74,17 @@ impl Error {
     /// Marks a record as one that its destination may accept later, as when the row that it refers to has arrived.
     #[doc(hidden)]
     pub fn depending_on_destination(self) -> Self {
-        Self { depends_on_destination: true, ..self }
+        Self { depends_on_external_state: true, ..self }
+    }
+
+    /// Marks an error that a change in the schema registry may end, as when a mirrored schema has arrived.
+    pub(crate) fn depending_on_registry(self) -> Self {
+        Self { depends_on_external_state: true, ..self }
     }
 
     /// Returns whether a restarted task would fail in the same way.
     pub(crate) fn recurs(&self) -> bool {
-        matches!(self.kind, ErrorKind::Config | ErrorKind::Data) && !self.depends_on_destination
+        matches!(self.kind, ErrorKind::Config | ErrorKind::Data) && !self.depends_on_external_state
     }
 
     /// Prefixes the message with context: `what: message`.

@@ -2,13 +2,16 @@
 //!
 //! The codecs are in `formats`. The modules here translate schemas and values to and from Connect's.
 //!
-//! Invariant: an unavailable registry is a retriable error, never a bad record.
+//! Invariant: an unavailable registry is a retriable error, never a bad record. A task that fails because of what the
+//! registry has or lacks is restarted.
 
 mod annotations;
 mod avro;
 mod decoder;
 mod json_schema;
 mod protobuf;
+#[cfg(test)]
+mod tests;
 mod values;
 
 use std::collections::HashMap;
@@ -18,7 +21,7 @@ use base::sync::Mutex;
 use bytes::Bytes;
 use client::{RecordHeader, RecordHeaders};
 use formats::codec::adapt::{check_finite, fits};
-use formats::codec::prepared::{Prepared, Written, infer};
+use formats::codec::prepared::{Prepared, Written, infer, parse_frame};
 use formats::data::types::SqlType;
 use formats::data::value::Value as Datum;
 use formats::schema_id::{Frame, Part, SchemaId};
@@ -197,12 +200,15 @@ struct Writer {
     kind: SqlType,
     registered: Arc<RegisteredSchema>,
     omits_forbidden_nulls: bool,
+    /// The schema is its subject's latest, so a value that does not fit may fit the next one.
+    is_latest: bool,
 }
 
 impl Writer {
     fn write(&self, value: &Datum) -> Result<Bytes> {
         let codec = &self.registered.codec;
-        let record = codec.write_record(self.registered.id, value, &self.kind).map_err(Error::data)?;
+        let misfit = |reason| if self.is_latest { registry_mismatch(reason) } else { Error::data(reason) };
+        let record = codec.write_record(self.registered.id, value, &self.kind).map_err(misfit)?;
         Ok(if self.omits_forbidden_nulls { codec.omit_forbidden_nulls(record) } else { record })
     }
 }
@@ -228,12 +234,18 @@ struct RegistryConverter {
     readers: Mutex<HashMap<(SchemaId, String), SchemaRef>>,
 }
 
+/// Converts the error of a request to the registry.
 fn failed(error: formats::Error) -> Error {
     if matches!(error, formats::Error::Unavailable(_)) {
         Error::retriable(error.to_string())
     } else {
-        Error::data(error.to_string())
+        registry_mismatch(error.to_string())
     }
+}
+
+/// Returns the error of a record that cannot be converted with the registry's current schemas and settings.
+fn registry_mismatch(message: String) -> Error {
+    Error::data(message).depending_on_registry()
 }
 
 fn subject(
@@ -285,6 +297,7 @@ impl RegistryConverter {
             _ if config.boolean("use.latest.version") => SchemaChoice::Latest,
             _ => SchemaChoice::Lookup(self.define(schema)?),
         };
+        let is_latest = matches!(choice, SchemaChoice::Latest);
         let part = self.part.name();
         let subject = subject(
             config.string(&format!("{part}.subject.name.strategy")),
@@ -306,9 +319,9 @@ impl RegistryConverter {
         };
         let registered = registered.map_err(failed)?;
         if registered.definition.kind != self.format
-            || !fits(&kind, &infer(&registered.codec.schema, None).map_err(Error::data)?)
+            || !fits(&kind, &infer(&registered.codec.schema, None).map_err(registry_mismatch)?)
         {
-            return Err(Error::data(format!(
+            return Err(registry_mismatch(format!(
                 "schema {} of {subject} is not {} for {kind}",
                 registered.id,
                 self.format.name()
@@ -316,7 +329,7 @@ impl RegistryConverter {
         }
         // A schema that is derived from the values allows their nulls.
         let omits_forbidden_nulls = self.part == Part::Value && !config.boolean("auto.register.schemas");
-        Ok(Writer { kind, registered, omits_forbidden_nulls })
+        Ok(Writer { kind, registered, omits_forbidden_nulls, is_latest })
     }
 
     fn define(&self, schema: &Schema) -> Result<Definition> {
@@ -336,7 +349,11 @@ impl RegistryConverter {
 
     fn decode(&self, bytes: Option<&Bytes>, header: Option<&[u8]>) -> Result<SchemaAndValue> {
         let Some(bytes) = bytes else { return Ok(SchemaAndValue::NULL) };
-        let written = Written::look_up(&self.client, bytes, header).map_err(failed)?;
+        let written = Written::look_up(&self.client, bytes, header).map_err(|error| match error {
+            // No schema can help a record that names none.
+            formats::Error::Invalid(reason) if parse_frame(bytes, header).is_err() => Error::data(reason),
+            error => failed(error),
+        })?;
         let (value, kind) = written.schema.codec.read_record(written.payload.clone()).map_err(Error::data)?;
         let schema = self.reader(&written, &kind).map_err(Error::data)?;
         Ok(SchemaAndValue { value: values::import(&value, &schema)?, schema: Some(schema) })

@@ -204,6 +204,22 @@ async fn no_record_is_skipped_while_an_external_registry_is_down() {
 }
 
 #[tokio::test]
+async fn a_sink_continues_by_itself_when_the_schema_of_its_record_arrives() {
+    let platform = Platform::start(&[]).await;
+    platform.tool("produce late 00000000010e --value-format hex", "").unwrap();
+    let sink = json!({
+        "connector.class": "FileStreamSink", "file": "out", "topics": "late", "value.converter": "AvroConverter",
+        "task.restart.delay.ms": "500", "task.restart.delay.max.ms": "500",
+    });
+    platform.connector("out", sink).await;
+    let status = format!("{}/connectors/out/status", platform.connect);
+    until(true, async || request("GET", &status, &[], json!(null)).await.1.contains("DataException")).await;
+    let versions = format!("{}/subjects/late-value/versions", platform.registry);
+    assert_eq!(request("POST", &versions, &[], json!({"schema": r#""long""#})).await.0, 200);
+    until("7\n", async || platform.read("out")).await;
+}
+
+#[tokio::test]
 async fn sql_reads_a_registered_key_or_refuses_the_statement() {
     let platform = Platform::start(&[]).await;
     let producer = client::Producer::builder(&platform.kafka).build().await.unwrap();
