@@ -134,7 +134,7 @@ impl Destination {
     /// Fails with a data error if a row would fail its Parquet file.
     pub(crate) async fn check_row(&mut self, topic: &Arc<str>, row: &SchemaAndValue) -> Result<()> {
         match &row.schema {
-            Some(schema) => parquet_file::check(schema, &row.value, self.release),
+            Some(schema) => parquet_file::check(schema, &row.value, self.release, &self.warnings),
             None => self.schemas.check(&self.store, topic, &row.value).await,
         }
     }

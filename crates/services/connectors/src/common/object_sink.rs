@@ -306,9 +306,6 @@ impl ObjectBuffer {
         if !self.checks_separator || !object_formats::is_split_by(value, &self.separator) {
             return Ok(());
         }
-        if self.release >= Release::V1_1 {
-            return Err(Error::data(format!("{PROBLEM}, so {OUTCOME}")));
-        }
         self.warnings.lossy("values", PROBLEM, OUTCOME)
     }
 }

@@ -12,7 +12,7 @@ mod topic_schemas;
 
 use std::sync::Arc;
 
-use connect::{Error, Release, Result, SchemaAndValue, SchemaRef, Value};
+use connect::{Error, Release, Result, SchemaAndValue, SchemaRef, Value, Warnings};
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
 use parquet::basic::{Compression, LogicalType};
@@ -83,9 +83,13 @@ pub(crate) fn check_is_row(row: &SchemaAndValue) -> Result<()> {
     }
 }
 
-/// Fails unless [`write`] can write a row with this schema.
-pub(crate) fn check(schema: &SchemaRef, row: &Value, release: Release) -> Result<()> {
-    Columns::of(release).widest().row(row, schema).map(drop)
+/// Fails unless [`write`] can write a row with this schema. Warns if the row changes the types of its file's times.
+pub(crate) fn check(schema: &SchemaRef, row: &Value, release: Release, warnings: &Warnings) -> Result<()> {
+    const OUTCOME: &str = "its file has times of day as numbers, unlike the other files";
+    let columns = Columns::of(release).widest();
+    let Err(misfit) = columns.row(row, schema) else { return Ok(()) };
+    columns.with_times_as_numbers().row(row, schema)?;
+    warnings.lossy("times", misfit, OUTCOME)
 }
 
 /// Encodes rows as a complete file, with the column types of the release that created the connector.
@@ -96,6 +100,17 @@ pub(crate) fn write(
     release: Release,
 ) -> Result<Vec<u8>> {
     let columns = Columns::of(release);
+    write_any_decimals(schema, rows, codec, columns)
+        .or_else(|_| write_any_decimals(schema, rows, codec, columns.with_times_as_numbers()))
+}
+
+/// Writes long decimals as text if their columns cannot hold them.
+fn write_any_decimals(
+    schema: &SchemaRef,
+    rows: &[SchemaAndValue],
+    codec: ColumnCodec,
+    columns: Columns,
+) -> Result<Vec<u8>> {
     write_columns(schema, rows, codec, columns).or_else(|narrow| {
         let file = write_columns(schema, rows, codec, columns.widest())?;
         tracing::warn!("{narrow}, so this file has its long decimals as text");

@@ -26,12 +26,19 @@ pub(super) struct Columns {
     keeps_nulls: bool,
     /// Whether the precision that registry converters declare for an unknown one counts as 38.
     narrows_decimals: bool,
+    /// Whether Debezium's times of day stay numbers, which can be negative or exceed a day.
+    has_times_as_numbers: bool,
 }
 
 impl Columns {
     pub(super) fn of(release: Release) -> Self {
         let is_current = release >= Release::V1_1;
-        Self { has_debezium_types: is_current, keeps_nulls: is_current, narrows_decimals: is_current }
+        Self {
+            has_debezium_types: is_current,
+            keeps_nulls: is_current,
+            narrows_decimals: is_current,
+            has_times_as_numbers: false,
+        }
     }
 
     /// Returns the columns that take every digit which a schema allows.
@@ -39,10 +46,17 @@ impl Columns {
         Self { narrows_decimals: false, ..self }
     }
 
+    pub(super) fn with_times_as_numbers(self) -> Self {
+        Self { has_times_as_numbers: true, ..self }
+    }
+
     fn column_type(self, schema: &Schema) -> ColumnType {
         match &schema.kind {
             // Parquet has no group without fields.
             Kind::Struct(fields) if fields.is_empty() => ColumnType::String,
+            _ if self.has_times_as_numbers && matches!(ColumnType::of(schema), ColumnType::Time(_)) => {
+                ColumnType::of_connect(schema)
+            }
             _ if self.narrows_decimals => ColumnType::of(schema).in_lake(),
             _ if self.has_debezium_types => ColumnType::of(schema).with_long_decimal_as_text(),
             _ => ColumnType::of_connect(schema),

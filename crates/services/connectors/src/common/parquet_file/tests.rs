@@ -126,7 +126,6 @@ fn a_value_that_its_column_would_change_is_a_data_error() {
         (Schema::int64(), Value::Null),
         (Schema::float64(), i64::MAX.into()),
         (Schema::array(Schema::int64()), "text".into()),
-        (Schema::int64().named("io.debezium.time.MicroTime"), (-1_i64).into()),
     ] {
         let error = file(&column, &[value], Release::V1_1).err();
         assert_eq!(error.map(|error| error.kind()), Some(connect::ErrorKind::Data), "{column:?}");

@@ -60,7 +60,7 @@ impl TopicSchemas {
             self.load(store, topic).await?;
         }
         let Some(schema) = &self.topics[topic].schema else { return Ok(()) };
-        super::check(schema, row, self.release).map_err(|error| {
+        super::check(schema, row, self.release, &self.warnings).map_err(|error| {
             Error::data(format!(
                 "{error}, which the earlier files of {topic} have. Give the topic a schema or the field a Cast transform, and write to another directory"
             ))

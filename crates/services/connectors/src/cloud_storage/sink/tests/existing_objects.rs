@@ -10,6 +10,7 @@ use crate::common::object_sink::testing::export;
 use crate::common::testing::http_server_with_headers;
 
 const OLD: (&str, &str) = ("ottla.release", "1.0");
+const STRICT: (&str, &str) = ("strict", "true");
 
 struct Directory(tempfile::TempDir);
 
@@ -171,13 +172,44 @@ async fn an_object_stays_if_one_of_its_records_is_not_written_again() {
 }
 
 #[tokio::test]
-async fn a_value_with_the_separator_stops_a_new_sink_and_is_counted_by_an_old_one() {
-    let directory = Directory::new();
+async fn a_value_with_the_separator_stops_only_a_strict_sink() {
     let format = ("format.class", "ByteArrayFormat");
-    let values = [r#""a\nb""#, r#""c""#];
-    assert_eq!(directory.export(None, &[format], &values).await.unwrap_err().kind(), ErrorKind::Data);
+    let values = [r#""{\"a\":1}\n""#, r#""b\nc""#];
+    for settings in [&[format][..], &[format, OLD]] {
+        let directory = Directory::new();
+        let warnings = directory.export(None, settings, &values).await.unwrap().list();
+        assert_eq!((warnings[0].count, warnings[0].lossy), (2, true));
+        assert_eq!(Vec::from_iter(files(directory.0.path()).into_values()), [b"{\"a\":1}\n\nb\nc\n"]);
+    }
+    let directory = Directory::new();
+    let error = directory.export(None, &[format, STRICT], &values).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Data);
     assert_eq!(directory.text(), "");
-    assert!(directory.export(None, &[format, OLD], &values).await.unwrap().list()[0].lossy);
+}
+
+#[tokio::test]
+async fn a_time_outside_the_day_stops_only_a_strict_parquet_sink() {
+    let time = connect::Schema::int64().named("io.debezium.time.MicroTime");
+    let schema = connect::SchemaRef::from(connect::Schema::structure([("t", time)]));
+    for is_strict in [false, true] {
+        let directory = Directory::new();
+        let url = format!("file://{}", directory.0.path().display());
+        let strict = is_strict.to_string();
+        let mut task = task(&[("store.url", &url), ("flush.size", "2"), PARQUET, ("strict", &strict)]).await;
+        let records = [(0, 5_i64), (1, -1)].map(|(offset, time)| {
+            let row = connect::Struct::of(schema.clone(), vec![time.into()]).unwrap();
+            let mut record = record(offset);
+            record.record.value = connect::SchemaAndValue::new(schema.clone(), row);
+            record
+        });
+        let result = task.put(&records).await;
+        if is_strict {
+            assert_eq!(result.unwrap_err().kind(), ErrorKind::Data);
+        } else {
+            result.unwrap();
+            assert_eq!(directory.parquet_rows(), ["{t: 5}", "{t: -1}"]);
+        }
+    }
 }
 
 #[tokio::test]
