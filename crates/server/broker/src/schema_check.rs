@@ -32,6 +32,7 @@ use base::sync::RwLock;
 use base::time::Now;
 use metadata::delta::Delta;
 use metadata::image::{Image, ResourceType, Topic};
+use validation_api::FaultCount;
 
 use crate::dynamic_configs::to_properties;
 use crate::health::name_examples;
@@ -39,7 +40,6 @@ use crate::request_context::RequestContext;
 pub(crate) use batch_check::BatchCheck;
 pub(crate) use checked_topic::CheckedTopic;
 use registry::SchemaRegistry;
-pub use statistics::FaultCount;
 pub(crate) use statistics::Sender;
 
 /// The most sentences for `ottla status`.

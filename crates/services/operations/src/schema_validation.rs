@@ -9,7 +9,8 @@ use client::Admin;
 use client::admin::ResourceType;
 use futures_util::future::join_all;
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use validation_api::{BrokerReport, FaultCount, Incident};
 
 use crate::{Error, ErrorKind, Result, Session};
 
@@ -21,76 +22,29 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(4);
 #[non_exhaustive]
 pub struct Report {
     /// The totals by action and reason.
-    pub counts: Vec<Count>,
+    pub counts: Vec<FaultCount>,
     /// The latest causes of each broker, newest first.
     pub recent: Vec<Incident>,
     /// A sentence for each broker that cannot check records, or did not respond.
     pub problems: Vec<String>,
 }
 
-/// A number of records without a positive verdict.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Count {
-    /// `refuse` or `count`.
-    pub action: String,
-    /// `no_id`, `not_registered`, `invalid_body` or `unchecked`.
-    pub reason: String,
-    /// How many.
-    pub records: u64,
-}
-
-/// The records of one client that had the same fault.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Incident {
-    /// When the last one arrived.
-    pub time_ms: i64,
-    /// How many there were, and what happened to them.
-    #[serde(flatten)]
-    pub count: Count,
-    /// The reason as the producer gets it.
-    pub message: String,
-    /// The producer's client id.
-    pub client_id: String,
-    /// The producer's principal.
-    pub principal: String,
-}
-
-#[derive(Default, Deserialize)]
-struct BrokerReport {
-    counts: Vec<Count>,
-    recent: Vec<Incident>,
-    problem: Option<String>,
-}
-
-impl Count {
-    fn has_cause_of(&self, other: &Self) -> bool {
-        self.action == other.action && self.reason == other.reason
-    }
-}
-
-impl Incident {
-    fn has_cause_of(&self, other: &Self) -> bool {
-        self.count.has_cause_of(&other.count)
-            && self.message == other.message
-            && self.client_id == other.client_id
-            && self.principal == other.principal
-    }
-}
-
 impl Report {
     fn add(&mut self, broker: NodeId, report: BrokerReport) {
         for count in report.counts {
-            match self.counts.iter_mut().find(|known| known.has_cause_of(&count)) {
+            match self
+                .counts
+                .iter_mut()
+                .find(|known| known.action == count.action && known.fault == count.fault)
+            {
                 Some(known) => known.records = known.records.saturating_add(count.records),
                 None => self.counts.push(count),
             }
         }
         for incident in report.recent {
-            match self.recent.iter_mut().find(|known| known.has_cause_of(&incident)) {
+            match self.recent.iter_mut().find(|known| known.cause == incident.cause) {
                 Some(known) => {
-                    known.count.records = known.count.records.saturating_add(incident.count.records);
+                    known.records = known.records.saturating_add(incident.records);
                     known.time_ms = known.time_ms.max(incident.time_ms);
                 }
                 None => self.recent.push(incident),

@@ -54,7 +54,7 @@ async fn the_validation_report_adds_up_all_brokers() {
     let session = operations::Session::new(target.unwrap());
     let report = operations::schema_validation::report(&session, "t").await.unwrap();
     assert_eq!(json!(report.counts), json!([{"action": "refuse", "reason": "no_id", "records": 3}]));
-    assert_eq!(Vec::from_iter(report.recent.iter().map(|incident| incident.count.records)), [3]);
+    assert_eq!(Vec::from_iter(report.recent.iter().map(|incident| incident.records)), [3]);
 }
 
 #[tokio::test]

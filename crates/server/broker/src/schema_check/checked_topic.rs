@@ -78,7 +78,7 @@ struct CompletedLookup {
 }
 
 impl CheckedTopic {
-    pub(super) fn new(
+    pub(crate) fn new(
         name: Arc<str>,
         rules: ValidationRules,
         registry: Arc<OnceLock<Arc<dyn SchemaRegistry>>>,
@@ -97,7 +97,8 @@ impl CheckedTopic {
     /// Returns the value of [`base::config::schema_validation::REPORT`].
     pub(crate) fn report(&self, now: MonoTime) -> String {
         let problem = self.problem(now);
-        self.statistics.lock().to_json(problem)
+        let report = self.statistics.lock().report(problem.as_deref());
+        serde_json::to_string(&report).expect("a report has no map")
     }
 
     /// Returns why the registry gives no verdicts.

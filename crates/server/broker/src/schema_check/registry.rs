@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base::config::schema_validation::SubjectNameStrategy;
 use bytes::Bytes;
+pub use validation_api::Fault;
 use wire::schema_id::{Part, SchemaId};
 
 /// The most bytes that a checked batch may have after decompression.
@@ -104,31 +105,5 @@ impl BadRecord {
     /// Returns the fault of the record at `index`.
     pub fn new(index: i32, fault: Fault, reason: impl Into<Arc<str>>) -> Self {
         Self { index, fault, reason: reason.into() }
-    }
-}
-
-/// Why a record has no positive verdict.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum Fault {
-    /// It names no schema.
-    NoId,
-    /// Its schema is not a live version of its subject.
-    NotRegistered,
-    /// Its data does not match its schema.
-    InvalidBody,
-    /// It could not be checked.
-    Unchecked,
-}
-
-impl Fault {
-    /// Returns its label in the metrics.
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::NoId => "no_id",
-            Self::NotRegistered => "not_registered",
-            Self::InvalidBody => "invalid_body",
-            Self::Unchecked => "unchecked",
-        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use base::config::schema_validation::ValidationAction;
 use base::time::{MonoTime, WallTime};
 use security::Principal;
-use serde_json::json;
+use validation_api::{BrokerReport, Cause, FaultCount, Incident};
 
 use super::registry::{BadRecord, Fault};
 
@@ -23,39 +23,12 @@ pub(crate) struct Sender<'a> {
     pub(crate) principal: &'a Principal,
 }
 
-/// The records of a topic that had one kind of fault under one action.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FaultCount {
-    /// Whether they were refused or appended.
-    pub action: ValidationAction,
-    /// The kind of fault.
-    pub fault: Fault,
-    /// Their number.
-    pub records: u64,
-}
-
 #[derive(Default)]
 pub(super) struct Statistics {
     counts: BTreeMap<(ValidationAction, Fault), u64>,
     /// Newest first, each cause once.
     recent: VecDeque<Incident>,
     next_log: MonoTime,
-}
-
-#[derive(PartialEq, Eq)]
-struct Cause {
-    action: ValidationAction,
-    fault: Fault,
-    reason: String,
-    client_id: String,
-    principal: String,
-}
-
-struct Incident {
-    cause: Cause,
-    records: u64,
-    last_seen: WallTime,
 }
 
 impl Statistics {
@@ -72,7 +45,7 @@ impl Statistics {
         while let Some(run) = runs.next() {
             let further = if runs.peek().is_none() { omitted } else { 0 };
             self.add(
-                Cause::new(action, run[0].fault, &run[0].reason, sender),
+                cause(action, run[0].fault, &run[0].reason, sender),
                 further.saturating_add(run.len() as u64),
                 now,
             );
@@ -87,7 +60,7 @@ impl Statistics {
         sender: Sender<'_>,
         now: WallTime,
     ) {
-        self.add(Cause::new(action, Fault::Unchecked, reason, sender), records, now);
+        self.add(cause(action, Fault::Unchecked, reason, sender), records, now);
     }
 
     fn add(&mut self, cause: Cause, records: u64, now: WallTime) {
@@ -96,7 +69,7 @@ impl Statistics {
         let position = self.recent.iter().position(|incident| incident.cause == cause);
         let earlier = position.and_then(|position| self.recent.remove(position));
         let records = records.saturating_add(earlier.map_or(0, |incident| incident.records));
-        self.recent.push_front(Incident { cause, records, last_seen: now });
+        self.recent.push_front(Incident::new(now.0, cause, records));
         self.recent.truncate(RECENT_MAX);
     }
 
@@ -110,15 +83,18 @@ impl Statistics {
     }
 
     pub(super) fn counts(&self) -> Vec<FaultCount> {
-        self.counts.iter().map(|(&(action, fault), &records)| FaultCount { action, fault, records }).collect()
+        self.counts
+            .iter()
+            .map(|(&(action, fault), &records)| FaultCount::new(action, fault, records))
+            .collect()
     }
 
     pub(super) fn notice(&self, topic: &str, now: WallTime) -> Option<String> {
         let last = self.recent.iter().find(|incident| incident.cause.fault != Fault::Unchecked)?;
-        if now.0.saturating_sub(last.last_seen.0) > NOTICE_MS {
+        if now.0.saturating_sub(last.time_ms) > NOTICE_MS {
             return None;
         }
-        let Cause { action, reason, client_id, .. } = &last.cause;
+        let Cause { action, message, client_id, .. } = &last.cause;
         let invalid = self
             .counts()
             .into_iter()
@@ -130,42 +106,56 @@ impl Statistics {
             ValidationAction::Count => "accepted",
         };
         Some(format!(
-            "topic {topic} {verb} {records} invalid {noun}, the last from client '{client_id}': {reason}"
+            "topic {topic} {verb} {records} invalid {noun}, the last from client '{client_id}': {message}"
         ))
     }
 
-    pub(super) fn to_json(&self, problem: Option<String>) -> String {
-        let count = |count: FaultCount| json!({ "action": count.action.name(), "reason": count.fault.label(), "records": count.records });
-        let incident = |Incident { cause, records, last_seen }: &Incident| {
-            json!({
-                "time_ms": last_seen.0,
-                "action": cause.action.name(),
-                "reason": cause.fault.label(),
-                "message": cause.reason,
-                "client_id": cause.client_id,
-                "principal": cause.principal,
-                "records": records,
-            })
-        };
-        let counts: Vec<_> = self.counts().into_iter().map(count).collect();
-        let recent: Vec<_> = self.recent.iter().map(incident).collect();
-        json!({ "counts": counts, "recent": recent, "problem": problem.as_deref().map(short_line) })
-            .to_string()
+    pub(super) fn report(&self, problem: Option<&str>) -> BrokerReport {
+        let mut report = BrokerReport::default();
+        report.counts = self.counts();
+        report.recent = self.recent.iter().cloned().collect();
+        report.problem = problem.map(short_line);
+        report
     }
 }
 
-impl Cause {
-    fn new(action: ValidationAction, fault: Fault, reason: &str, sender: Sender<'_>) -> Self {
-        Self {
-            action,
-            fault,
-            reason: short_line(reason),
-            client_id: short_line(sender.client_id),
-            principal: short_line(&sender.principal.to_string()),
-        }
-    }
+fn cause(action: ValidationAction, fault: Fault, reason: &str, sender: Sender<'_>) -> Cause {
+    let principal = short_line(&sender.principal.to_string());
+    Cause::new(action, fault, short_line(reason), short_line(sender.client_id), principal)
 }
 
 fn short_line(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_report_has_the_released_json() {
+        const RELEASED: &str = concat!(
+            r#"{"counts":[{"action":"refuse","reason":"no_id","records":1},"#,
+            r#"{"action":"refuse","reason":"not_registered","records":1},"#,
+            r#"{"action":"refuse","reason":"invalid_body","records":1},"#,
+            r#"{"action":"count","reason":"unchecked","records":7}],"#,
+            r#""recent":[{"time_ms":5,"action":"count","reason":"unchecked","message":"it is down","#,
+            r#""client_id":"app","principal":"User:ANONYMOUS","records":7}],"#,
+            r#""problem":"no registry"}"#,
+        );
+        let principal = Principal::anonymous();
+        let sender = Sender { client_id: "app", principal: &principal };
+        let mut statistics = Statistics::default();
+        let json = |report: BrokerReport| serde_json::to_string(&report).unwrap();
+        assert_eq!(json(statistics.report(None)), r#"{"counts":[],"recent":[],"problem":null}"#);
+
+        for fault in [Fault::NoId, Fault::NotRegistered, Fault::InvalidBody] {
+            let bad_records = [BadRecord::new(0, fault, "it is bad")];
+            statistics.add_invalid(ValidationAction::Refuse, &bad_records, 0, sender, WallTime(4));
+        }
+        statistics.add_unchecked(ValidationAction::Count, "it is down", 7, sender, WallTime(5));
+        statistics.recent.truncate(1);
+        assert_eq!(json(statistics.report(Some("no registry"))), RELEASED);
+        assert_eq!(json(serde_json::from_str(RELEASED).unwrap()), RELEASED);
+    }
 }
