@@ -5,7 +5,6 @@
 
 use base::config::schema_validation::RESTORE_CLIENT_ID;
 use base::time::{MonoTime, Now};
-use replication::acks::Acks;
 use security::acl::{Operation, ResourceType};
 
 use crate::access::Rights;
@@ -24,7 +23,6 @@ pub(crate) const WAIT_MS_MAX: i64 = 5_000;
 /// A batch with its check.
 pub(crate) struct HeldBatch {
     pub(crate) validated: ValidatedBatch,
-    pub(crate) acks: Acks,
     pub(crate) part: ProducePart,
     pub(crate) check: BatchCheck,
 }
@@ -72,11 +70,11 @@ impl HeldProduce {
 
     fn release(self, connection: &mut ConnectionState, now: Now) {
         let mut effects = Effects::default();
-        for HeldBatch { validated, acks, part, check } in self.batches {
+        for HeldBatch { validated, part, check } in self.batches {
             let client_id = part.pending.context.header.client_id.as_deref().unwrap_or_default();
             let sender = Sender { client_id, principal: &connection.caller.principal };
             match check.finish(&validated.batch, sender, now) {
-                Ok(()) => validated.submit(acks, part, connection),
+                Ok(()) => validated.submit(part, connection),
                 Err(refusal) => part.refuse(refusal, &mut effects),
             }
         }

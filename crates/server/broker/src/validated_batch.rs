@@ -14,13 +14,17 @@ pub(crate) struct ValidatedBatch {
     /// For a transactional batch, the check with the coordinator that must precede the append.
     pub(crate) verification: Option<Verification>,
     pub(crate) records: i32,
+    /// What its response waits for, which can be more than the request asked for.
+    pub(crate) acks: Acks,
+    /// Its records travel to the followers through the store.
+    pub(crate) is_relayed: bool,
 }
 
 impl ValidatedBatch {
     /// Queues the append at the partition's shard.
     #[inline]
-    pub(crate) fn submit(self, acks: Acks, mut part: ProducePart, connection_state: &mut ConnectionState) {
-        let Self { handle, batch, verification, records } = self;
+    pub(crate) fn submit(self, mut part: ProducePart, connection_state: &mut ConnectionState) {
+        let Self { handle, batch, verification, records, acks, .. } = self;
         let traffic = part.pending.broker.metrics().traffic_of(&handle.shared).clone();
         part.traffic = Some((traffic, batch.len() as u32, records));
         let append = Append { slot: handle.slot, batch, acks, appender: Appender::Producer(part) };
