@@ -76,12 +76,13 @@ fn a_loss_that_the_first_release_reported_keeps_its_records_until_it_is_accepted
     check(
         r#"
 start west 9092; copy=$!; start east 9192; east topic create t --partitions 1; seq 10 | east produce t; mirror; says '^0 10$' offsets
-ottla mirror pause m; seq 10 | east produce t; trim 15
+overtake() { for batch in deleted retained; do seq 5 | east produce t; done; trim $1; }
+ottla mirror pause m; overtake 15
 # What a leader of 1.0.0 sends.
 echo 'ottla.mirror-command.0={"partition":[0,{"lost":{"start":10,"end":15}}]}' >lost.properties
 ottla kafka-configs --alter --topic t --add-config-file lost.properties
 ottla mirror resume m || true; says ' 20$' offsets; test "$(offsets)" = '0 20'
-kill -9 $copy; wait $copy || true; seq 10 | east produce t; trim 25; start west 9092
+kill -9 $copy; wait $copy || true; overtake 25; start west 9092
 says ' 30$' offsets; test "$(offsets)" = '0 30'; test $(ottla consume t | wc -l) = 20
 for command in 'mirror status m' status; do says '10-14, 20-24 .*deletes no records.*--accept-loss' ottla $command; done
 ottla mirror resume m --accept-loss --yes; says '^25 30$' offsets; ottla mirror status m"#,
