@@ -15,7 +15,7 @@ use base::time::{MonoTime, Now, WallTime};
 use libfuzzer_sys::fuzz_target;
 use storage::append::Origin;
 use storage::config::{CleanupPolicy, LogConfig};
-use storage::directory::{FileKind, TopicPartition};
+use storage::file_names::{FileKind, TopicPartition};
 use storage::disk::Disk;
 use storage::disk::memory::MemoryDisk;
 use storage::log::{Log, LogSpec, Recovery};

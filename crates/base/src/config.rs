@@ -31,20 +31,15 @@ pub mod unsupported_security;
 pub mod value;
 pub mod zookeeper;
 
-// Earlier names of public modules.
-pub use self::precedence as layers;
-pub use self::tiered_storage as remote;
-pub use self::unsupported_security as security;
-
 pub use definition::{Definition, Table, Values};
 pub use error::ConfigError;
 pub use kinds::{CleanupPolicy, Password, TimestampType, TopicCompression};
-pub use layers::{ConfigSource, Layers};
 pub use listener::{Listener, SecurityProtocol};
 pub use node::NodeConfig;
+pub use precedence::{ConfigSource, Layers};
 pub use properties::Properties;
-pub use security::unbuilt_security;
 pub use tables::{BROKER, BrokerConfig, CLIENT_METRICS, GROUP, GroupConfig, TOPIC, TopicConfig};
+pub use unsupported_security::unbuilt_security;
 
 /// The free space that a log directory keeps. Brokers enforce these limits, and the balancer plans with them.
 pub mod disk_limits {

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use base::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
-use net::connector::Connector;
+use net::outgoing_handshake::Connector;
 use net::transport::Transport;
 use protocol::Message;
 use protocol::api::ApiKey;

@@ -3,10 +3,10 @@
 use std::ops::{Deref, DerefMut};
 
 use base::config::SecurityProtocol;
-use net::connector::Connector;
+use net::outgoing_handshake::Connector;
 use net::system::SYSTEM;
 use security::Settings;
-use security::providers::{self, resolve_file};
+use security::config_providers::{self, resolve_file};
 use security::sasl::ClientCredentials;
 use wire::compress::Compression;
 
@@ -61,7 +61,7 @@ impl Security {
     pub fn is_setting(name: &str) -> bool {
         let is_shared = ["ssl.", "sasl.", "security.providers"].iter().any(|prefix| name.starts_with(prefix))
             && base::config::BROKER.get(name).is_some();
-        is_shared || CLIENT_ONLY.contains(&name) || name.starts_with(providers::SETTING)
+        is_shared || CLIENT_ONLY.contains(&name) || name.starts_with(config_providers::SETTING)
     }
 
     /// Checks a setting that arrived through an API, such as a connector's override.
@@ -74,7 +74,7 @@ impl Security {
             let allowed = security::Environment::java_property(SYSTEM, ALLOWED_URLS).unwrap_or_default();
             allowed.split(',').any(|url| url == value.trim())
         };
-        if name.starts_with(providers::SETTING) {
+        if name.starts_with(config_providers::SETTING) {
             return Err(crate::Error::Invalid(format!("{name} can be set only in the server's own file")));
         }
         if name.starts_with("sasl.") && name.ends_with(".url") && !is_allowed() {
@@ -97,7 +97,7 @@ impl Security {
 
     pub(crate) fn connector(&self) -> Result<Connector> {
         // Without providers the values may be resolved already, and a secret may look like a reference.
-        let settings = match self.0.get(providers::SETTING) {
+        let settings = match self.0.get(config_providers::SETTING) {
             Some(_) => Settings::new(resolve_file(self.0.properties(), SYSTEM)?),
             None => self.0.clone(),
         };

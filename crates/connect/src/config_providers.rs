@@ -15,7 +15,7 @@ use crate::path_policy::Restricted;
 /// A worker's config providers, by name.
 #[derive(Clone, Debug, Default)]
 pub struct Providers {
-    declared: security::providers::Providers,
+    declared: security::config_providers::Providers,
 }
 
 impl Providers {
@@ -24,7 +24,9 @@ impl Providers {
     /// # Errors
     /// A provider whose class is missing or unknown.
     pub fn parse(worker: &Properties) -> Result<Self> {
-        security::providers::Providers::parse(worker).map(|declared| Self { declared }).map_err(config_error)
+        security::config_providers::Providers::parse(worker)
+            .map(|declared| Self { declared })
+            .map_err(config_error)
     }
 
     /// Returns all three providers, named file, dir and env.

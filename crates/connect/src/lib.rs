@@ -46,7 +46,7 @@ pub mod worker;
 
 pub use async_trait::async_trait;
 pub use base::config::kinds::Password;
-pub use base::config::remote::{Azure, Gcs};
+pub use base::config::tiered_storage::{Azure, Gcs};
 pub use config::{Config, ConfigKey, Importance, Properties, Type, Validation, Validator};
 pub use config_providers::Providers;
 pub use connector::{

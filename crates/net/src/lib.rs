@@ -30,10 +30,3 @@ pub mod socket_options;
 pub mod suspension;
 pub mod system;
 pub mod transport;
-
-// Earlier names of public modules.
-pub use self::memory_permits as permits;
-pub use self::node_identity as identity;
-pub use self::outgoing_handshake as connector;
-pub use self::peer_driver as dial;
-pub use self::send_queue as send;

@@ -172,8 +172,9 @@ impl Settings {
     /// A message that names the invalid setting and its value.
     pub fn of(arguments: &ServerArguments) -> Result<Self, SettingsError> {
         let deployment = Self::configured(arguments)?;
-        let mut given = ::security::providers::resolve_file(&deployment.properties, net::system::SYSTEM)
-            .map_err(SettingsError::Provider)?;
+        let mut given =
+            ::security::config_providers::resolve_file(&deployment.properties, net::system::SYSTEM)
+                .map_err(SettingsError::Provider)?;
         environment::zookeeper::refuse_cluster(&given)?;
         let is_plain = arguments.file.is_none() && (arguments.listen.is_some() || !has_own_listeners(&given));
         let mut services = Plan::take(&mut given, is_plain)?;

@@ -25,11 +25,6 @@ pub mod sasl;
 mod settings;
 pub mod tls;
 
-// Earlier names of public modules.
-pub use self::config_providers as providers;
-#[cfg(feature = "server")]
-pub use self::principal_mapping as mapping;
-
 pub use principal::Principal;
 pub use settings::{Environment, Settings};
 

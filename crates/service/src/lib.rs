@@ -7,8 +7,5 @@ pub mod streamed;
 pub mod supervisor;
 pub mod topic_log;
 
-// Earlier names of public modules.
-pub use self::object_stores as objects;
-
 pub use net::{panics, suspension};
 pub use service_http as http;

@@ -12,7 +12,7 @@ use net::system::SYSTEM;
 use security::acl::{AclFilter, AclIndex, Operation, Policy, ResourceType, Subject};
 use security::jaas::quote;
 use security::sasl::{Login, Mechanism};
-use security::{Error, Principal, Result, Settings, providers};
+use security::{Error, Principal, Result, Settings, config_providers};
 use tokio::sync::Mutex;
 
 use super::{Caller, Credentials, Pending, Permissions, Users};
@@ -51,8 +51,8 @@ impl KafkaUsers {
     /// The client does not use SASL.
     pub fn new(client: &Secured, settings: &Settings) -> Result<Self> {
         let given = client.security.properties();
-        let resolved = if given.contains_key(providers::SETTING) {
-            providers::resolve_file(given, SYSTEM)?
+        let resolved = if given.contains_key(config_providers::SETTING) {
+            config_providers::resolve_file(given, SYSTEM)?
         } else {
             given.clone()
         };

@@ -5,8 +5,8 @@
 
 use super::definition::{Kind, Mode};
 use super::error::ConfigError;
-use super::layers::Layers;
 use super::node::NodeConfig;
+use super::precedence::Layers;
 use super::properties::Properties;
 use super::tables::BROKER;
 use super::value::{Value, trim};

@@ -1,7 +1,7 @@
 //! Validation of group configs.
 
 use super::error::ConfigError;
-use super::layers::Layers;
+use super::precedence::Layers;
 use super::properties::Properties;
 use super::tables::{BROKER, GROUP};
 

@@ -5,8 +5,8 @@
 
 use super::definition::Values;
 use super::error::ConfigError;
-use super::layers::Layers;
 use super::listener::{self, HostPort, Listener, ProtocolMap, Voter};
+use super::precedence::Layers;
 use super::properties::Properties;
 use super::tables::{BROKER, BrokerConfig};
 use super::value::{Value, trim};

@@ -2,12 +2,12 @@
 
 use super::definition::Values;
 use super::error::ConfigError;
-use super::layers::Layers;
+use super::precedence::Layers;
 use super::properties::Properties;
-use super::remote::{RESTORE, Restore};
 use super::replication_mode;
 use super::schema_validation::ValidationRules;
 use super::tables::{TOPIC, TopicConfig};
+use super::tiered_storage::{RESTORE, Restore};
 
 /// Validates a topic's overrides as the controller does: names, values, and consistency with this node's
 /// static and dynamic defaults.

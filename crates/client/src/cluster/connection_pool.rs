@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use base::ids::NodeId;
 use base::sync::Mutex;
-use net::connector::Connector;
+use net::outgoing_handshake::Connector;
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 

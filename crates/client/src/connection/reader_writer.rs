@@ -5,8 +5,8 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use net::connector::{Connector, is_tls_record};
 use net::framing::{Framing, Next};
+use net::outgoing_handshake::{Connector, is_tls_record};
 use net::transport::tls_failure;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};

@@ -20,7 +20,7 @@ mod wake;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::ids::{Offset, PartitionIndex, TopicId};
 use base::sync::Mutex;
 use base::time::{MonoTime, Now};

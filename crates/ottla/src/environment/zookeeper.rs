@@ -1,6 +1,6 @@
 //! ZooKeeper-era configurations: one for a single broker runs as one node, and one for several brokers is refused.
 
-use base::config::security::STANDARD_AUTHORIZER;
+use base::config::unsupported_security::STANDARD_AUTHORIZER;
 use base::config::{Properties, zookeeper};
 
 use super::{EnvironmentError, list};

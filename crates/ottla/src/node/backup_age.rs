@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::time::WallTime;
 use broker::broker::Broker;
 use net::clock::SystemClock;

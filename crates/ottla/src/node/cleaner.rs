@@ -20,12 +20,12 @@ use std::time::{Duration, Instant};
 use base::config::BrokerConfig;
 use base::sync::{Condvar, Mutex, MutexGuard};
 use broker::broker::Broker;
-use broker::cleaning::{Cleaning, memory};
+use broker::compaction_round::{Cleaning, memory};
 use broker::log_dirs::LogDirs;
 use broker::partition::{PartitionHandle, TopicIdPartition};
 use net::clock::SystemClock;
 use replication::throttle::Throttle;
-use storage::clean::{CleanError, CleanRound, CleanStats, Cleanable, Throttler, dirtiest};
+use storage::compaction::{CleanError, CleanRound, CleanStats, Cleanable, Throttler, dirtiest};
 
 use self::metrics::Round;
 

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::context::{ConnectionContext, ListenerContext};
+use broker::request_context::{ConnectionContext, ListenerContext};
 use broker::session::BrokerSession;
 use net::connection::{Closed, serve_in_slot};
-use net::connector::is_tls_record;
 use net::framing::FrameError;
 use net::listener::ConnectionSlot;
+use net::outgoing_handshake::is_tls_record;
 use net::transport::{LOGIN_TIMEOUT_MS, LoginBudget, Transport, tls_failure};
 use security::Principal;
 use tokio::net::TcpStream;

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use base::time::{MonoTime, Now};
-use broker::coordinator::{CoordinatorQueue, CoordinatorSettings, Coordinators, Event, LoadJob, Logged};
+use broker::coordinator_runtime::{
+    CoordinatorQueue, CoordinatorSettings, Coordinators, Event, LoadJob, Logged,
+};
 use broker::log_dirs::Workers;
-use broker::queue::Queue;
+use broker::mpsc_queue::Queue;
 use net::clock::SystemClock;
 
 use super::inline_worker::{Runner, Worker};

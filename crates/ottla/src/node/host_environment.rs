@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use base::config::BrokerConfig;
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::time::Now;
 use broker::broker::{CoordinatorQueues, Random};
-use broker::coordinator::CoordinatorSettings;
+use broker::coordinator_runtime::CoordinatorSettings;
 use broker::relay::{Relay, RelaySettings};
 use broker::remote::TieredStorage;
 use broker::replica_manager::CreateLogs;
@@ -18,8 +18,8 @@ use groups::GroupCoordinator;
 use metadata::controller::Random as _;
 use net::clock::SystemClock;
 use net::connection::Limits;
-use net::dial;
-use net::permits::Permits;
+use net::memory_permits::Permits;
+use net::peer_driver;
 use node::{Dial, FetcherThreads, Host};
 use storage::disk::Disk;
 use storage::disk::os::OsDisk;
@@ -198,9 +198,13 @@ impl Host for Machine {
         let security = self.security.clone();
         Box::new(move |peer| {
             let (security, route) = (security.clone(), peer.route());
-            network.spawn(dial::keep_secured(peer.clone(), limits.clone(), clock, sockets, move || {
-                security.current().connector(route)
-            }));
+            network.spawn(peer_driver::keep_secured(
+                peer.clone(),
+                limits.clone(),
+                clock,
+                sockets,
+                move || security.current().connector(route),
+            ));
         })
     }
 }

@@ -13,7 +13,7 @@ use broker::broker::Broker;
 use broker::health::{self, Scope};
 use net::clock::SystemClock;
 use net::listener::Connections;
-use net::permits::Permits;
+use net::memory_permits::Permits;
 use service::http::{Access, Caller, Denied, Operation};
 use tokio::net::TcpListener;
 

@@ -17,7 +17,7 @@ use std::task::{Wake, Waker};
 
 use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
-use broker::queue::Queue;
+use broker::mpsc_queue::Queue;
 use net::clock::SystemClock;
 
 use super::thread_wakers::Parking;

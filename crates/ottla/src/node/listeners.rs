@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base::config::{Listener, NodeConfig};
 use broker::broker::Broker;
-use broker::context::{Advertised, ListenerContext};
+use broker::request_context::{Advertised, ListenerContext};
 use net::clock::SystemClock;
 use net::connection::Limits;
 use net::listener::{Connections, accept_paced, bind};

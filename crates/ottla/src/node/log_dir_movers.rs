@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use broker::broker::Broker;
-use broker::moves::MoveStep;
+use broker::log_dir_moves::MoveStep;
 use net::clock::SystemClock;
 use replication::throttle::Throttle;
 

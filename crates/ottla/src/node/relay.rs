@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use broker::broker::Broker;
 use broker::relay::{BYPASS_MS, Relay, RelaySettings, RelayWorker};
 use net::clock::SystemClock;

@@ -14,11 +14,11 @@ use std::thread::JoinHandle;
 
 use base::sync::Mutex;
 use base::time::{MonoTime, Now};
+use broker::mpsc_queue::Queue;
 use broker::partition::Slot;
-use broker::queue::Queue;
 use broker::shard::{Effects, FileJob, JournalTrim, Op, Shard, ShardQueue};
 use net::clock::SystemClock;
-use storage::sync::{SyncJob, Synced};
+use storage::flush::{SyncJob, Synced};
 
 use super::cleaner::CleanerBell;
 use super::inline_worker::{Runner, Worker};

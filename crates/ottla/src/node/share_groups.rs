@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 
 use base::config::BrokerConfig;
 use base::time::{MonoTime, Now};
-use broker::coordinator::CoordinatorSettings;
-use broker::queue::Queue;
+use broker::coordinator_runtime::CoordinatorSettings;
+use broker::mpsc_queue::Queue;
 use broker::share::{Event, ShareQueue, ShareWorker, Shares, is_state_stored};
 use net::clock::SystemClock;
 use share::coordinator::ShareCoordinator;

@@ -16,7 +16,7 @@ use groups::GroupCoordinator;
 use net::clock::SystemClock;
 use net::connection::Limits;
 use net::listener::{ConnectionLimits, Connections};
-use net::permits::Permits;
+use net::memory_permits::Permits;
 use protocol::messages::broker_registration_request::Listener as RegisteredListener;
 use service::http::Access;
 use storage::disk::os::{limit_cold_reads, read_aside};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::config::Properties;
-use base::config::remote::{Backend, RemoteSettings};
+use base::config::tiered_storage::{Backend, RemoteSettings};
 use broker::broker::Broker;
 use broker::remote::{TieredStorage, TieringWorker};
 use net::clock::SystemClock;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use base::time::MonoTime;
 use net::clock::SystemClock;
-use storage::sync::{SyncJob, Synced};
+use storage::flush::{SyncJob, Synced};
 use storage::write_back::WriteBack;
 
 use super::shards::SyncRequest;

@@ -82,10 +82,10 @@ fn parse(
         }
     }
     properties.extend(overrides);
-    if properties.contains_key(security::providers::SETTING) {
-        properties = security::providers::resolve_file(&properties, net::system::SYSTEM)
+    if properties.contains_key(security::config_providers::SETTING) {
+        properties = security::config_providers::resolve_file(&properties, net::system::SYSTEM)
             .map_err(SettingsError::Provider)?;
-        properties.retain(|name, _| !name.starts_with(security::providers::SETTING));
+        properties.retain(|name, _| !name.starts_with(security::config_providers::SETTING));
     }
     if !properties.contains_key("listeners") {
         service::http::bind(&format!("127.0.0.1:{default_port}"))

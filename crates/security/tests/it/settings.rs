@@ -1,6 +1,6 @@
 use base::time::MonoTime;
 use security::jaas::{parse_file, parse_module, quote, section};
-use security::mapping::SubjectRules;
+use security::principal_mapping::SubjectRules;
 use security::quota::{Quota, Usage};
 use testkit::Random;
 

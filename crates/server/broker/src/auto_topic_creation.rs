@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 
-use base::config::remote::{METADATA_TOPIC, MetadataTopic};
+use base::config::tiered_storage::{METADATA_TOPIC, MetadataTopic};
 use base::config::{BrokerConfig, Layers};
 use base::error_code::ErrorCode;
 use base::sync::{Mutex, MutexGuard};

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::config::{BrokerConfig, Layers};
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, TopicId};

@@ -65,16 +65,3 @@ mod testing;
 pub mod topic_config;
 pub mod transactions;
 mod validated_batch;
-
-// Earlier names of public modules.
-pub use self::compaction_round as cleaning;
-pub use self::controller_channel as controller;
-pub use self::coordinator_metrics as statistics;
-pub use self::coordinator_runtime as coordinator;
-pub use self::delayed_metadata_response as failover;
-pub use self::handler_context as call;
-pub use self::log_dir_moves as moves;
-pub use self::mpsc_queue as queue;
-pub use self::replication_throttle as throttled;
-pub use self::request_context as context;
-pub use self::response_queue as replies;

@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset, PartitionIndex};
 use base::sync::Mutex;

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
-use base::config::remote::{RESTORE, Restore};
+use base::config::tiered_storage::{RESTORE, Restore};
 use base::ids::{DirectoryId, PartitionIndex, ProducerId, TopicId};
 use base::time::{MonoTime, Now};
 use base::uuid::Uuid;

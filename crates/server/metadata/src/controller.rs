@@ -26,10 +26,6 @@ pub mod topic_names;
 mod topics;
 mod update_features;
 
-// Earlier names of public modules.
-pub use self::replica_placement as placement;
-pub use self::topic_names as names;
-
 pub(crate) use broker_lifecycle::fence_offline;
 
 use base::ids::{BrokerEpoch, NodeId};

@@ -18,9 +18,6 @@ pub mod node;
 pub mod record_versions;
 pub mod state;
 
-// Earlier names of public modules.
-pub use self::record_versions as version;
-
 pub use error::Error;
 
 #[cfg(test)]

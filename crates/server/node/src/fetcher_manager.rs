@@ -24,7 +24,7 @@ use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::log_dirs::LogDirs;
-use broker::queue::Queue;
+use broker::mpsc_queue::Queue;
 use broker::relay;
 use metadata::delta::Delta;
 use metadata::image::{Image, ResourceType};

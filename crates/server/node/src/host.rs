@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use base::config::BrokerConfig;
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::time::Now;
 use broker::broker::{CoordinatorQueues, Random};
 use broker::log_dirs::Workers;

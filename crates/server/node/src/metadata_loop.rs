@@ -28,7 +28,7 @@ use broker::controller_channel::{ControllerHandle, ControllerResponse, OnReply, 
 use broker::inter_broker_requests::InterBrokerRequest;
 use broker::lifecycle::{Lifecycle, exit_heartbeat};
 use broker::log_dirs::LogDirs;
-use broker::queue::Queue;
+use broker::mpsc_queue::Queue;
 use broker::replica_manager::ReplicaManager;
 use metadata::controller::{ControllerRequest, ControllerRequestBody};
 use metadata::delta::Delta;

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use base::config::NodeConfig;
-use base::config::remote::RemoteSettings;
 use base::config::replication_mode::{NEEDS_STORE, ReplicationMode};
+use base::config::tiered_storage::RemoteSettings;
 use broker::broker::Broker;
 use broker::controller_channel::ControllerHandle;
 use broker::lifecycle::Lifecycle;

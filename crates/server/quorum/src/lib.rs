@@ -25,13 +25,6 @@ pub mod voter_change_messages;
 pub mod voter_changes;
 pub mod voters;
 
-// Earlier names of public modules.
-pub use self::control_records as control;
-pub use self::fetch_messages as fetch;
-pub use self::log_divergence as logs;
-pub use self::voter_change_messages as joining;
-pub use self::voter_changes as membership;
-
 pub use batch::{Content, LogBatch, LogBatches};
 pub use control_records::ControlRecord;
 pub use error::Error;

@@ -8,6 +8,3 @@ pub mod changed_partitions;
 pub mod fetch_session;
 pub mod follower_progress;
 pub mod throttle;
-
-// Earlier names of public modules.
-pub use self::follower_progress as leader;

@@ -15,10 +15,6 @@ pub mod memory;
 pub mod os;
 pub mod resource_exhaustion;
 
-// Earlier names of public modules.
-pub use self::crash_recorder as recorder;
-pub use self::resource_exhaustion as budgeted;
-
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::Path;

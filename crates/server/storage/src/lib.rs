@@ -33,13 +33,6 @@ pub mod scrub;
 pub mod verify;
 pub mod write_back;
 
-// Earlier names of public modules.
-pub use self::compaction as clean;
-pub use self::file_names as directory;
-pub use self::flush as sync;
-pub use self::future_replica as future;
-pub use self::leader_epochs as epochs;
-
 mod epoch_checkpoint;
 mod index;
 mod location;

@@ -37,9 +37,9 @@ use std::path::{Path, PathBuf};
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicId};
 
 pub use self::run::{Repaired, repair};
-use crate::directory::{FileKind, TopicPartition};
 use crate::disk::Disk;
 use crate::error::Error;
+use crate::file_names::{FileKind, TopicPartition};
 use crate::meta_properties::MetaProperties;
 use crate::verify::{Fault, Finding, Report, Severity};
 
@@ -218,7 +218,7 @@ fn bases(disk: &dyn Disk, dir: &Path) -> std::io::Result<Vec<Offset>> {
 /// Returns the default backup directory. It is a sibling of `dir`, because a log directory may contain only
 /// partition directories.
 pub fn default_kept(dir: &Path, now_ms: i64) -> PathBuf {
-    crate::directory::with_suffix(dir, &format!(".repaired-{now_ms}"))
+    crate::file_names::with_suffix(dir, &format!(".repaired-{now_ms}"))
 }
 
 #[cfg(test)]

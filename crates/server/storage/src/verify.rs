@@ -33,9 +33,9 @@ use std::path::{Path, PathBuf};
 
 use base::ids::{LeaderEpoch, Offset, TopicId};
 
-use crate::directory::TopicPartition;
 use crate::disk::Disk;
 use crate::error::Error;
+use crate::file_names::TopicPartition;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

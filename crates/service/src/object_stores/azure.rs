@@ -1,7 +1,7 @@
 //! Azure Blob Storage.
 
 use base::config::kinds::Password;
-use base::config::remote::Azure;
+use base::config::tiered_storage::Azure;
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 
 use super::{ConfigError, Connector, endpoint_url};

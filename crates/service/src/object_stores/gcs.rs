@@ -1,6 +1,6 @@
 //! Google Cloud Storage.
 
-use base::config::remote::Gcs;
+use base::config::tiered_storage::Gcs;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 
 use super::{ConfigError, Connector, endpoint_url, variables};

@@ -1,7 +1,7 @@
 //! The one proxy setting of all stores. `HTTP_PROXY` and its like are ignored: they are often set for a whole machine,
 //! whose store is reached directly.
 
-use base::config::remote::PROXY_VARIABLE;
+use base::config::tiered_storage::PROXY_VARIABLE;
 
 use super::{ConfigError, variables};
 use crate::http::Client;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use crate::snapshot::{Backlog, Group, Topics};
+use crate::offset_snapshot::{Backlog, Group, Topics};
 use crate::{Error, Result, Service, Session, cluster, connectors, groups, queries, records, time};
 
 /// A group is stalled if its next record has waited this long.

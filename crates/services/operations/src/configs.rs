@@ -11,7 +11,7 @@ use protocol::messages::incremental_alter_configs_request::{
 use serde::Serialize;
 pub(crate) use session::configs::value;
 
-use crate::snapshot::{self, Topics};
+use crate::offset_snapshot::{self, Topics};
 use crate::{Error, Result, Session, time};
 
 /// New values. A config without one returns to its default.
@@ -316,10 +316,10 @@ async fn deletion(
         return Ok(None);
     }
     let admin = session.admin().await?;
-    let mut topics = Topics::from([(name.into(), snapshot::layout_of(admin, name).await?)]);
-    snapshot::add_figures(admin, &mut topics).await?;
+    let mut topics = Topics::from([(name.into(), offset_snapshot::layout_of(admin, name).await?)]);
+    offset_snapshot::add_figures(admin, &mut topics).await?;
     let cutoff = age.map_or(OffsetSpec::Earliest, |age| OffsetSpec::Timestamp((time::now_ms() - age).max(0)));
-    let kept = snapshot::offsets(admin, &topics, cutoff).await?;
+    let kept = offset_snapshot::offsets(admin, &topics, cutoff).await?;
     let (mut deleted, mut total) = (0, 0);
     for (index, partition) in &topics[name].partitions {
         let Some((start, end)) =

@@ -10,8 +10,8 @@ use client::admin::ResourceType;
 use client::{Admin, ConsumerRecord, LeaderEpoch, OffsetAndMetadata, OffsetSpec, Record, TopicPartition};
 use serde::Serialize;
 
+use crate::offset_snapshot::{self, Topic};
 use crate::records::{Format, Query, Scan, Span, Writer};
-use crate::snapshot::{self, Topic};
 use crate::{Error, ErrorKind, Result, Session};
 
 const TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
@@ -97,7 +97,7 @@ pub async fn dead_letter_topic(session: &Session, group: &str) -> Result<String>
 pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool) -> Result<Report> {
     let (admin, progress) = (session.admin().await?, progress_group(group));
     let mut offsets = stored_progress(admin, &progress, topic).await?;
-    let partitions = snapshot::layout_of(admin, topic).await?.partitions.into_keys();
+    let partitions = offset_snapshot::layout_of(admin, topic).await?.partitions.into_keys();
     let mut run = Run { session, group, layouts: HashMap::new(), seen: HashSet::new(), failed: Vec::new() };
     run.pass_deleted(&mut offsets).await?;
     let last_seen = offsets.iter().map(|(partition, next)| (partition.clone(), next.offset.0 - 1));
@@ -271,7 +271,8 @@ impl Run<'_> {
 
     async fn exists(&mut self, partition: &TopicPartition) -> Result<bool> {
         if !self.layouts.contains_key(&*partition.topic) {
-            let layout = match snapshot::layout_of(self.session.admin().await?, &partition.topic).await {
+            let layout = match offset_snapshot::layout_of(self.session.admin().await?, &partition.topic).await
+            {
                 Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid) => None,
                 layout => Some(layout?),
             };

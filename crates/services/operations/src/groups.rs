@@ -7,7 +7,7 @@ use client::admin::{GroupState, GroupType, MemberDescription};
 use client::{Admin, Offset, TopicPartition};
 use serde::Serialize;
 
-use crate::snapshot::{self, Backlog, Group, Topics};
+use crate::offset_snapshot::{self, Backlog, Group, Topics};
 use crate::{Error, ErrorKind, Position, Result, Session, position, records, time};
 
 /// A group as a whole. Its figures are `None` if it reads no topic.
@@ -124,7 +124,7 @@ pub struct CommittedOffset {
 /// An unreachable cluster.
 pub async fn list(session: &Session) -> Result<Vec<Summary>> {
     let admin = session.admin().await?;
-    let mut groups = snapshot::groups(admin, None).await?;
+    let mut groups = offset_snapshot::groups(admin, None).await?;
     let members = add_members(admin, &mut groups).await;
     let topics = topics_of(
         admin,
@@ -136,7 +136,7 @@ pub async fn list(session: &Session) -> Result<Vec<Summary>> {
 
 /// Returns all groups with the partitions of their members.
 pub(crate) async fn with_assignments(admin: &Admin) -> Result<Vec<Group>> {
-    let mut groups = snapshot::groups(admin, None).await?;
+    let mut groups = offset_snapshot::groups(admin, None).await?;
     add_members(admin, &mut groups).await;
     Ok(groups)
 }
@@ -191,9 +191,9 @@ async fn members(admin: &Admin, groups: &[Group]) -> HashMap<String, Vec<MemberD
 /// Returns the topics of these partitions, with the offsets of both ends.
 pub(crate) async fn topics_of(admin: &Admin, partitions: Vec<&TopicPartition>) -> Result<Topics> {
     let names: BTreeSet<Arc<str>> = partitions.iter().map(|partition| partition.topic.clone()).collect();
-    let mut topics = snapshot::layout(admin, Some(&Vec::from_iter(names))).await?;
-    snapshot::add_starts(admin, &mut topics).await?;
-    snapshot::add_ends(admin, &mut topics).await?;
+    let mut topics = offset_snapshot::layout(admin, Some(&Vec::from_iter(names))).await?;
+    offset_snapshot::add_starts(admin, &mut topics).await?;
+    offset_snapshot::add_ends(admin, &mut topics).await?;
     Ok(topics)
 }
 
@@ -203,7 +203,7 @@ pub(crate) async fn topics_of(admin: &Admin, partitions: Vec<&TopicPartition>) -
 /// The group does not exist, or the principal may not describe it.
 pub async fn describe(session: &Session, name: &str) -> Result<Description> {
     let admin = session.admin().await?;
-    let mut groups = snapshot::groups(admin, Some(name)).await?;
+    let mut groups = offset_snapshot::groups(admin, Some(name)).await?;
     let members = add_members(admin, &mut groups).await.remove(name);
     let group = groups.first().ok_or_else(|| not_found(name))?;
 
@@ -238,8 +238,8 @@ pub async fn describe(session: &Session, name: &str) -> Result<Description> {
         topic: partition.topic.to_string(),
         partition: partition.partition.0,
         offset: group.offsets.get(partition).copied(),
-        start: snapshot::find(&topics, partition).and_then(|found| found.start),
-        end: snapshot::find(&topics, partition).and_then(|found| found.end),
+        start: offset_snapshot::find(&topics, partition).and_then(|found| found.start),
+        end: offset_snapshot::find(&topics, partition).and_then(|found| found.end),
         lag: group.lag(&topics, partition),
         lag_ms: lag_ms(partition),
         client_id: owners.get(partition).map(|member| member.client_id.clone()),
@@ -281,7 +281,7 @@ fn not_found(name: &str) -> Error {
 }
 
 async fn find(session: &Session, name: &str) -> Result<Group> {
-    snapshot::groups(session.admin().await?, Some(name)).await?.pop().ok_or_else(|| not_found(name))
+    offset_snapshot::groups(session.admin().await?, Some(name)).await?.pop().ok_or_else(|| not_found(name))
 }
 
 fn is_share(group: &Group) -> bool {
@@ -370,7 +370,7 @@ pub async fn copy(session: &Session, source: &str, target: &str) -> Result<Vec<C
     if group.offsets.is_empty() || is_share(&group) {
         return Err(Error::invalid(format!("'{source}' is not a consumer group with committed offsets.")));
     }
-    let existing = snapshot::groups(session.admin().await?, Some(target)).await?;
+    let existing = offset_snapshot::groups(session.admin().await?, Some(target)).await?;
     if existing.iter().any(|group| !group.offsets.is_empty()) {
         return Err(Error::new(ErrorKind::Conflict, format!("Group '{target}' already has offsets.")));
     }
@@ -392,7 +392,7 @@ pub async fn plan_reset(
     to: Position,
 ) -> Result<Vec<OffsetReset>> {
     let admin = session.admin().await?;
-    let group = snapshot::groups(admin, Some(name)).await?.pop();
+    let group = offset_snapshot::groups(admin, Some(name)).await?.pop();
     if let Some(state) = group
         .as_ref()
         .and_then(|group| group.listing.state)
@@ -407,7 +407,8 @@ pub async fn plan_reset(
     let mut partitions: BTreeSet<_> = current.keys().filter(|_| scope.is_empty()).cloned().collect();
     for entry in scope {
         let (topic, indexes) = parse_scope(entry)?;
-        let indexes = records::choose_partitions(topic, &snapshot::layout_of(admin, topic).await?, &indexes)?;
+        let indexes =
+            records::choose_partitions(topic, &offset_snapshot::layout_of(admin, topic).await?, &indexes)?;
         partitions.extend(indexes.into_iter().map(|index| TopicPartition::new(topic, index)));
     }
     if partitions.is_empty() {
@@ -450,11 +451,14 @@ pub async fn plan_reset(
 /// The cluster's reason to refuse it.
 pub async fn reset(session: &Session, name: &str, offsets: &BTreeMap<TopicPartition, Offset>) -> Result<()> {
     let admin = session.admin().await?;
-    let results =
-        match snapshot::groups(admin, Some(name)).await?.pop().and_then(|group| group.listing.group_type) {
-            Some(GroupType::Share) => admin.alter_share_group_offsets(name, offsets).await?,
-            _ => admin.alter_consumer_group_offsets(name, offsets).await?,
-        };
+    let results = match offset_snapshot::groups(admin, Some(name))
+        .await?
+        .pop()
+        .and_then(|group| group.listing.group_type)
+    {
+        Some(GroupType::Share) => admin.alter_share_group_offsets(name, offsets).await?,
+        _ => admin.alter_consumer_group_offsets(name, offsets).await?,
+    };
     results
         .into_iter()
         .try_for_each(|(partition, result)| result.map_err(|error| Error::from(error).at(partition)))

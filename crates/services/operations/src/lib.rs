@@ -29,10 +29,6 @@ pub mod schema_validation;
 pub mod schemas;
 pub mod topics;
 
-// Earlier names of public modules.
-pub use self::dead_letter_redrive as queues;
-pub use self::offset_snapshot as snapshot;
-
 pub use position::Position;
 pub use session::{
     Error, ErrorKind, Need, Result, Service, Session, Target, access, needs_services, resolve_providers,

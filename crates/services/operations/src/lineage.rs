@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
+use crate::offset_snapshot::{self, Backlog, Group};
 use crate::rest::items;
-use crate::snapshot::{self, Backlog, Group};
 use crate::{Result, Service, Session, connectors, queries};
 
 /// The result of [`graph`].
@@ -135,7 +135,7 @@ impl Graph {
 /// # Errors
 /// An unreachable cluster.
 pub async fn graph(session: &Session) -> Result<Lineage> {
-    let (topics, groups) = snapshot::take(session.admin().await?).await?;
+    let (topics, groups) = offset_snapshot::take(session.admin().await?).await?;
     let (mut graph, mut problems) = (Graph::default(), Vec::new());
     for (name, _) in topics.iter().filter(|(_, topic)| !topic.is_internal) {
         graph.add("topic", name, &Json::Null);

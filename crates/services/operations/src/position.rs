@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use client::{Admin, OffsetSpec, TopicPartition};
 
-use crate::snapshot::{self, Topics};
+use crate::offset_snapshot::{self, Topics};
 use crate::{Error, ErrorKind, Result, records, time};
 
 /// The offsets that each partition holds.
@@ -109,7 +109,7 @@ impl Position {
 pub(crate) fn logs(topics: &Topics, partitions: impl IntoIterator<Item = TopicPartition>) -> Result<Logs> {
     let mut logs = Logs::new();
     for partition in partitions {
-        let log = snapshot::find(topics, &partition).and_then(|found| Some(found.start?..found.end?));
+        let log = offset_snapshot::find(topics, &partition).and_then(|found| Some(found.start?..found.end?));
         let log = log.ok_or_else(|| no_leader(&partition))?;
         logs.insert(partition, log);
     }

@@ -63,7 +63,7 @@ pub async fn catalog(session: &Session) -> Result<Json> {
         json!({"name": source["name"], "type": source["type"], "topic": source["topic"], "columns": columns.collect::<Json>()})
     });
     let sources: Json = sources.collect();
-    let layout = crate::snapshot::layout(session.admin().await?, None).await?;
+    let layout = crate::offset_snapshot::layout(session.admin().await?, None).await?;
     let topics: Vec<&str> =
         layout.iter().filter(|(_, topic)| !topic.is_internal).map(|(name, _)| &**name).collect();
     Ok(json!({"sources": sources, "topics": topics, "functions": sql_core::script::function_names()}))

@@ -13,7 +13,7 @@ use regex::Regex;
 use serde::Serialize;
 
 use crate::configs::ConfigRow;
-use crate::snapshot::{self, Backlog, Partition, Topic, Topics};
+use crate::offset_snapshot::{self, Backlog, Partition, Topic, Topics};
 use crate::{Error, ErrorKind, Position, Result, Session, configs, groups, position, records};
 
 const NEEDS_DELETE_POLICY: &str = "Only a topic whose cleanup.policy includes delete can be emptied";
@@ -128,9 +128,9 @@ pub async fn list(session: &Session, with_internal: bool) -> Result<Vec<Listing>
 pub async fn list_some(session: &Session, choose: impl FnOnce(&mut Topics)) -> Result<Vec<Listing>> {
     let admin = session.admin().await?;
     let (mut topics, groups) =
-        tokio::try_join!(snapshot::layout(admin, None), groups::with_assignments(admin))?;
+        tokio::try_join!(offset_snapshot::layout(admin, None), groups::with_assignments(admin))?;
     choose(&mut topics);
-    snapshot::add_figures(admin, &mut topics).await?;
+    offset_snapshot::add_figures(admin, &mut topics).await?;
     let mut readers = HashMap::<Arc<str>, Vec<Backlog>>::new();
     for (name, backlog) in groups.iter().flat_map(|group| group.backlogs(&topics)) {
         readers.entry(name).or_default().push(backlog);
@@ -169,9 +169,9 @@ fn summary(name: &str, topic: &Topic) -> Summary {
 pub async fn describe(session: &Session, name: &str) -> Result<Description> {
     let admin = session.admin().await?;
     let (topic, groups) =
-        tokio::try_join!(snapshot::layout_of(admin, name), groups::with_assignments(admin))?;
+        tokio::try_join!(offset_snapshot::layout_of(admin, name), groups::with_assignments(admin))?;
     let mut topics = Topics::from([(name.into(), topic)]);
-    snapshot::add_figures(admin, &mut topics).await?;
+    offset_snapshot::add_figures(admin, &mut topics).await?;
     let topic = &topics[name];
     let partitions = topic
         .partitions
@@ -220,7 +220,7 @@ pub async fn create(
     let created = admin.create_topics(&[topic], false).await?.remove(0)?;
     // The controller responds before every broker has the topic, and the caller's next request is likely to need it.
     for _ in 0..100 {
-        match snapshot::layout_of(admin, name).await {
+        match offset_snapshot::layout_of(admin, name).await {
             Err(error) if error.kind == ErrorKind::NotFound => {
                 tokio::time::sleep(Duration::from_millis(20)).await
             }
@@ -270,8 +270,8 @@ pub async fn plan_truncation_before(
         ));
     }
     let admin = session.admin().await?;
-    let mut topics = Topics::from([(name.into(), snapshot::layout_of(admin, name).await?)]);
-    snapshot::add_figures(admin, &mut topics).await?;
+    let mut topics = Topics::from([(name.into(), offset_snapshot::layout_of(admin, name).await?)]);
+    offset_snapshot::add_figures(admin, &mut topics).await?;
     // A principal may delete records without the right to describe configs.
     let settings = admin.describe_config(ResourceType::Topic, name, false).await.unwrap_or_default();
     if configs::value(&settings, "cleanup.policy").is_some_and(|policy| policy.trim() == "compact") {
@@ -344,7 +344,7 @@ pub async fn matching(session: &Session, pattern: &str) -> Result<Vec<String>> {
     let regex = regex.map_err(|error| {
         Error::invalid(format!("'{pattern}' is not a regular expression such as test-.*: {error}"))
     })?;
-    let mut topics = snapshot::layout(session.admin().await?, None).await?;
+    let mut topics = offset_snapshot::layout(session.admin().await?, None).await?;
     topics
         .retain(|name, topic| regex.is_match(name) && !topic.is_internal && check_not_internal(name).is_ok());
     Ok(topics.keys().map(ToString::to_string).collect())

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use base::config::remote::{METADATA_TOPIC, RESTORE};
+use base::config::tiered_storage::{METADATA_TOPIC, RESTORE};
 use base::ids::{NodeId, TopicId};
 use base::sync::Mutex;
 use client::TopicPartition;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::ids::{Offset, TopicId};
 use base::uuid::Uuid;
 use futures_util::{StreamExt, TryStreamExt, stream};

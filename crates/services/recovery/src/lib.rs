@@ -20,7 +20,7 @@ mod takeover;
 use std::collections::BTreeMap;
 
 use base::config::health_keys;
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::ids::{NodeId, TopicId};
 use client::Admin;
 use client::admin::{ConfigEntry, ResourceType, TopicDescription};

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::ids::{Offset, PartitionIndex};
 use client::Admin;
 use session::{Error, ErrorKind, Result};

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use base::config::remote::{self, RESTORE, RemoteSettings};
 use base::config::schema_validation::RESTORE_CLIENT_ID;
+use base::config::tiered_storage::{self, RESTORE, RemoteSettings};
 use base::ids::{ProducerId, TopicId};
 use base::time::WallTime;
 use client::TopicPartition;
@@ -299,7 +299,7 @@ impl Restore {
                 if topic.is_tiered {
                     let id = id_of(name, topic)?;
                     self.prepare_segments(name, id, cluster.now_ms()).await?;
-                    let restore = remote::Restore::new(id, self.leader_epoch(name), producer_id);
+                    let restore = tiered_storage::Restore::new(id, self.leader_epoch(name), producer_id);
                     new = new.config("remote.storage.enable", "true").config(RESTORE, restore.to_string());
                 }
                 cluster.create_topic(new).await

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::config::ConfigError;
-use base::config::remote::{Backend, RemoteSettings};
+use base::config::tiered_storage::{Backend, RemoteSettings};
 use base::time::WallTime;
 use bytes::Bytes;
 use futures_util::StreamExt;

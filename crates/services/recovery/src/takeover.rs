@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::ids::{Offset, TopicId};
 use base::time::WallTime;
 use client::admin::TopicDescription;

@@ -2,7 +2,7 @@
 
 use axum::extract::Path;
 use axum::response::Response;
-use operations::snapshot::{self, Partition, Topics};
+use operations::offset_snapshot::{self, Partition, Topics};
 use operations::{ErrorKind, Session, topics};
 use serde_json::{Value as Json, json};
 
@@ -38,7 +38,7 @@ pub(crate) async fn partition(
     Caller(user): Caller,
     Path((name, index)): Path<(String, i32)>,
 ) -> Result<Response> {
-    let topic = snapshot::layout_of(user.session.admin().await?, &name).await?;
+    let topic = offset_snapshot::layout_of(user.session.admin().await?, &name).await?;
     Ok(reply(describe((&index, topic.partitions.get(&index).ok_or_else(no_partition)?))))
 }
 
@@ -47,9 +47,9 @@ pub(crate) async fn offsets(
     Path((name, index)): Path<(String, i32)>,
 ) -> Result<Response> {
     let admin = user.session.admin().await?;
-    let mut topics = Topics::from([(name.as_str().into(), snapshot::layout_of(admin, &name).await?)]);
-    snapshot::add_starts(admin, &mut topics).await?;
-    snapshot::add_ends(admin, &mut topics).await?;
+    let mut topics = Topics::from([(name.as_str().into(), offset_snapshot::layout_of(admin, &name).await?)]);
+    offset_snapshot::add_starts(admin, &mut topics).await?;
+    offset_snapshot::add_ends(admin, &mut topics).await?;
     let partition = topics[name.as_str()].partitions.get(&index).ok_or_else(no_partition)?;
     Ok(reply(json!({"beginning_offset": partition.start, "end_offset": partition.end})))
 }
@@ -59,7 +59,12 @@ pub(crate) fn no_partition() -> Error {
 }
 
 async fn all_partitions(session: &Session, name: &str) -> Result<Json> {
-    Ok(snapshot::layout_of(session.admin().await?, name).await?.partitions.iter().map(describe).collect())
+    Ok(offset_snapshot::layout_of(session.admin().await?, name)
+        .await?
+        .partitions
+        .iter()
+        .map(describe)
+        .collect())
 }
 
 fn describe((index, partition): (&i32, &Partition)) -> Json {

@@ -8,7 +8,7 @@ use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use client::{Delivery, Record};
-use operations::{ErrorKind, snapshot};
+use operations::{ErrorKind, offset_snapshot};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -218,7 +218,7 @@ pub(crate) async fn check_topic(user: &User, topic: &str, partition: Option<u32>
     {
         return Ok(());
     }
-    match snapshot::layout_of(user.session.admin().await?, topic).await {
+    match offset_snapshot::layout_of(user.session.admin().await?, topic).await {
         Ok(found) if has_partition(found.partitions.len()) => Ok(cluster.refresh().await?),
         Ok(_) => Err(no_partition()),
         Err(error) if error.kind == ErrorKind::Invalid => Err(Error::new(400, error.message)),

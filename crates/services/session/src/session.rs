@@ -82,7 +82,7 @@ impl Target {
     /// An invalid value.
     pub fn take(properties: &mut Properties) -> Result<Self> {
         *properties = resolve_providers(properties)?;
-        properties.retain(|name, _| !name.starts_with(security::providers::SETTING));
+        properties.retain(|name, _| !name.starts_with(security::config_providers::SETTING));
         let prefixed: Vec<_> =
             properties.extract_if(.., |name, _| name.starts_with("client.") && name != "client.id").collect();
         properties
@@ -308,6 +308,6 @@ pub fn take_flag(properties: &mut Properties, name: &str) -> Result<Option<bool>
 /// # Errors
 /// A reference cannot be resolved.
 pub fn resolve_providers(properties: &Properties) -> Result<Properties> {
-    security::providers::resolve_file(properties, net::system::SYSTEM)
+    security::config_providers::resolve_file(properties, net::system::SYSTEM)
         .map_err(|error| Error::invalid(error.to_string()))
 }

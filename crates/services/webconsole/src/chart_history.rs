@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::sync::{Mutex, MutexGuard};
 use client::{OffsetSpec, TopicPartition};
-use operations::snapshot::{self, Backlog, Topics};
+use operations::offset_snapshot::{self, Backlog, Topics};
 use operations::{Result, Session, time};
 use serde_json::{Value as Json, json};
 
@@ -65,7 +65,7 @@ impl Lags {
         &mut self,
         time: i64,
         topics: &Topics,
-        groups: &[snapshot::Group],
+        groups: &[offset_snapshot::Group],
         figure: fn(&Backlog) -> i64,
     ) {
         let (mut known, mut largest, mut total) =
@@ -104,7 +104,7 @@ impl Samples {
         &mut self,
         time: i64,
         topics: &Topics,
-        end_of: impl Fn(&Arc<str>, &snapshot::Topic) -> Option<i64>,
+        end_of: impl Fn(&Arc<str>, &offset_snapshot::Topic) -> Option<i64>,
     ) {
         let (previous, mut written) = (self.times.back().copied(), self.written.at(time).unwrap_or(0));
         self.ends.retain(|name, _| topics.contains_key(name));
@@ -170,7 +170,7 @@ impl History {
 
     async fn sample(&self, session: &Session) -> Result<()> {
         let admin = session.admin().await?;
-        let ((topics, groups), now) = (snapshot::take(admin).await?, time::now_ms());
+        let ((topics, groups), now) = (offset_snapshot::take(admin).await?, time::now_ms());
         let last = self.samples().times.back().copied();
         if last.is_some_and(|last| last >= now) {
             return Ok(());
@@ -180,11 +180,12 @@ impl History {
             && topics.values().map(|topic| topic.partitions.len()).sum::<usize>() <= BACKFILL_PARTITIONS_MAX
         {
             for time in (now - SPAN_MS..now).step_by(BACKFILL_STEP_MS) {
-                let Ok(offsets) = snapshot::offsets(admin, &topics, OffsetSpec::Timestamp(time)).await else {
+                let Ok(offsets) = offset_snapshot::offsets(admin, &topics, OffsetSpec::Timestamp(time)).await
+                else {
                     break;
                 };
                 self.samples().record_ends(time, &topics, |name, topic| {
-                    let at_time = |(index, partition): (&i32, &snapshot::Partition)| {
+                    let at_time = |(index, partition): (&i32, &offset_snapshot::Partition)| {
                         Some(partition.end?.min(
                             *offsets.get(&TopicPartition::new(name.clone(), *index)).unwrap_or(&i64::MAX),
                         ))

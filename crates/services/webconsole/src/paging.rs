@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use operations::snapshot::Topics;
+use operations::offset_snapshot::Topics;
 use operations::{Result, Session};
 use serde::Serialize;
 use serde_json::{Value as Json, json};

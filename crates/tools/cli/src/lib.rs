@@ -27,7 +27,7 @@ use base::text::nearest;
 use connect::WORKERS;
 use hints::hinted;
 use terminal::tool::run_tool;
-use terminal::{configuration, console, failure, flags, hints, progress, reach, time};
+use terminal::{bootstrap_check, configuration, console, failure, flags, hints, progress, time};
 
 #[cfg(not(feature = "services"))]
 const WORKERS: &[(&str, &str)] = &[];

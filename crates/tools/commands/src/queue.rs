@@ -1,7 +1,7 @@
 //! `ottla queue`.
 
 use clap::Subcommand;
-use operations::{Error, Result, Session, queues};
+use operations::{Error, Result, Session, dead_letter_redrive};
 
 use crate::output::{Output, table};
 
@@ -24,12 +24,12 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     let Command::Redrive { group, from, dry_run } = command;
     let topic = match from {
         Some(topic) => topic,
-        None => queues::dead_letter_topic(session, &group).await?,
+        None => dead_letter_redrive::dead_letter_topic(session, &group).await?,
     };
     if !dry_run {
         output.confirm(&format!("Redrive the dead letters of {group} from {topic}? Every group that reads their topics receives them again."))?;
     }
-    let result = queues::redrive(session, &group, &topic, dry_run).await?;
+    let result = dead_letter_redrive::redrive(session, &group, &topic, dry_run).await?;
     let failed = result.failed.len();
     output.print(result, |result| {
         let mut text = format!(

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use base::config::remote::{Backend, RemoteSettings};
+use base::config::tiered_storage::{Backend, RemoteSettings};
 use base::config::{NodeConfig, Properties, properties};
 use base::ids::TopicId;
 use clap::Args;

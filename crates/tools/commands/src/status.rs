@@ -6,11 +6,11 @@ use std::time::Duration;
 use base::ids::NodeId;
 use client::admin::Health;
 use client::{Admin, TopicPartition};
+use terminal::bootstrap_check::connect;
 use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on};
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
 use terminal::flags::{Arguments, Flags, letter};
-use terminal::reach::connect;
 use terminal::tool::{Tool, run_tool};
 use tokio::time::timeout;
 

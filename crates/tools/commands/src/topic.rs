@@ -250,7 +250,7 @@ async fn create(mut flags: CreateFlags, session: &Session, output: &Output) -> R
 async fn topics_to_delete(flags: &DeleteFlags, session: &Session) -> Result<Vec<String>> {
     if !flags.regex {
         for name in &flags.names {
-            operations::snapshot::layout_of(session.admin().await?, name).await?;
+            operations::offset_snapshot::layout_of(session.admin().await?, name).await?;
             flags.internal.check(session, name).await?;
         }
         return Ok(flags.names.clone());
@@ -385,7 +385,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Partitions { name, count, internal, dry_run } => {
             internal.check(session, &name).await?;
             let before =
-                operations::snapshot::layout_of(session.admin().await?, &name).await?.partitions.len();
+                operations::offset_snapshot::layout_of(session.admin().await?, &name).await?.partitions.len();
             if dry_run.dry_run && i64::from(count) <= before as i64 {
                 return Err(Error::invalid(format!(
                     "The number of partitions can only grow, and {name} has {before}."

@@ -6,7 +6,7 @@ pub use crate::runtime::block_on;
 pub use crate::runtime::told_to_end;
 use base::text::decode;
 use client::{ClientOptions, Secured};
-use security::providers::{self, resolve_file};
+use security::config_providers::{self, resolve_file};
 
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
@@ -39,7 +39,7 @@ pub fn properties(arguments: &Arguments, files: &[&str], flags: &[&str]) -> Resu
         }
     }
     let resolved = resolve_file(&all.iter().cloned().collect(), net::system::SYSTEM)?;
-    all.retain(|(name, _)| !name.starts_with(providers::SETTING));
+    all.retain(|(name, _)| !name.starts_with(config_providers::SETTING));
     all.iter_mut()
         .filter(|(_, value)| value.contains("${"))
         .for_each(|(name, value)| value.clone_from(&resolved[name]));

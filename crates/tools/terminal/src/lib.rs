@@ -16,7 +16,3 @@ pub mod runtime;
 pub mod time;
 #[doc(hidden)]
 pub mod tool;
-
-// Earlier names of public modules.
-#[doc(hidden)]
-pub use self::bootstrap_check as reach;

@@ -4,9 +4,9 @@
 use std::io::ErrorKind;
 
 use base::time::{MonoTime, Now};
-use broker::cleaning::{Cleaning, memory};
+use broker::compaction_round::{Cleaning, memory};
 use broker::partition::PartitionHandle;
-use storage::clean::{CleanError, CleanRound, Cleanable, Throttler, dirtiest};
+use storage::compaction::{CleanError, CleanRound, Cleanable, Throttler, dirtiest};
 
 use super::Node;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
-use broker::context::{Advertised, ConnectionContext, ListenerContext};
+use broker::request_context::{Advertised, ConnectionContext, ListenerContext};
 use broker::session::BrokerSession;
 use net::session::{Frame, Session};
 

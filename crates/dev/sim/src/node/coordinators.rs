@@ -5,10 +5,10 @@ use std::sync::mpsc::channel;
 
 use base::ids::{Offset, PartitionIndex};
 use base::time::{MonoTime, Now};
-use broker::coordinator::{
+use broker::coordinator_runtime::{
     CoordinatorQueue, CoordinatorSettings, Coordinators, Event, Logged, ReadOperation,
 };
-use broker::queue::Queue;
+use broker::mpsc_queue::Queue;
 
 use super::Flag;
 

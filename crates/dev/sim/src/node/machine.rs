@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use base::config::BrokerConfig;
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::sync::Mutex;
 use base::time::Now;
 use broker::broker::CoordinatorQueues;
-use broker::coordinator::CoordinatorSettings;
+use broker::coordinator_runtime::CoordinatorSettings;
 use broker::log_dirs::Workers;
 use broker::relay::{Relay, RelaySettings};
 use broker::remote::TieredStorage;

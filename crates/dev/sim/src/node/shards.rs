@@ -6,7 +6,7 @@ use base::time::{MonoTime, Now};
 use broker::partition::Slot;
 use broker::removal::Removal;
 use broker::shard::{Effects, FileJob, JournalTrim, Op, Shard, ShardQueue};
-use storage::sync::SyncJob;
+use storage::flush::SyncJob;
 
 use super::Flag;
 

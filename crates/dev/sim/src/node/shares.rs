@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use base::config::BrokerConfig;
 use base::time::{MonoTime, Now};
-use broker::coordinator::CoordinatorSettings;
-use broker::queue::Queue;
+use broker::coordinator_runtime::CoordinatorSettings;
+use broker::mpsc_queue::Queue;
 use broker::share::{ShareQueue, ShareWorker, Shares};
 use share::coordinator::ShareCoordinator;
 

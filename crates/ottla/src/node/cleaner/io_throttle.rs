@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use storage::clean::Throttler;
+use storage::compaction::Throttler;
 
 use super::Cleaner;
 

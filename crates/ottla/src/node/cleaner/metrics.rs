@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
-use storage::clean::{CleanStats, Cleanable};
+use storage::compaction::{CleanStats, Cleanable};
 
 /// The log cleaner's values on the metrics page.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::config::{Listener, NodeConfig, SecurityProtocol};
 use base::time::WallTime;
-use net::connector::Connector;
+use net::outgoing_handshake::Connector;
 use net::peer::Route;
 use security::sasl::jwt::Validator;
 use security::sasl::{ClientCredentials, Mechanism, Server};

@@ -3,7 +3,7 @@
 //! [`base::config::Layers`] resolves the values; this module only identifies the resource and checks that it
 //! exists. Error codes and messages are Kafka's, including the empty message of a successful result.
 
-use base::config::layers::{DescribedConfig, Synonym};
+use base::config::precedence::{DescribedConfig, Synonym};
 use base::config::{ConfigSource, Properties, SERVICE_URLS, health_keys, schema_validation};
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;

@@ -20,7 +20,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::ids::{Offset, PartitionIndex};
 use futures_channel::oneshot;
 use futures_util::future::try_join_all;

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use futures_util::future::try_join_all;
 use storage::remote::{ObjectKind, ObjectName, Owner, TopicFolder};
 

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::ids::{Offset, TopicId};
 use machine::{Marker, Producer};
 use storage::log::Log;

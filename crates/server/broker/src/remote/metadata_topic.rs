@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;

@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::ids::{Offset, PartitionIndex};
 use base::time::MonoTime;
 use base::uuid::Uuid;

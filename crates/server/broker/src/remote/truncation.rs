@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::ids::{LeaderEpoch, Offset};
 use base::time::WallTime;
 use futures_channel::oneshot;

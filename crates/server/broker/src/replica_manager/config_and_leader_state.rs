@@ -114,7 +114,7 @@ impl ReplicaManager {
             || before.topic_config(&topic.name).get("remote.log.delete.on.disable").is_some();
         // The backup has the records of compacted topics. It begins with the first tiered topic.
         let was_saved = config.log.cleanup_policy.compact
-            && before.topic_by_name(base::config::remote::METADATA_TOPIC).is_some();
+            && before.topic_by_name(base::config::tiered_storage::METADATA_TOPIC).is_some();
         if was_tiered || was_saved {
             tiers.on_topic_deleted(TopicFolder::new(topic.name.clone(), topic.id));
         }

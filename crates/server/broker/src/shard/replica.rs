@@ -29,7 +29,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::config::remote::METADATA_TOPIC;
+use base::config::tiered_storage::METADATA_TOPIC;
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, Offset, ProducerId};
 use base::time::{MonoTime, Now};

@@ -138,7 +138,7 @@ fn discover<'a>(mirror: &Mirror, view: &View, source: &'a Metadata, findings: &m
             continue;
         }
         let is_internal = Broker::is_internal(name)
-            || name == base::config::remote::METADATA_TOPIC
+            || name == base::config::tiered_storage::METADATA_TOPIC
             || name.starts_with("__ottla");
         if is_internal || topic.is_internal || view.topics.contains_key(name) || !filter.selects(&[name]) {
             continue;

@@ -10,7 +10,7 @@
 
 use std::ops::Range;
 
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::ids::Offset;
 use bytes::Bytes;
 use wire::crc::crc32c;

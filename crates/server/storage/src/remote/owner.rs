@@ -55,7 +55,7 @@ impl Owner {
     /// The topic in which a restore lists its finished steps.
     pub const RESTORE_TOPIC: &str = "__ottla_restore";
     /// The topics whose ids identify a cluster. A restore copies neither.
-    pub const TOPICS: [&str; 2] = [base::config::remote::METADATA_TOPIC, Self::RESTORE_TOPIC];
+    pub const TOPICS: [&str; 2] = [base::config::tiered_storage::METADATA_TOPIC, Self::RESTORE_TOPIC];
 
     /// A cluster with these ids.
     pub fn new(cluster_id: String, topics: BTreeSet<Uuid>, directories: BTreeSet<Uuid>) -> Self {

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::ids::{NodeId, Offset};
 use base::time::WallTime;
 use base::uuid::Uuid;

@@ -6,9 +6,9 @@ use base::ids::{DirectoryId, NodeId, Offset};
 use base::text::decode;
 
 use super::{Known, Remedy, bases};
-use crate::directory::{METADATA_TOPIC, TopicPartition};
 use crate::disk::{Disk, read_file};
 use crate::error::{Error, IoContext};
+use crate::file_names::{METADATA_TOPIC, TopicPartition};
 use crate::meta_properties::{self, MetaProperties};
 
 /// Rebuilds `meta.properties` from its readable keys and the operator's options.

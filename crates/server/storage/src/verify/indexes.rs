@@ -11,9 +11,9 @@ use wire::batch::NO_TIMESTAMP;
 use wire::reader::Reader;
 
 use super::{Fault, Report, Severity};
-use crate::directory::FileKind;
 use crate::disk::{Disk, read_file};
 use crate::error::{Error, IoContext};
+use crate::file_names::FileKind;
 use crate::index::{ABORTED_SIZE, AbortedTransaction, Entry, OffsetEntry, TimeEntry};
 use crate::scan::BatchInfo;
 

@@ -8,10 +8,10 @@ use wire::compress::Decompressors;
 
 use super::segment::{self, Bounds};
 use super::{Fault, Report, Severity};
-use crate::directory::{FileKind, suffix};
 use crate::disk::{Disk, read_file};
-use crate::epochs::{self, EpochStart};
 use crate::error::{Error, IoContext};
+use crate::file_names::{FileKind, suffix};
+use crate::leader_epochs::{self, EpochStart};
 use crate::partition_metadata;
 use crate::producers::ProducerStateManager;
 use crate::scan::BatchInfo;
@@ -75,7 +75,7 @@ pub(super) fn verify(
     {
         let what =
             format!("epoch {} starts at offset {}, above the log end offset {end}", last.epoch, last.start);
-        report.add(Fault::Derived, Severity::Wrong, &dir.join(epochs::FILE_NAME), None, what);
+        report.add(Fault::Derived, Severity::Wrong, &dir.join(leader_epochs::FILE_NAME), None, what);
     }
     let has_records = end.is_some_and(|end| files.segments.first().is_some_and(|first| end > *first));
     let topic_id = topic_id(disk, dir, has_records, report)?;
@@ -89,7 +89,7 @@ fn files(
     report: &mut Report,
 ) -> Result<PartitionFiles, Error> {
     const KNOWN: [&str; 7] = [
-        epochs::FILE_NAME,
+        leader_epochs::FILE_NAME,
         partition_metadata::FILE_NAME,
         "quorum-state",
         crate::file_names::COMMITTED_OFFSET_FILE,
@@ -159,7 +159,7 @@ fn segments(
         whole &= segment_end.is_some();
         end = segment_end;
     }
-    checker.finish(&dir.join(epochs::FILE_NAME), report);
+    checker.finish(&dir.join(leader_epochs::FILE_NAME), report);
     Ok(end.filter(|_| whole))
 }
 
@@ -222,8 +222,8 @@ struct LeaderEpochCache {
 
 impl LeaderEpochCache {
     fn read(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<Self, Error> {
-        let path = dir.join(epochs::FILE_NAME);
-        let starts = match epochs::read_entries(disk, &path) {
+        let path = dir.join(leader_epochs::FILE_NAME);
+        let starts = match leader_epochs::read_entries(disk, &path) {
             Ok(starts) => starts,
             Err(error @ Error::Corrupt { .. }) => {
                 report.add_damaged(Fault::Derived, &path, &error);
@@ -244,7 +244,7 @@ impl LeaderEpochCache {
 
     /// Looks up `offset` in the checkpoint. Returns `None` if the checkpoint is invalid.
     fn at(&self, offset: Offset) -> Option<EpochLookup> {
-        let expected = match (epochs::epoch_of(&self.starts, offset), self.starts.first()) {
+        let expected = match (leader_epochs::epoch_of(&self.starts, offset), self.starts.first()) {
             (Some(epoch), _) => EpochLookup::Epoch(epoch),
             (None, Some(first)) => EpochLookup::Before(*first),
             (None, None) => EpochLookup::Nothing,

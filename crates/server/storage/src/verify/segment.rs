@@ -10,9 +10,9 @@ use wire::record::Records;
 
 use super::indexes::{self, Indexes};
 use super::{Fault, Report, Severity};
-use crate::directory::FileKind;
 use crate::disk::{Disk, File, OpenMode, read_full};
 use crate::error::{Error, IoContext};
+use crate::file_names::FileKind;
 use crate::scan::{BadBatch, BatchInfo, Scan, Step};
 
 /// The limit on a batch's uncompressed size, as in Kafka.

@@ -1,7 +1,7 @@
 //! Opens the store of a table's files, with the settings of the connector, the catalog and the table.
 
 use base::config::kinds::Password;
-use base::config::remote::{Azure, Gcs};
+use base::config::tiered_storage::{Azure, Gcs};
 use connect::config::{ConfigKey, Type, Validator};
 use connect::{Error, Properties, Release, Result};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};

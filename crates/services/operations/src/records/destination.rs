@@ -20,7 +20,7 @@ use super::notes::Notes;
 use super::partitioning::Partitioning;
 use super::sample::Sample;
 use super::{Choice, Decoded, Decoder, Format, Partitioner, RecordSummary, registry, write};
-use crate::{Error, ErrorKind, Result, Session, snapshot, time};
+use crate::{Error, ErrorKind, Result, Session, offset_snapshot, time};
 
 /// The records that a preview shows.
 pub(super) const PREVIEW: usize = 5;
@@ -132,7 +132,7 @@ impl<'a> Destination<'a> {
     pub async fn open(session: &'a Session, topic: &str, options: WriteOptions) -> Result<Self> {
         let admin = session.admin().await?;
         let mut notes = Notes::default();
-        let layout = match snapshot::layout_of(admin, topic).await {
+        let layout = match offset_snapshot::layout_of(admin, topic).await {
             Err(error) if error.kind == ErrorKind::NotFound && options.creates_topic => {
                 let layout = write::auto_create(admin, topic).await?;
                 notes.add(format!("Created the topic {topic}, which did not exist."));

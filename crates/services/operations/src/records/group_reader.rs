@@ -15,7 +15,7 @@ use session::reader;
 
 use super::{Decoder, Query, scan};
 use crate::position::Logs;
-use crate::{Error, ErrorKind, Position, Result, Session, groups, snapshot};
+use crate::{Error, ErrorKind, Position, Result, Session, groups, offset_snapshot};
 
 /// A slow caller must handle this many within `max.poll.interval.ms`, and a crash repeats no more.
 const POLL_RECORDS_MAX: usize = 500;
@@ -51,13 +51,13 @@ impl GroupReader {
         let mut decoders = HashMap::new();
         let mut partitions = Vec::new();
         for name in topics {
-            let topic = snapshot::layout_of(admin, name).await?;
+            let topic = offset_snapshot::layout_of(admin, name).await?;
             partitions
                 .extend(topic.partitions.keys().map(|index| TopicPartition::new(name.as_str(), *index)));
             let query = Query { topic: name.clone(), ..query.clone() };
             decoders.insert(name.clone(), scan::decoder(session, &query, &topic).await?);
         }
-        let existing = snapshot::groups(admin, Some(group)).await?.pop();
+        let existing = offset_snapshot::groups(admin, Some(group)).await?.pop();
         let mut consumer = connect(session, group, existing.as_ref(), query).await?;
         // Before the last stable offsets, so that new records do not count as held back.
         let latest: Vec<_> =
@@ -226,7 +226,7 @@ impl GroupReader {
 async fn connect(
     session: &Session,
     group: &str,
-    existing: Option<&snapshot::Group>,
+    existing: Option<&offset_snapshot::Group>,
     query: &Query,
 ) -> Result<Consumer> {
     let mut options = reader::options(session, !query.uncommitted);
@@ -266,7 +266,7 @@ async fn is_final(consumer: &Consumer, group: &str, assignment: &[TopicPartition
     }))
 }
 
-fn deleted_unread(group: &snapshot::Group, logs: &Logs) -> Option<String> {
+fn deleted_unread(group: &offset_snapshot::Group, logs: &Logs) -> Option<String> {
     let gaps =
         logs.iter().filter_map(|(partition, log)| Some((log.start - group.offsets.get(partition)?).max(0)));
     let count: i64 = gaps.sum();

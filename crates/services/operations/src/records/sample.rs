@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use client::ConsumerRecord;
 
 use super::{Format, Parts, Query, Reader, Scan, Span};
-use crate::snapshot::Topic;
+use crate::offset_snapshot::Topic;
 use crate::{Result, Session};
 
 /// The offsets that are read of each partition: to learn the size of records, as the sample, and if that has only tombstones.

@@ -18,7 +18,7 @@ use super::search::Search;
 use super::text_search::TextSearch;
 use super::{Decoder, Format, ProtoFile, watch};
 use crate::position::Logs;
-use crate::{Error, ErrorKind, Position, Result, Session, needs_services, snapshot};
+use crate::{Error, ErrorKind, Position, Result, Session, needs_services, offset_snapshot};
 
 /// A search from the oldest record with a higher limit returns its matches as they arrive.
 const SORTED_MAX: usize = 10_000;
@@ -138,7 +138,7 @@ impl Scan {
         }
         let mut reader = Reader::new(session, &query.topic, !query.uncommitted).await?;
         let text = query.text.as_deref().filter(|text| !text.is_empty()).map(TextSearch::new).transpose()?;
-        let topic = snapshot::layout_of(session.admin().await?, &query.topic).await?;
+        let topic = offset_snapshot::layout_of(session.admin().await?, &query.topic).await?;
         let (mut queued, held_back) = spans(session, &reader, &query, &topic).await?;
         let (is_search, newest) =
             (predicate.is_some() || text.is_some() || query.key.is_some(), query.start == Start::Newest);
@@ -313,7 +313,11 @@ fn length(spans: &[Span]) -> i64 {
     spans.iter().map(Span::len).fold(0, i64::saturating_add)
 }
 
-pub(super) async fn decoder(session: &Session, query: &Query, topic: &snapshot::Topic) -> Result<Decoder> {
+pub(super) async fn decoder(
+    session: &Session,
+    query: &Query,
+    topic: &offset_snapshot::Topic,
+) -> Result<Decoder> {
     let mut decoder = Decoder::new(session, &query.topic, query.formats);
     decoder.message =
         query.proto.as_ref().map(|file| Typed::of_file(file, query.message.as_deref())).transpose()?;
@@ -340,7 +344,7 @@ async fn spans(
     session: &Session,
     reader: &Reader,
     query: &Query,
-    topic: &snapshot::Topic,
+    topic: &offset_snapshot::Topic,
 ) -> Result<(Vec<Span>, i64)> {
     let chosen = query
         .resume

@@ -10,7 +10,7 @@ use sql_core::syntax::lexer::{Placed, Token, tokens};
 use super::registry::Typed;
 use super::sample::Sample;
 use super::{Decoder, Query};
-use crate::{Result, Session, snapshot};
+use crate::{Result, Session, offset_snapshot};
 
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer input is refused by the scan, as a text and as a condition.
@@ -52,7 +52,7 @@ impl Query {
 }
 
 async fn newest_values(session: &Session, query: &Query) -> Result<Values> {
-    let topic = snapshot::layout_of(session.admin().await?, &query.topic).await?;
+    let topic = offset_snapshot::layout_of(session.admin().await?, &query.topic).await?;
     let sample = Sample::take(session, &query.topic, &topic, |_| false).await?;
     let mut decoder = Decoder::new(session, &query.topic, query.formats);
     if let Some(file) = &query.proto {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::Admin;
 use tokio::sync::watch;
 
-use crate::{ErrorKind, snapshot};
+use crate::{ErrorKind, offset_snapshot};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ pub(super) fn start(admin: Admin, topic: String) -> watch::Receiver<Status> {
 }
 
 async fn status(admin: &Admin, name: &str) -> Status {
-    let trouble = match tokio::time::timeout(TIMEOUT, snapshot::layout_of(admin, name)).await {
+    let trouble = match tokio::time::timeout(TIMEOUT, offset_snapshot::layout_of(admin, name)).await {
         Ok(Ok(topic)) => {
             let offline = topic.partitions.iter().find(|(_, partition)| partition.leader.is_none());
             let trouble = offline.map(|(index, _)| format!("Partition {index} has no leader."));

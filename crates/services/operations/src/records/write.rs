@@ -10,7 +10,7 @@ use client::{
 };
 use tokio::time::Instant;
 
-use crate::{Error, ErrorKind, Result, Session, snapshot};
+use crate::{Error, ErrorKind, Result, Session, offset_snapshot};
 
 /// The most records whose acknowledgement is not awaited.
 const IN_FLIGHT_MAX: usize = 20_000;
@@ -93,8 +93,10 @@ impl<'a> Writer<'a> {
         // A typing mistake must neither create a topic nor wait for a partition to be added.
         let needed = record.partition.map_or(0, |index| usize::try_from(index.0).unwrap_or(0));
         if self.partition_counts.get(&record.topic).is_none_or(|count| needed >= *count) {
-            let count =
-                snapshot::layout_of(self.session.admin().await?, &record.topic).await?.partitions.len();
+            let count = offset_snapshot::layout_of(self.session.admin().await?, &record.topic)
+                .await?
+                .partitions
+                .len();
             if needed >= count {
                 let text = format!("Topic '{}' has no partition {needed}: it has {count}.", record.topic);
                 return Err(Error::new(ErrorKind::Invalid, text));
@@ -177,13 +179,13 @@ fn cause(error: TransactionError) -> Error {
 }
 
 /// Asks the broker to create a topic, which it does if `auto.create.topics.enable` and the ACLs allow.
-pub(super) async fn auto_create(admin: &Admin, topic: &str) -> Result<snapshot::Topic> {
+pub(super) async fn auto_create(admin: &Admin, topic: &str) -> Result<offset_snapshot::Topic> {
     let names = [topic.into()];
     let cluster = admin.cluster();
     cluster.retry("creating the topic", || cluster.ask_metadata(Some(&names), true)).await?;
     let deadline = Instant::now() + CREATION_TIMEOUT;
     loop {
-        let layout = snapshot::layout_of(admin, topic).await;
+        let layout = offset_snapshot::layout_of(admin, topic).await;
         if layout.is_ok() || Instant::now() >= deadline {
             return layout;
         }

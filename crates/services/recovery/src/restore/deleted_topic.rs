@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::ids::TopicId;
 use session::{Error, Result, Session, time};
 use storage::remote::{StoreError, TopicFolder};

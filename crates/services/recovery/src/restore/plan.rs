@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use base::ids::{Offset, TopicId};
 use base::time::WallTime;
 use client::admin::TopicDescription;

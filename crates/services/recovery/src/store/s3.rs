@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use base::config::remote::S3;
+use base::config::tiered_storage::S3;
 use object_store::ObjectStore;
 use object_store::aws::AmazonS3Builder;
 use service::object_stores::{AccessKey, ConfigError, S3Options, s3_endpoint_variable};

@@ -10,11 +10,11 @@ use security::acl::{
 
 use super::Tool;
 use super::exceptions::printed;
+use crate::bootstrap_check::connect_as_told;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::connect_as_told;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-acls",

@@ -7,11 +7,11 @@ use client::{Error, VersionRange};
 use protocol::api::ApiKey;
 
 use super::Tool;
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::Result;
 use crate::flags::{Arguments, Flags};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-broker-api-versions",

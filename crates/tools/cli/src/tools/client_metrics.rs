@@ -5,11 +5,11 @@ use client::admin::{ConfigChange, ConfigEntry, ResourceType};
 use metadata::format::draw_id;
 
 use super::{SystemRandom, Tool};
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::connect;
 
 const KIND: ResourceType = ResourceType::ClientMetrics;
 const ACTIONS: [&str; 4] = ["alter", "delete", "describe", "list"];

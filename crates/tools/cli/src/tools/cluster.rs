@@ -4,12 +4,12 @@ use base::ids::NodeId;
 use client::admin::Endpoint;
 
 use super::Tool;
+use crate::bootstrap_check::connect_as_told;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::commands::Command;
 use crate::flags::{Arguments, Flag, Flags, letter, required, switch, value};
-use crate::reach::connect_as_told;
 
 const SERVER: Flag = letter('b', BOOTSTRAP);
 const CONTROLLER: Flag = letter('C', BOOTSTRAP_CONTROLLER);

@@ -12,12 +12,12 @@ use client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceType};
 
 use super::Tool;
 use super::exceptions::printed;
+use crate::bootstrap_check::connect_as_told;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
 use crate::hints::with_config;
-use crate::reach::connect_as_told;
 use entity::{Entity, plural, singular};
 
 pub(crate) const TOOL: Tool = Tool {

@@ -14,11 +14,11 @@ use client::{
 
 use super::Tool;
 use super::console_consumer_common::{self as common, Printer};
+use crate::bootstrap_check::reach;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, random_group, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, failed, usage};
 use crate::flags::{Arguments, Flags, deprecated, switch, value};
-use crate::reach::reach;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-console-consumer",

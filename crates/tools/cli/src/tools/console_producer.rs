@@ -10,11 +10,11 @@ use super::Tool;
 use super::exceptions::printed;
 use super::line_reader::LineReader;
 use super::schema_console::{Encoder, Schemas, format_of};
+use crate::bootstrap_check::reach;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, properties, split_property};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flag, Flags, Takes, deprecated, required, switch, value};
-use crate::reach::reach;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-console-producer",

@@ -10,11 +10,11 @@ use client::{Secured, ShareConsumer, ShareConsumerOptions};
 use super::Tool;
 use super::console_consumer_common::{self as common, Printer};
 use super::exceptions::printed;
+use crate::bootstrap_check::reach;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, usage};
 use crate::flags::{Arguments, Flags, deprecated, switch, value};
-use crate::reach::reach;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-console-share-consumer",

@@ -14,11 +14,11 @@ use super::group_admin::reset::{self, Offsets, Reset, Scenario};
 use super::group_admin::{self, admin_options, chosen, flags, in_order, nested, offsets, print_error};
 use super::hash_order::walked_names;
 use super::table::padded;
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on};
 use crate::console::Console;
 use crate::failure::{Failure, Result, usage};
 use crate::flags::{Arguments, Flag, Flags, Takes, switch, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-consumer-groups",

@@ -15,11 +15,11 @@ use client::{
 use super::Tool;
 use super::console_consumer_common::{COMMAND_PROPERTY, TOPIC};
 use super::perf_test_common::{self as common, Read, Settings, rate};
+use crate::bootstrap_check::reach;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, random_group};
 use crate::console::Console;
 use crate::failure::{Result, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::reach;
 use crate::{progress, time};
 
 pub(crate) const TOOL: Tool = Tool {

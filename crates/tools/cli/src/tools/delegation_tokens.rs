@@ -5,11 +5,11 @@ use client::admin::{DelegationToken, Principal};
 
 use super::Tool;
 use super::acls::principals;
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-delegation-tokens",

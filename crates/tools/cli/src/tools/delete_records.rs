@@ -9,11 +9,11 @@ use serde_json::Value;
 use super::Tool;
 use super::exceptions::printed;
 use super::json::{document, number, partition};
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, read_text};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::{Arguments, Flags, required, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-delete-records",

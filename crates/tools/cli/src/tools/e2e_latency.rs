@@ -10,11 +10,11 @@ use client::{
 };
 
 use super::Tool;
+use crate::bootstrap_check::reach;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, properties};
 use crate::console::Console;
 use crate::failure::{Result, failed, usage};
 use crate::flags::{Arguments, Flags, value};
-use crate::reach::reach;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-e2e-latency",

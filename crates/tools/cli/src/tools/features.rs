@@ -10,12 +10,12 @@ use metadata::image::METADATA_VERSION;
 use super::Tool;
 use super::exceptions::printed;
 use super::storage::features as known;
+use crate::bootstrap_check::connect_as_told;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::commands::Command;
 use crate::flags::{Arguments, Flag, Flags, switch, value};
-use crate::reach::connect_as_told;
 
 const FEATURE: Flag = value("feature", "FEATURE", "A feature and its level, as NAME=LEVEL; may be repeated.");
 const RELEASE: Flag =

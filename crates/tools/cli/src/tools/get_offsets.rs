@@ -4,11 +4,11 @@ use client::{Admin, OffsetSpec, TopicPartition};
 
 use super::Tool;
 use super::topic_filter::{PartitionFilter, is_internal, of_rules, of_topic};
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::{Arguments, Flags, deprecated, switch, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-get-offsets",

@@ -7,11 +7,11 @@ use client::admin::{GroupListing, GroupType};
 use super::Tool;
 use super::hash_order::{string_hash, walked};
 use super::table::padded;
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-groups",

@@ -9,11 +9,11 @@ use serde_json::Value;
 use super::Tool;
 use super::exceptions::printed;
 use super::json::partition;
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, read_text, say_replaced};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, deprecated, switch, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-leader-election",

@@ -7,11 +7,11 @@ use client::admin::{LogDirDescription, LogDirPartition};
 use serde_json::{Value, json};
 
 use super::Tool;
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-log-dirs",

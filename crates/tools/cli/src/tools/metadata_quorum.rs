@@ -10,6 +10,7 @@ use client::admin::{QuorumDescription, QuorumEndpoint, QuorumReplica};
 
 use super::Tool;
 use super::table::tabbed;
+use crate::bootstrap_check::connect_as_told;
 use crate::configuration::{
     BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options, read_properties,
 };
@@ -17,7 +18,6 @@ use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::commands::Command;
 use crate::flags::{Arguments, Flag, Flags, letter, required, switch, value};
-use crate::reach::connect_as_told;
 use crate::time::now_ms;
 
 const DRY_RUN: Flag = switch("dry-run", "Show what would be done without doing it.");

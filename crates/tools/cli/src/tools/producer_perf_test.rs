@@ -11,12 +11,12 @@ use client::{
 use indicatif::ProgressBar;
 
 use super::Tool;
+use crate::bootstrap_check::reach;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, properties, read_text};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, deprecated, required, several, switch, value};
 use crate::progress;
-use crate::reach::reach;
 use crate::statistics::Latencies;
 
 pub(crate) const TOOL: Tool = Tool {

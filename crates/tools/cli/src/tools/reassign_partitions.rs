@@ -15,16 +15,16 @@ use base::error_code::ErrorCode;
 use base::ids::NodeId;
 use client::admin::{Admin, Reassignment};
 use client::{Error, TopicPartition};
-use metadata::controller::placement::spread;
+use metadata::controller::replica_placement::spread;
 
 use super::{SystemRandom, Tool};
+use crate::bootstrap_check::connect_as_told;
 use crate::configuration::{
     BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options, read_text,
 };
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::connect_as_told;
 use plan::{Plan, join, plural};
 
 const FILE: &str = "reassignment-json-file";

@@ -18,11 +18,11 @@ use wire::batch::Batches;
 
 use super::Tool;
 use super::topic_filter::TopicFilter;
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::{Arguments, Flags, deprecated, value};
-use crate::reach::connect;
 use crate::time;
 
 /// The replica id of Kafka's debugging consumer, which may fetch from any replica up to the log end offset.

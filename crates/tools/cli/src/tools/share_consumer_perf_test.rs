@@ -10,11 +10,11 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use super::Tool;
 use super::console_consumer_common::{COMMAND_PROPERTY, TOPIC};
 use super::perf_test_common::{self as common, Read, Settings, rate};
+use crate::bootstrap_check::reach;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on};
 use crate::console::Console;
 use crate::failure::{Failure, Result, usage};
 use crate::flags::{Arguments, Flags, required, switch, value};
-use crate::reach::reach;
 use crate::time::now_ms;
 
 pub(crate) const TOOL: Tool = Tool {

@@ -15,11 +15,11 @@ use super::group_admin::{
     self, admin_options, by_topic, chosen, flags, nested, or_missing, print_error, print_paragraph, result_of,
 };
 use super::table::{Width, table};
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on};
 use crate::console::Console;
 use crate::failure::{Failure, Result, usage};
 use crate::flags::{Arguments, Flags, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-share-groups",

@@ -182,7 +182,7 @@ fn config(arguments: &Arguments) -> Result<NodeConfig> {
         std::fs::read(file).map_err(|error| Failure::Error(format!("{file} cannot be read: {error}")))?;
     let given = properties::read(&bytes).map_err(|error| Failure::Error(format!("{file}: {error}")))?;
     let parsed = NodeConfig::parse(
-        NodeConfig::complete(security::providers::resolve_file(&given, net::system::SYSTEM)?).0,
+        NodeConfig::complete(security::config_providers::resolve_file(&given, net::system::SYSTEM)?).0,
     );
     parsed.map_err(|error| Failure::Error(format!("{file}: {error}")))
 }

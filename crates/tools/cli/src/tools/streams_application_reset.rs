@@ -14,11 +14,11 @@ use client::{Admin, TopicPartition};
 use super::Tool;
 use super::exceptions::printed;
 use super::hash_order::{walked_names, walked_partitions};
+use crate::bootstrap_check::connect;
 use crate::configuration::{COMMAND_CONFIG, apply, block_on, properties, say_replaced};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-streams-application-reset",

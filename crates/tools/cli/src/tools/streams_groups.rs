@@ -17,11 +17,11 @@ use super::group_admin::{
 use super::hash_order::walked_names;
 use super::streams_application_reset::is_internal;
 use super::table::{Width, table};
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on};
 use crate::console::Console;
 use crate::failure::{Failure, Result, usage};
 use crate::flags::{Arguments, Flags, switch, value};
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-streams-groups",

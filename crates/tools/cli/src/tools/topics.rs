@@ -11,12 +11,12 @@ use client::{Admin, Error};
 
 use super::Tool;
 use super::topic_filter::{TopicFilter, is_internal};
+use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
 use crate::hints::with_config;
-use crate::reach::connect;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-topics",

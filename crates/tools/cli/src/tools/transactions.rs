@@ -107,7 +107,7 @@ pub(crate) const TOOL: Tool = Tool {
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let options = client_options(arguments, console)?;
     block_on(async {
-        let admin = crate::reach::connect(options, console).await?;
+        let admin = crate::bootstrap_check::connect(options, console).await?;
         match arguments.command.as_deref().unwrap_or_default() {
             "list" => list(&admin, arguments, console).await,
             "describe" => describe(&admin, arguments, console).await,

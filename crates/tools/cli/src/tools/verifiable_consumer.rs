@@ -15,12 +15,12 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::Tool;
 use super::exceptions::printed;
 use super::verifiable_events::{event, record_event, say};
+use crate::bootstrap_check::reach;
 use crate::configuration::{apply, block_on, properties, say_replaced, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::commands::Command;
 use crate::flags::{Arguments, Flags, required, switch, value};
-use crate::reach::reach;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-verifiable-consumer",

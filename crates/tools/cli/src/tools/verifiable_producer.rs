@@ -10,12 +10,12 @@ use tokio::sync::mpsc;
 use super::Tool;
 use super::exceptions::class;
 use super::verifiable_events::{event, say};
+use crate::bootstrap_check::reach;
 use crate::configuration::{apply, block_on, properties, say_replaced, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::commands::Command;
 use crate::flags::{Arguments, Flags, required, value};
-use crate::reach::reach;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-verifiable-producer",

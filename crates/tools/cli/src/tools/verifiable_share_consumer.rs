@@ -13,12 +13,12 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use super::Tool;
 use super::exceptions::printed;
 use super::verifiable_events::{event, record_event, say};
+use crate::bootstrap_check::reach;
 use crate::configuration::{apply, block_on, properties, told_to_end};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::commands::Command;
 use crate::flags::{Arguments, Flags, required, switch, value};
-use crate::reach::reach;
 
 const ABOUT: &str = "Consumes a topic in a share group and prints events as JSON.";
 

@@ -3,11 +3,11 @@
 use mirror_api::{Action, PartitionState};
 use operations::mirrors::{self, Mirror, Status};
 use serde_json::{Value as Json, json};
+use terminal::bootstrap_check::connect;
 use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, client_options, read_properties};
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
 use terminal::flags::{Arguments, Flags, switch, value};
-use terminal::reach::connect;
 use terminal::runtime::block_on;
 use terminal::tool::Tool;
 

@@ -4,11 +4,11 @@ use security::Principal;
 use security::acl::{
     AclFilter, AclIndex, CLUSTER, Decision, Operation, PatternType, Policy, ResourceType, Subject,
 };
+use terminal::bootstrap_check::connect;
 use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on};
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
 use terminal::flags::{Arguments, Flags, letter, value};
-use terminal::reach::connect;
 use terminal::tool::Tool;
 
 use crate::profile::{PROFILE, SETTING, client_options};

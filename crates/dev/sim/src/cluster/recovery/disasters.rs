@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
 use base::config::NodeConfig;
-use base::config::remote::RemoteSettings;
+use base::config::tiered_storage::RemoteSettings;
 use client::TopicPartition;
 use client::admin::ConfigChange;
 use recovery::{ClusterApi, PartitionReport, Report, Restore};

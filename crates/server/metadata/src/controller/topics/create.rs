@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::config::remote::{RESTORE, Restore};
+use base::config::tiered_storage::{RESTORE, Restore};
 use base::config::{Layers, Properties, replication_mode, schema_validation, topic as topic_config};
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, TopicId};
