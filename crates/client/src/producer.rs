@@ -6,8 +6,9 @@
 //!   └────────────── batch completes, memory is released ◄─────────────┘
 //! ```
 //! Invariant: `send` appends a record only after reserving memory for it, and the reservations never total
-//! more than `buffer_memory`. A semaphore with one permit per byte enforces this; no test measures the total.
-//! A record reserves its estimated uncompressed size until its batch completes.
+//! more than `buffer_memory`. A semaphore with one permit per byte enforces this, and in debug builds
+//! `Shared::release_memory` asserts that it never gains permits. A record reserves its estimated uncompressed
+//! size until its batch completes.
 //!
 //! Actual memory use can be higher. A record larger than `buffer_memory` reserves only that much, and spare
 //! batch capacity is not counted. When a batch is split, the whole reservation is released with the second
@@ -71,6 +72,8 @@ struct Shared {
     accumulator: Mutex<RecordAccumulator>,
     /// One permit for each free byte of `buffer_memory`.
     memory: Semaphore,
+    /// The permits of `memory` while nothing is reserved.
+    memory_limit: usize,
     /// Number of `send` calls waiting for memory. While it is positive, batches do not linger.
     memory_waiters: AtomicUsize,
     /// Wakes the sender task after a change to the accumulator.
@@ -127,9 +130,11 @@ impl Producer {
                 one_batch_in_flight: options.max_in_flight == 1,
                 lost_records: transactional_id.is_none().then(|| lost_records.clone()),
             };
+            let memory_limit = options.buffer_memory.min(Semaphore::MAX_PERMITS);
             let shared = Arc::new(Shared {
                 accumulator: Mutex::new(RecordAccumulator::new(settings, Random::new())),
-                memory: Semaphore::new(options.buffer_memory.min(Semaphore::MAX_PERMITS)),
+                memory: Semaphore::new(memory_limit),
+                memory_limit,
                 memory_waiters: AtomicUsize::new(0),
                 sender_wakeup: Notify::new(),
                 batch_finished: Notify::new(),
@@ -205,7 +210,7 @@ impl Producer {
                 Ok(appended.delivery)
             }
             Err(error) => {
-                inner.shared.memory.add_permits(self.permits(size));
+                inner.shared.release_memory(size);
                 Err(error)
             }
         }
@@ -262,7 +267,7 @@ impl Producer {
         for mut batch in aborted {
             batch.complete(Err(Error::Invalid("The transaction was aborted.".to_owned())));
             shared.accumulator().finish(&batch, false);
-            shared.memory.add_permits(self.permits(batch.reserved));
+            shared.release_memory(batch.reserved);
         }
     }
 

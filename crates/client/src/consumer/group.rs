@@ -96,10 +96,10 @@ impl Group {
         };
         let member = if use_consumer_protocol {
             let id = Random::new().uuid().to_string();
-            Member::Consumer(Box::new(ConsumerMember::new(options.group.clone(), &options.client_rack, id)))
+            Member::consumer(ConsumerMember::new(options.group.clone(), &options.client_rack, id))
         } else {
             let age = options.client.metadata_max_age;
-            Member::Classic(Box::new(ClassicMember::new(options.group.clone(), &options.client_rack, age)))
+            Member::classic(ClassicMember::new(options.group.clone(), &options.client_rack, age))
         };
         Ok(Some(Self {
             coordinator: Coordinator::new(cluster.clone(), CoordinatorType::Group, group_id.clone()),
@@ -139,12 +139,8 @@ impl Group {
 
     /// Under `GroupProtocol::Auto`, switches to the classic protocol if the consumer protocol was rejected.
     fn fall_back(&self) {
-        let mut member = self.member();
-        if self.options.group.protocol == GroupProtocol::Auto
-            && let Member::Consumer(refused) = &mut *member
-            && let Some(classic) = refused.as_classic(self.options.client.metadata_max_age)
-        {
-            *member = Member::Classic(Box::new(classic));
+        if self.options.group.protocol == GroupProtocol::Auto {
+            self.member().fall_back(self.options.client.metadata_max_age);
         }
     }
 }

@@ -4,14 +4,14 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::{Producer, WaitGuard};
+use super::{Producer, Shared, WaitGuard};
 use crate::error::{Error, Result};
 
 impl Producer {
     /// Reserves buffer memory for a record. The memory is released when its batch completes.
     pub(super) async fn reserve(&self, size: usize, now: Instant) -> Result<()> {
-        let permits = u32::try_from(self.permits(size)).expect("records are smaller than 2 GiB");
         let shared = &self.inner.shared;
+        let permits = u32::try_from(shared.permits(size)).expect("records are smaller than 2 GiB");
         if let Ok(permit) = shared.memory.try_acquire_many(permits) {
             permit.forget();
             return Ok(());
@@ -34,9 +34,21 @@ impl Producer {
             ))),
         }
     }
+}
+
+impl Shared {
+    /// Releases the memory that was reserved for `size` bytes.
+    pub(super) fn release_memory(&self, size: usize) {
+        let permits = self.permits(size);
+        debug_assert!(
+            self.memory.available_permits() + permits <= self.memory_limit,
+            "only reserved memory is released"
+        );
+        self.memory.add_permits(permits);
+    }
 
     /// Returns the permits for `size` bytes. A record larger than `buffer_memory` takes all of them.
-    pub(super) fn permits(&self, size: usize) -> usize {
-        size.min(self.inner.options.buffer_memory)
+    fn permits(&self, size: usize) -> usize {
+        size.min(self.memory_limit)
     }
 }

@@ -393,7 +393,7 @@ impl Sender {
         for mut batch in rest {
             batch.complete(Err(error.clone()));
             self.shared.accumulator().finish(&batch, false);
-            self.shared.memory.add_permits(batch.reserved.min(self.options.buffer_memory));
+            self.shared.release_memory(batch.reserved);
         }
     }
 
@@ -413,7 +413,7 @@ impl Sender {
 
     fn release(&self, batch: &ProducerBatch) {
         self.shared.batch_finished.notify_waiters();
-        self.shared.memory.add_permits(batch.reserved.min(self.options.buffer_memory));
+        self.shared.release_memory(batch.reserved);
     }
 }
 

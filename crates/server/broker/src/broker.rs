@@ -1,10 +1,12 @@
 //! The state that all connections of a node share: the metadata image, the hosted partitions, the fetch
 //! sessions, and the handles to the controller and the coordinators.
 //!
-//! Invariant: on a node with the broker role, only [`crate::replica_manager::ReplicaManager::publish`] replaces the
-//! metadata image or adds and removes hosted partitions. The image and the partition table have separate
-//! locks, so a request can find a partition in one and not in the other. [`crate::replica_manager`] describes
-//! the order of the changes. No assertion or test checks that there is only one writer.
+//! Invariant: on a node with the broker role, only its one [`crate::replica_manager::ReplicaManager`] replaces
+//! the metadata image or adds and removes hosted partitions. These changes need the `MetadataWriter`, and
+//! `Broker::take_writer` and [`Broker::set_image`] assert that nobody has taken it.
+//!
+//! The image and the partition table have separate locks, so a request can find a partition in one and not in
+//! the other. [`crate::replica_manager`] describes the order of the changes.
 //!
 //! A partition in the table need not have an open log: it stays there after its log directory has failed, and
 //! after shutdown has released its log.
@@ -15,7 +17,7 @@ mod fetch_sessions;
 mod partitions;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use base::config::tiered_storage::METADATA_TOPIC;
@@ -82,6 +84,8 @@ pub struct Broker {
     directories: Directories,
     image: RwLock<Arc<Image>>,
     partitions: Partitions,
+    /// Whether the [`MetadataWriter`] was taken.
+    has_writer: AtomicBool,
     fetch_sessions: fetch_sessions::SessionCache,
     /// When [`Broker::expedite_follower_fetches`] was last called, in ns.
     expedited_at: AtomicU64,
@@ -109,6 +113,9 @@ pub struct Broker {
     schema_checks: SchemaChecks,
 }
 
+/// The right to replace a broker's metadata image and to change its partition table.
+pub(crate) struct MetadataWriter(());
+
 impl Broker {
     /// Creates a broker that hosts no partitions.
     pub fn new(
@@ -130,6 +137,7 @@ impl Broker {
             directories: Directories::default(),
             image: RwLock::new(image),
             partitions: Partitions::default(),
+            has_writer: AtomicBool::new(false),
             fetch_sessions: fetch_sessions::SessionCache::new(slots),
             expedited_at: AtomicU64::new(fetch_sessions::NEVER),
             throttled: LeaderThrottle::default(),
@@ -367,8 +375,20 @@ impl Broker {
         image.topic_by_name(&topic.name).map(|topic| topic.id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 
-    /// Publishes a new metadata image. On a broker, only [`crate::replica_manager`] may call this.
+    /// Returns the only [`MetadataWriter`]. Panics if called twice.
+    pub(crate) fn take_writer(&self) -> MetadataWriter {
+        let had_writer = self.has_writer.swap(true, Ordering::Relaxed);
+        assert!(!had_writer, "a broker has one replica manager");
+        MetadataWriter(())
+    }
+
+    /// Publishes a new metadata image on a node without the broker role. Panics on any other.
     pub fn set_image(&self, image: Arc<Image>) {
+        assert!(!self.has_writer.load(Ordering::Relaxed), "the replica manager publishes a broker's images");
+        self.publish_image(&MetadataWriter(()), image);
+    }
+
+    pub(crate) fn publish_image(&self, _: &MetadataWriter, image: Arc<Image>) {
         if image.topic_count() < self.image().topic_count() {
             self.metrics.retain_topics(&image);
         }

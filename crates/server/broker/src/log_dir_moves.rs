@@ -14,8 +14,8 @@
 //!   with a retry for the source directory, until a later review corrects that, or by reporting the replica
 //!   as lost or its directory as full.
 //! - The swap and a cancellation both hold the `outcome` lock, and only the first of them takes effect. A
-//!   move that is cancelled first is not swapped, and a later cancellation does not undo a swap. No test
-//!   checks this.
+//!   move that is cancelled first is not swapped, and a later cancellation does not undo a swap
+//!   (`the_first_of_a_swap_and_a_cancellation_takes_effect`).
 //!
 //! After a cancelled or failed move, `ReplicaManager::clean_up_move` keeps the future replica if the source
 //! directory has failed, because it may be the only copy left. After a restart with no current replica and no

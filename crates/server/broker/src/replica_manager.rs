@@ -16,8 +16,8 @@
 //! published. Its shard applies them asynchronously, so it can still append earlier batches in the old epoch
 //! after that. A leader that is reassigned keeps its role until it is removed, and may acknowledge `acks=1`.
 //!
-//! The test `topic_recreated_in_one_update_gets_a_new_log` checks the recreated topic. No test checks the
-//! order relative to the image.
+//! `a_replica_is_hosted_whenever_the_image_assigns_it` tests the order, and
+//! `topic_recreated_in_one_update_gets_a_new_log` the exception for a recreated topic.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ use storage::log_dir::PartitionDir;
 use storage::remote::Tiering;
 
 use crate::alter_partition_sender::AlterPartitionManager;
-use crate::broker::{Broker, Random};
+use crate::broker::{Broker, MetadataWriter, Random};
 use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionHandle, PartitionShared, Writer};
 use crate::shard::{Adopt, CheckEvent, Op, ShardQueue};
@@ -73,6 +73,7 @@ pub type CreateLogs = Box<dyn Fn(Vec<LogSpec>, Now) -> Vec<Result<Log, storage::
 /// Creates, configures and deletes the replicas of a node.
 pub struct ReplicaManager {
     broker: Arc<Broker>,
+    writer: MetadataWriter,
     disk: Arc<dyn Disk>,
     create_logs: CreateLogs,
     dirs: Vec<HostedDir>,
@@ -139,6 +140,7 @@ impl ReplicaManager {
         let create_logs: CreateLogs =
             Box::new(|specs, now| specs.into_iter().map(|spec| Log::create(spec, now)).collect());
         Self {
+            writer: broker.take_writer(),
             broker,
             disk,
             create_logs,
@@ -268,7 +270,7 @@ impl ReplicaManager {
         assert!(!self.has_unclaimed(), "every startup log is hosted or renamed by the first update");
         self.is_published = true;
         let held = self.broker.failover().record_crashes(&before, &image, delta, now);
-        self.broker.set_image(image.clone());
+        self.broker.publish_image(&self.writer, image.clone());
         // After the image is published: the deletion of a topic that it still has is not recorded.
         for topic in delta.topics_deleted.keys().filter_map(|id| before.topic_by_id(*id)) {
             self.record_remote_deletion(&before, topic);
@@ -493,7 +495,7 @@ impl ReplicaManager {
         shard.submit_one(Op::Adopt(Box::new(adopt)));
         let handle = PartitionHandle { shard, slot, shared };
 
-        self.broker.insert_partition(handle);
+        self.broker.insert_partition(&self.writer, handle);
         if is_tiered {
             self.begin_tiering(topic);
         }

@@ -5,8 +5,8 @@
 //! delay that began before the follower joined the ISR still runs to its end. This module only decides who is
 //! throttled: `fetch::read` applies it on the leader, and `node::replica_fetcher` on the follower.
 //!
-//! The `ottla` test `an_in_sync_follower_is_not_throttled` checks the follower side; no test checks the
-//! leader side.
+//! The `ottla` test `an_in_sync_follower_is_not_throttled` checks the follower side, and
+//! `a_leader_throttles_only_a_follower_outside_the_isr` the leader side.
 
 use base::ids::NodeId;
 use base::sync::Mutex;

@@ -10,8 +10,8 @@
 //!
 //! Invariant: a hosted replica has at most one job queued or running in the sync pool, so appends that arrive
 //! meanwhile share a later fsync. `HostedReplica::settle` starts a job only while its `syncing` flag is
-//! clear. Other fsyncs of the same log can overlap with that job: a truncation or a log directory swap, for
-//! example, fsyncs in a [`FileJob`]. No assertion or test checks the `syncing` flag.
+//! clear, and `HostedReplica::on_synced` asserts that it is set. Other fsyncs of the same log can overlap with
+//! that job: a truncation or a log directory swap, for example, fsyncs in a [`FileJob`].
 
 mod appender;
 mod parking;

@@ -7,7 +7,7 @@
 //! Invariant: on the active coordinator, every classic group that has members is in [`ClassicGroups`], so a
 //! handler may treat any other classic group as Empty. `ClassicGroups::load` ensures it after an election,
 //! `ClassicGroups::restore` after a failed append, and `ClassicGroups::adopt` when a consumer group is
-//! downgraded. Nothing asserts it; `tests/recovery.rs` checks the responses in the first two cases.
+//! downgraded. In debug builds, `ClassicGroups::decide` asserts it for the group of each request and timer.
 
 mod group;
 mod join_group;
@@ -153,6 +153,10 @@ impl ClassicGroups {
     ) -> (Decision, Option<T>) {
         let mut decision = Decision::nothing();
         let group = self.groups.get_mut(id);
+        debug_assert!(
+            group.is_some() || context.groups.classic.get(id).is_none_or(|record| record.members.is_empty()),
+            "a classic group with members is in memory"
+        );
         let decided = group.map(|group| decide(GroupUpdate::new(context, group, &mut decision)));
         (decision, decided)
     }

@@ -244,6 +244,7 @@ impl ReplicaFetcher {
                 is_throttled,
                 is_moving,
                 is_listed: false,
+                listed_offset: Offset::ZERO,
                 failures: 0,
             },
         );
@@ -418,6 +419,10 @@ impl ReplicaFetcher {
         {
             next.session.mark(replica);
         }
+        debug_assert!(
+            !self.leaders[&id].has_stale_offset(replica),
+            "the next Fetch lists a partition whose offset has changed, or forgets it"
+        );
     }
 
     fn handle_partition_data(

@@ -19,7 +19,8 @@
 //!   `start_election` adds one.
 //! - This replica's high watermark never decreases while the process runs. It is unknown after a restart, and
 //!   a new leader's may be lower than the old leader's until it commits a record of its own epoch.
-//!   `advance_high_watermark` and [`Quorum::follow_to`] ignore a lower offset. No assertion checks it.
+//!   `advance_high_watermark` and [`Quorum::follow_to`] ignore a lower offset, and `raise_high_watermark`, its
+//!   only writer, asserts it.
 //! - The leader counts each voter's log, including its own, only up to the fsynced offset. Apache Kafka's
 //!   leader counts its own log before the fsync, so Kafka can lose acknowledged records with a single voter.
 //!   `nothing_is_committed_before_it_is_durable` tests a sole voter.
@@ -180,7 +181,7 @@ pub struct Quorum {
     /// The epoch of the log's last record.
     pub(crate) last_epoch: LeaderEpoch,
     pub(crate) durable_end: Offset,
-    pub(crate) high_watermark: Option<Offset>,
+    high_watermark: Option<Offset>,
     /// The number of the most recent outbound request.
     pub(crate) last_request: u64,
     pub(crate) fetch_state: FetchState,
@@ -462,6 +463,11 @@ impl Quorum {
     /// Returns the high watermark, or `None` if it has not been established since startup.
     pub fn high_watermark(&self) -> Option<Offset> {
         self.high_watermark
+    }
+
+    pub(crate) fn raise_high_watermark(&mut self, offset: Offset) {
+        assert!(self.high_watermark < Some(offset), "the high watermark only advances");
+        self.high_watermark = Some(offset);
     }
 
     /// Returns the history of `kraft.version` and of the voter set.

@@ -372,7 +372,7 @@ impl Quorum {
     /// Completes the pending change if it is committed or has timed out. A leader that removed itself then
     /// resigns.
     pub(crate) fn complete_change(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let committed = self.high_watermark;
+        let committed = self.high_watermark();
         let Role::Leader(leader) = &mut self.role else { return };
         let is_done = |pending: &mut PendingChange| match &pending.stage {
             Stage::AwaitingCommit(end) => committed.is_some_and(|committed| *end <= committed),

@@ -17,8 +17,8 @@
 //!   directory's changes become durable in order. A swap that recovery completes can leave the old segments
 //!   that start above the new segment's last batch, so removed records can reappear.
 //! - A job advances the first dirty offset only after its renames are durable. Otherwise a crash could
-//!   restore old segments that count as clean. [`CleanRound::finish`] fsyncs the directory, so the caller
-//!   must call it after the last swap. No assertion or test checks this order directly.
+//!   restore old segments that count as clean. [`CleanRound::finish`] asserts that the last segment was swapped
+//!   in, and then fsyncs the directory (`a_finished_compaction_survives_a_power_loss`).
 //! - A log accepts no segment from a cancelled job. Closing the log, taking it offline, moving it to another
 //!   log directory, a truncation that removes records and a new job all cancel the running one
 //!   (`a_swap_is_rejected_after_the_log_changed`, `a_closed_log_ends_its_compaction`).

@@ -17,7 +17,8 @@
 //!   only the corrupted file's backup). That includes the valid batches after a corrupt one, which the
 //!   truncation also removes. A power loss can still lose a backup: see `disk::backup`.
 //! - The clean shutdown marker is absent while a repair changes files, so an interrupted repair is followed
-//!   by log recovery. A repair that completes restores the marker if it found one. No test checks that.
+//!   by log recovery. A repair that completes restores the marker if it found one
+//!   (`the_clean_shutdown_marker_is_absent_exactly_while_files_change`).
 //! - After an interrupted repair, verifying and repairing again fixes what `verify` still reports as
 //!   corruption, unless it needs the operator's input (`an_interrupted_repair_can_be_resumed`). Starting the
 //!   broker does not always fix that, because recovery trusts the segments below the recovery point.

@@ -5,8 +5,8 @@
 //! reopened, or its log directory is full.
 //!
 //! Invariant: retention deletes a segment only if all its records are below the high watermark. It does not
-//! wait for the last stable offset. `delete_segments` asserts the bound; for a tiered log,
-//! `count_below_log_start` and `plan_retention` enforce it without an assertion.
+//! wait for the last stable offset. `delete_segments` asserts the bound, and for a tiered log
+//! `delete_local_segments` does in debug builds.
 //!
 //! Segments are deleted oldest first. If the active segment has expired too, the log is rolled first, so it
 //! always has a segment.

@@ -9,8 +9,8 @@
 //! leads from Empty or a Complete state to PrepareAbort. Expiry removes an id that is in one of those states.
 //!
 //! Invariant: an id's replayed metadata depends only on its last record, not on earlier records, the node's
-//! settings or the feature level. Compaction and coordinator failover therefore do not change it. No test
-//! compares two replays.
+//! settings or the feature level. Compaction and coordinator failover therefore do not change it
+//! (`a_compacted_log_replays_to_the_same_state`).
 //!
 //! `a_record_survives_encoding_and_replay` checks that value version 1 restores a transaction exactly.
 //! Version 0 omits `previous_id`, `next_id` and `version`.

@@ -394,6 +394,39 @@ fn a_record_survives_encoding_and_replay() {
     assert_eq!(ErrorCode::NONE.name(), Some("NONE"));
 }
 
+#[test]
+fn a_compacted_log_replays_to_the_same_state() {
+    let replay = |records: &[&Record]| {
+        let mut state = Transactions::default();
+        for (offset, record) in (0..).zip(records) {
+            let stamp = machine::Stamp::new(Offset(offset), LeaderEpoch(offset as i32));
+            machine::ReplicatedState::replay(&mut state, stamp, record).unwrap();
+        }
+        state
+    };
+    let empty = Transaction::new(ProducerId(7), 500, WallTime(1));
+    let ongoing = empty.with_partitions(&[(Arc::from("t"), 3)], 2, WallTime(2));
+    let other = Transaction::new(ProducerId(8), 900, WallTime(3)).with_partitions(
+        &[(Arc::from("u"), 1)],
+        1,
+        WallTime(4),
+    );
+    let committing = Transaction { next_id: ProducerId(9), ..ongoing.prepared(true, 2, false, WallTime(5)) };
+    let aborting = other.prepared(false, 1, true, WallTime(6));
+    let committed = committing.completed(WallTime(7));
+    let aborted = aborting.completed(WallTime(8));
+    let dead = Transaction { state: State::Dead, ..aborted.clone() };
+    let mut records = vec![Record { id: ID.into(), version: 1, value: None }];
+    for transaction in [empty, ongoing, other, committing, aborting, committed, aborted, dead] {
+        records.extend([0, 1].map(|version| transaction.record(&ID.into(), version)));
+    }
+    for earlier in &records {
+        for last in &records {
+            assert_eq!(replay(&[earlier, last]), replay(&[last]), "after {earlier:?}");
+        }
+    }
+}
+
 /// Returns a coordinator that has aborted a timed-out transaction at the last epoch that a producer can have.
 fn timed_out_at_the_exhausted_epoch() -> Harness {
     let mut harness = Harness::new(2);

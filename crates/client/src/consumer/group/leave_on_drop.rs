@@ -62,10 +62,7 @@ impl Group {
         if !member.is_leaving() {
             return None;
         }
-        match member.next(Instant::now()) {
-            Action::Backoff => Some(member.next(Instant::now())),
-            request => Some(request),
-        }
+        Some(member.last_request(Instant::now()))
     }
 }
 

@@ -7,11 +7,12 @@
 //!           ◄─── rebalance events, failure, status                          on_result ◄── ActionResult
 //! ```
 //! Invariant: every [`Action`] except `Wait` and `Backoff` gets exactly one [`ActionResult`] before the next
-//! call to `next`. The loop in `MembershipDriver::run`, the only caller of both outside tests, enforces this;
-//! no assertion or test checks it.
+//! call to [`Member::next`]. That and [`Member::on_result`] assert it. A dropped consumer does not wait for the
+//! result: it takes its leave request from [`Member::last_request`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use base::ids::TopicId;
@@ -103,7 +104,14 @@ pub enum Membership {
 }
 
 #[derive(Debug)]
-pub(crate) enum Member {
+pub(crate) struct Member {
+    protocol: Protocol,
+    /// Whether the last action still lacks its result.
+    awaits_result: bool,
+}
+
+#[derive(Debug)]
+enum Protocol {
     Classic(Box<ClassicMember>),
     Consumer(Box<ConsumerMember>),
 }
@@ -111,13 +119,30 @@ pub(crate) enum Member {
 macro_rules! either {
     ($member:expr, $one:ident => $call:expr) => {
         match $member {
-            Member::Classic($one) => $call,
-            Member::Consumer($one) => $call,
+            Member { protocol: Protocol::Classic($one), .. } => $call,
+            Member { protocol: Protocol::Consumer($one), .. } => $call,
         }
     };
 }
 
 impl Member {
+    pub(super) fn classic(member: ClassicMember) -> Self {
+        Self { protocol: Protocol::Classic(Box::new(member)), awaits_result: false }
+    }
+
+    pub(super) fn consumer(member: ConsumerMember) -> Self {
+        Self { protocol: Protocol::Consumer(Box::new(member)), awaits_result: false }
+    }
+
+    /// Switches to the classic protocol if the consumer protocol was rejected.
+    pub(super) fn fall_back(&mut self, metadata_max_age: Duration) {
+        if let Protocol::Consumer(refused) = &mut self.protocol
+            && let Some(classic) = refused.as_classic(metadata_max_age)
+        {
+            self.protocol = Protocol::Classic(Box::new(classic));
+        }
+    }
+
     /// Replaces the subscription.
     pub(crate) fn subscribe(&mut self, subscription: Subscription) -> Result<()> {
         either!(self, member => member.subscribe(subscription))
@@ -138,16 +163,29 @@ impl Member {
     }
 
     pub(super) fn next(&mut self, now: Instant) -> Action {
-        either!(self, member => member.next(now))
+        assert!(!self.awaits_result, "an action gets its result before the next one begins");
+        let action = either!(&mut *self, member => member.next(now));
+        self.awaits_result = !matches!(action, Action::Wait(_) | Action::Backoff);
+        action
+    }
+
+    /// Returns the request of a leaving member whose driver is being aborted, perhaps during an action.
+    pub(super) fn last_request(&mut self, now: Instant) -> Action {
+        match either!(&mut *self, member => member.next(now)) {
+            Action::Backoff => either!(self, member => member.next(now)),
+            request => request,
+        }
     }
 
     pub(super) fn on_result(&mut self, now: Instant, result: ActionResult) {
+        assert!(self.awaits_result, "an action has one result");
+        self.awaits_result = false;
         either!(self, member => member.on_result(now, result))
     }
 
     /// Reports the current partition counts, which the leader of a classic group monitors.
     pub(super) fn on_partition_counts(&mut self, partition_count: impl Fn(&str) -> Option<i32>) {
-        if let Self::Classic(member) = self {
+        if let Protocol::Classic(member) = &mut self.protocol {
             member.on_partition_counts(partition_count);
         }
     }
@@ -155,12 +193,12 @@ impl Member {
     /// Returns whether this member leads a classic group that subscribes to a topic missing from the
     /// metadata.
     pub(super) fn has_missing_topics(&self) -> bool {
-        matches!(self, Self::Classic(member) if member.has_missing_topics())
+        matches!(&self.protocol, Protocol::Classic(member) if member.has_missing_topics())
     }
 
     /// Requests a rebalance. Does nothing under the consumer protocol.
     pub(crate) fn rejoin(&mut self, reason: &str) {
-        if let Self::Classic(member) = self {
+        if let Protocol::Classic(member) = &mut self.protocol {
             member.rejoin(reason);
         }
     }

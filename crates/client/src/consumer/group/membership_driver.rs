@@ -1,7 +1,8 @@
 //! The task that performs a member's actions: coordinator requests, metadata lookups and waits.
 //!
 //! Invariant: the driver awaits at most one JoinGroup, SyncGroup, heartbeat or LeaveGroup response at a time,
-//! because `run` performs one action at a time. No assertion checks this. Offset commits use another task.
+//! because `run` performs one action at a time. `Member::next` asserts that the previous action has its
+//! result. Offset commits use another task.
 //!
 //! The coordinator can still have several of these requests in progress. A request that timed out is no
 //! longer awaited, and a member that has a leave request to send abandons its current request, because a

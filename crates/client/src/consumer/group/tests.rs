@@ -86,8 +86,12 @@ impl Script {
                 return self.drive(|member, _| member.subscribe(pattern).unwrap());
             }
             "leave" => {
-                self.in_flight = false;
-                return self.drive(|member, _| member.leave(Membership::Default));
+                self.member.leave(Membership::Default);
+                if !self.in_flight {
+                    return false;
+                }
+                // The driver abandons the request.
+                ActionResult::Done
             }
             "grown" => return self.drive(|member, _| member.on_partition_counts(|_| Some(9))),
             "refused" => {
@@ -234,10 +238,8 @@ fn check(settings: &[(&str, &str)], lines: &str) {
     settings.iter().for_each(|(name, value)| assert!(options.set(name, value).unwrap()));
     let assignor = options.assignors()[0];
     let member = match options.protocol {
-        GroupProtocol::Consumer => {
-            Member::Consumer(Box::new(ConsumerMember::new(options, "", "m".to_owned())))
-        }
-        _ => Member::Classic(Box::new(ClassicMember::new(options, "", Duration::from_secs(300)))),
+        GroupProtocol::Consumer => Member::consumer(ConsumerMember::new(options, "", "m".to_owned())),
+        _ => Member::classic(ClassicMember::new(options, "", Duration::from_secs(300))),
     };
     let mut script = Script { member, assignor, now: Instant::now(), in_flight: false };
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -253,6 +255,29 @@ fn check(settings: &[(&str, &str)], lines: &str) {
         }
         assert_eq!(got, expect.trim(), "{line}\nof{lines}");
     }
+}
+
+/// Returns a member that has left while a heartbeat lacks its result.
+fn leaving_during_a_request() -> Member {
+    let options = GroupOptions { group_id: Some("g".to_owned()), ..Default::default() };
+    let mut member = Member::consumer(ConsumerMember::new(options, "", "m".to_owned()));
+    member.subscribe(Subscription::Topics(["t".into()].into())).unwrap();
+    member.application().enter_poll();
+    assert!(matches!(member.next(Instant::now()), Action::ConsumerHeartbeat(_)));
+    member.leave(Membership::Default);
+    member
+}
+
+#[test]
+#[should_panic(expected = "an action gets its result before the next one begins")]
+fn a_driver_cannot_begin_a_second_action() {
+    leaving_during_a_request().next(Instant::now());
+}
+
+#[test]
+fn a_dropped_consumer_leaves_during_a_request() {
+    let request = leaving_during_a_request().last_request(Instant::now());
+    assert!(matches!(&request, Action::ConsumerHeartbeat(beat) if beat.member_epoch < 0), "{request:?}");
 }
 
 mod classic_protocol;

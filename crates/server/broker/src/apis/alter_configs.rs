@@ -7,8 +7,8 @@
 //! ```
 //! Invariant: a result that the broker decides itself has the position of its resource in the request. The
 //! controller's results fill the other positions in the order in which it returns them, which for Ottla's
-//! controller is request order. `merge_results` does not match them by name. It asserts only that there is
-//! one row per resource, and has no unit test.
+//! controller is request order. `merge_results` does not match them by name. It asserts that there is one
+//! row per resource, and `results_keep_the_positions_of_their_resources` tests the positions.
 //!
 //! A duplicate resource is rejected only in IncrementalAlterConfigs. In AlterConfigs it closes the
 //! connection, as in Kafka.
@@ -47,4 +47,22 @@ fn merge_results<R>(
         (Err(code), None) => with_error(row, *code),
     };
     rows.into_iter().zip(local_results).map(fill).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_keep_the_positions_of_their_resources() {
+        let local_results = [None, Some(Ok(())), None];
+        let check = |controller_results: Result<Vec<&'static str>, ErrorCode>, expected: [&str; 3]| {
+            let with_error = |_, code: ErrorCode| code.name().unwrap();
+            let rows = vec!["forwarded", "local", "forwarded"];
+            assert_eq!(merge_results(rows, &local_results, controller_results, with_error), expected);
+        };
+        check(Ok(vec!["first", "second"]), ["first", "local", "second"]);
+        check(Ok(vec!["first"]), ["first", "local", "UNKNOWN_SERVER_ERROR"]);
+        check(Err(ErrorCode::NOT_CONTROLLER), ["NOT_CONTROLLER", "local", "NOT_CONTROLLER"]);
+    }
 }

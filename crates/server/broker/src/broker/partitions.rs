@@ -13,7 +13,7 @@ use base::ids::{LeaderEpoch, PartitionIndex, TopicId};
 use base::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use storage::log::Checkpoint;
 
-use super::Broker;
+use super::{Broker, MetadataWriter};
 use crate::partition::{PartitionHandle, TopicIdPartition};
 
 const STRIPES: usize = 64;
@@ -93,7 +93,7 @@ impl Broker {
         }
     }
 
-    pub(crate) fn insert_partition(&self, handle: PartitionHandle) {
+    pub(crate) fn insert_partition(&self, _: &MetadataWriter, handle: PartitionHandle) {
         let (replica, leads) = (handle.shared.replica(), handle.shared.leads());
         let before = self.partitions.stripe(replica).write().insert(replica, handle);
         debug_assert!(before.is_none(), "a partition is hosted once");
@@ -102,7 +102,12 @@ impl Broker {
         }
     }
 
-    pub(crate) fn remove_partition(&self, topic: TopicId, index: PartitionIndex) -> Option<PartitionHandle> {
+    pub(crate) fn remove_partition(
+        &self,
+        _: &MetadataWriter,
+        topic: TopicId,
+        index: PartitionIndex,
+    ) -> Option<PartitionHandle> {
         self.partitions.stripe((topic, index)).write().remove(&(topic, index))
     }
 

@@ -31,7 +31,7 @@ impl ReplicaManager {
     }
 
     pub(super) fn remove_replica(&mut self, topic: &Topic, index: PartitionIndex, now: Now) {
-        let Some(handle) = self.broker.remove_partition(topic.id, index) else { return };
+        let Some(handle) = self.broker.remove_partition(&self.writer, topic.id, index) else { return };
         let name = TopicPartition::new(topic.name.as_ref(), index.0);
         if let Some(dir) = self.dir_of(&handle.shared.reader().dir()) {
             self.dirs[dir].partitions -= 1;

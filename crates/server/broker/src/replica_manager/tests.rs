@@ -7,6 +7,7 @@ use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use base::time::WallTime;
 use machine::contract::Stamp;
+use metadata::controller::ControllerReply;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::config_record::ConfigRecord;
@@ -26,7 +27,8 @@ use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
 use super::*;
-use crate::log_dir_moves::MoveRequest;
+use crate::controller_channel::Submission;
+use crate::log_dir_moves::{MoveRequest, Outcome};
 use crate::offset_lookup::lookup;
 use crate::shard::{Append, Appender, Effects, FileJob, Shard};
 use crate::testing::broker;
@@ -143,6 +145,54 @@ fn topic_recreated_in_one_update_gets_a_new_log() {
         [&after[1..]],
         "checkpoints were rewritten before the new log was created"
     );
+}
+
+#[test]
+fn a_replica_is_hosted_whenever_the_image_assigns_it() {
+    let replicas = Some(vec![2]);
+    let directories = Some(vec![DirectoryId::UNASSIGNED.0]);
+    let reassignment = PartitionChangeRecord {
+        topic_id: id(1),
+        partition_id: 0,
+        leader: 2,
+        isr: replicas.clone(),
+        replicas,
+        directories,
+        ..Default::default()
+    };
+    for ending in [removal(1), MetadataRecord::PartitionChange(reassignment)] {
+        let mut node = Node::new();
+        node.publish([]);
+        let (sender, observed) = channel();
+        let broker = node.broker.clone();
+        let observe = move |step: &'static str| {
+            let image = broker.image();
+            let partition = image.partition(TopicId(id(1)), PartitionIndex(0));
+            let is_assigned = partition.is_some_and(|partition| partition.replicas.contains(&NodeId(1)));
+            sender.send((step, is_assigned)).unwrap();
+        };
+        let on_creation = observe.clone();
+        node.replica_manager.create_logs_with(Box::new(move |specs, now| {
+            specs.iter().for_each(|_| on_creation("log created"));
+            specs.into_iter().map(|spec| Log::create(spec, now)).collect()
+        }));
+        // The directory of a removed replica gets a random name.
+        node.replica_manager.random = Arc::new(move || {
+            observe("log removed");
+            9
+        });
+        node.publish(topic("t", 1));
+        assert!(node.hosts(1));
+        node.publish([ending]);
+        assert!(!node.hosts(1));
+        assert_eq!(observed.try_iter().collect::<Vec<_>>(), [("log created", false), ("log removed", false)]);
+    }
+}
+
+#[test]
+#[should_panic(expected = "the replica manager publishes a broker's images")]
+fn nothing_else_publishes_the_image_of_a_broker() {
+    Node::new().broker.set_image(Arc::new(Image::empty("cluster")));
 }
 
 #[test]
@@ -332,6 +382,58 @@ fn high_watermark_does_not_advance_below_min_isr() {
         node.publish([MetadataRecord::PartitionChange(joined)]);
         run(&mut shard, &handle);
         assert_eq!(committed(), 1);
+    }
+}
+
+#[test]
+fn a_leader_throttles_only_a_follower_outside_the_isr() {
+    let config = |kind: ResourceType, resource: &str, name: &str, value: &str| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: kind.number(),
+            resource_name: resource.to_owned(),
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+            ..ConfigRecord::default()
+        })
+    };
+    for (isr, listed, expected) in [(&[1][..], "*", Some(1000)), (&[1], "0:2", None), (&[1, 2], "*", None)] {
+        let mut node = Node::new();
+        let (handle, _) = replicated(&mut node, isr, 1);
+        node.publish([
+            config(ResourceType::Broker, "1", "leader.replication.throttled.rate", "1000"),
+            config(ResourceType::Topic, "t", "leader.replication.throttled.replicas", listed),
+        ]);
+        let rate = |fetcher| node.broker.throttled().rate(&node.broker, &handle, fetcher);
+        assert_eq!(rate(NodeId(2)), expected, "ISR {isr:?}, throttled replicas {listed}");
+        assert_eq!(rate(NodeId::NONE), None, "a consumer");
+    }
+}
+
+#[test]
+fn the_first_of_a_swap_and_a_cancellation_takes_effect() {
+    for (is_cancelled_first, expected, dir) in
+        [(true, Outcome::Cancelled, "/a"), (false, Outcome::Swapped, "/b")]
+    {
+        let mut node = Node::new();
+        let (handle, mut shard) = replicated(&mut node, &[1], 1);
+        let on_done = Box::new(|codes: Vec<_>| assert_eq!(codes, [ErrorCode::NONE]));
+        node.broker.moves().submit(MoveRequest { replicas: vec![("t".into(), 0, "/b".into())], on_done });
+        node.replica_manager.start_requested_moves(NOW);
+        let moved = node.broker.moves().all().remove(0);
+        moved.turn(&node.broker, 1 << 20, NOW);
+        let Some(Submission::Active(_, on_reply)) = node.broker.controller().drain().pop() else {
+            panic!("the move assigns the target directory")
+        };
+        on_reply(Ok(ControllerReply::AssignReplicasToDirs(Default::default())));
+        // This queues the swap on the shard.
+        moved.turn(&node.broker, 1 << 20, NOW);
+        if is_cancelled_first {
+            moved.cancel();
+        }
+        run(&mut shard, &handle);
+        assert_eq!(moved.cancel(), expected);
+        assert_eq!(*handle.shared.reader().dir(), Path::new(dir).join("t-0"));
+        assert_eq!(handle.shared.log_dir().path(), Path::new(dir));
     }
 }
 

@@ -331,6 +331,7 @@ impl HostedReplica {
 
     /// Handles a completed fsync. The shard calls [`HostedReplica::settle`] afterwards.
     pub(super) fn on_synced(&mut self, _slot: Slot, synced: Synced, now: Now, effects: &mut Effects) {
+        assert!(self.syncing, "an fsync completes only after it has started");
         self.syncing = false;
         if let Some(job) = self.dir.journal.get().and_then(Journal::trim_job) {
             effects.journal_trims.push(JournalTrim { job, dir: self.dir.clone() });

@@ -7,9 +7,10 @@
 //!       └────────────────── (id, 0) full ◄──────────┘
 //! ```
 //! Invariant: if a partition's fetch offset has changed, the next request either lists the partition or
-//! removes it from the session. Otherwise the leader would keep using the offset that it has cached. This
-//! relies on the caller, which no test here covers: it calls `Session::mark` when the offset changes, and
-//! `Session::forget` while the partition is throttled or backs off after an error.
+//! removes it from the session. Otherwise the leader would keep using the offset that it has cached. The
+//! caller therefore calls `Session::mark` when the offset changes, and `Session::forget` while the partition is
+//! throttled or backs off after an error. In debug builds, `ReplicaFetcher::on_applied` asserts the invariant
+//! after each append or truncation.
 //!
 //! After a top-level error or a lost response, the next request is a full fetch of the partitions still in
 //! the session. A partition-level error does not reset the session.
@@ -55,6 +56,11 @@ impl Session {
         if self.known.remove(&replica) {
             self.to_forget.insert(replica);
         }
+    }
+
+    /// Returns whether the next request would leave the leader with the fetch offset that it has cached.
+    pub(super) fn keeps_offset_of(&self, replica: TopicIdPartition) -> bool {
+        self.epoch != 0 && self.known.contains(&replica) && !self.to_list.contains(&replica)
     }
 
     /// Returns whether there is nothing to fetch.

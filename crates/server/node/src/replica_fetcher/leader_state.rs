@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::config::BrokerConfig;
-use base::ids::LeaderEpoch;
+use base::ids::{LeaderEpoch, Offset};
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::partition::{PartitionHandle, TopicIdPartition};
@@ -52,6 +52,8 @@ pub(super) struct PartitionState {
     /// Whether a Fetch has listed it with the current leader epoch and log. Until then, response data for it
     /// is stale and is ignored.
     pub(super) is_listed: bool,
+    /// The fetch offset that it was last listed with.
+    pub(super) listed_offset: Offset,
     /// Consecutive errors.
     pub(super) failures: u32,
 }
@@ -59,6 +61,16 @@ pub(super) struct PartitionState {
 impl LeaderState {
     pub(super) fn is_idle(&self) -> bool {
         !self.is_fetch_in_flight && self.pending_operations == 0 && self.pending_roles == 0
+    }
+
+    /// Returns whether the next Fetch would make the leader read from an offset where the log no longer ends.
+    pub(super) fn has_stale_offset(&self, replica: TopicIdPartition) -> bool {
+        let Some(partition) = self.partitions.get(&replica) else { return false };
+        let shared = &partition.handle.shared;
+        let has_moved = shared.reader().ends().log_end != partition.listed_offset;
+        // Read second: a replica that has become the leader appends before its fetcher learns of that.
+        let is_followed = shared.leader_epoch() == partition.epoch;
+        has_moved && is_followed && self.session.keeps_offset_of(replica)
     }
 
     /// Removes the partition from the session until `until`. Otherwise every response would repeat its error.
@@ -109,6 +121,7 @@ impl LeaderState {
             partition.is_listed = true;
             let reader = partition.handle.shared.reader();
             let ends = reader.ends();
+            partition.listed_offset = ends.log_end;
             let (topic, index) = replica;
             let data = FetchPartition {
                 partition: index.0,

@@ -139,7 +139,7 @@ impl Quorum {
                 epoch,
                 offset: self.log_end,
                 last_epoch: self.last_epoch,
-                high_watermark: self.high_watermark,
+                high_watermark: self.high_watermark(),
             },
         };
         Some((server, request))
@@ -213,10 +213,10 @@ impl Quorum {
                 effects.extend(high_watermark.map(Effect::Follow));
             }
             Payload::Diverges { epoch, end } => {
-                if self.high_watermark.is_some_and(|committed| end < committed) {
+                if self.high_watermark().is_some_and(|committed| end < committed) {
                     return Err(Error::Voters(format!(
                         "the leader's log ends epoch {epoch} at {end}, but {} was committed here",
-                        self.high_watermark.unwrap_or_default()
+                        self.high_watermark().unwrap_or_default()
                     )));
                 }
                 effects.push(Effect::Truncate { epoch, end });
@@ -319,7 +319,10 @@ impl Quorum {
     /// new high watermark if it advanced.
     pub fn follow_to(&mut self, offset: Offset) -> Option<Offset> {
         let offset = offset.min(self.log_end);
-        let has_advanced = self.high_watermark.is_none_or(|known| known < offset);
-        has_advanced.then(|| *self.high_watermark.insert(offset))
+        if self.high_watermark().is_some_and(|known| offset <= known) {
+            return None;
+        }
+        self.raise_high_watermark(offset);
+        Some(offset)
     }
 }

@@ -185,7 +185,7 @@ impl Quorum {
     /// not be up to date.
     pub fn leader_high_watermark(&self) -> Option<Offset> {
         let Role::Leader(leader) = &self.role else { return None };
-        self.high_watermark.filter(|offset| *offset > leader.epoch_start)
+        self.high_watermark().filter(|offset| *offset > leader.epoch_start)
     }
 
     pub(crate) fn advance_high_watermark(&mut self, effects: &mut Vec<Effect>) {
@@ -197,8 +197,8 @@ impl Quorum {
         let majority = self.history.voters().majority_offset(durable);
         // Records of older epochs commit only together with the first record of this epoch.
         let Some(majority) = majority.filter(|offset| *offset > leader.epoch_start) else { return };
-        if self.high_watermark.is_none_or(|known| known < majority) {
-            self.high_watermark = Some(majority);
+        if self.high_watermark().is_none_or(|known| known < majority) {
+            self.raise_high_watermark(majority);
             effects.push(Effect::HighWatermark(majority));
         }
     }

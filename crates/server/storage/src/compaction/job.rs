@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::ids::{Offset, ProducerId};
 use base::time::WallTime;
@@ -103,6 +104,8 @@ pub struct CleanRound {
     /// Tombstones of magic 0 and 1 are deleted from segments last modified at or before this time.
     legacy_horizon_ms: i64,
     stats: CleanStats,
+    /// The segments that were written, and that the log has not swapped in.
+    unswapped: Arc<AtomicUsize>,
 }
 
 /// A completed compaction, to be passed to [`crate::log::Log::cleaned`].
@@ -167,6 +170,7 @@ impl CleanJob {
             codecs: (decompressors, Compressors::new()),
             legacy_horizon_ms,
             stats,
+            unswapped: Arc::default(),
             job: self,
         })
     }
@@ -202,13 +206,20 @@ impl CleanRound {
             return Err(CleanError::Aborted);
         }
         let Some(group) = self.groups.next() else { return Ok(None) };
+        self.unswapped.fetch_add(1, Ordering::Relaxed);
         let sources = self.job.segments[group].to_vec();
         let mut throttle = Throttle::new(throttler, &self.job.cancelled);
         let buffer = (self.memory.io_bytes / 2).max(BUFFER_MIN);
         let interval = self.job.config.index_interval_bytes;
         let cancelled = self.job.cancelled.clone();
-        let mut output =
-            CleanedSegmentWriter::create(&self.job.location, sources.clone(), cancelled, interval, buffer)?;
+        let mut output = CleanedSegmentWriter::create(
+            &self.job.location,
+            sources.clone(),
+            cancelled,
+            self.unswapped.clone(),
+            interval,
+            buffer,
+        )?;
         let mut filter = Filter {
             map: &self.map,
             newest: &self.newest,
@@ -244,9 +255,10 @@ impl CleanRound {
     /// An I/O operation failed.
     ///
     /// # Panics
-    /// If a group has not been cleaned yet.
+    /// If a group has not been cleaned and swapped in yet.
     pub fn finish(self) -> Result<CleanDone, CleanError> {
         assert!(self.groups.len() == 0, "every group must be cleaned first");
+        assert_eq!(self.unswapped.load(Ordering::Acquire), 0, "the directory is fsynced after the last swap");
         let dir = self.job.location.dir();
         self.job.location.disk().sync_dir(&dir).context("sync", &dir)?;
         Ok(CleanDone { up_to: self.map_end, cancelled: self.job.cancelled })

@@ -3,6 +3,7 @@
 use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use base::ids::Offset;
 use base::time::WallTime;
@@ -42,6 +43,8 @@ pub struct CleanedSegment {
     pub(super) segment: Arc<Segment>,
     pub(super) sources: Vec<Arc<Segment>>,
     pub(super) cancelled: CancelToken,
+    /// Its round's count of segments that are not swapped in.
+    pub(super) unswapped: Arc<AtomicUsize>,
     /// The swap has begun to rename its files, so dropping it must not delete them.
     pub(super) is_swapped: bool,
 }
@@ -73,6 +76,7 @@ impl CleanedSegmentWriter {
         location: &Arc<LogLocation>,
         sources: Vec<Arc<Segment>>,
         cancelled: CancelToken,
+        unswapped: Arc<AtomicUsize>,
         index_interval_bytes: u32,
         buffer_bytes: usize,
     ) -> Result<Self, Error> {
@@ -81,7 +85,7 @@ impl CleanedSegmentWriter {
             location: location.clone(),
             file: segment.opened()?,
             active: ActiveSegment::new(segment.clone(), WallTime::default()),
-            result: CleanedSegment { segment, sources, cancelled, is_swapped: false },
+            result: CleanedSegment { segment, sources, cancelled, unswapped, is_swapped: false },
             index_interval_bytes,
             buffer: Vec::new(),
             buffer_bytes,

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base::time::Now;
 
@@ -115,6 +116,7 @@ impl Log {
             self.schedule_deletion(source, now)?;
         }
         cleaned.segment.rename_files(suffix::SWAP, "")?;
+        cleaned.unswapped.fetch_sub(1, Ordering::Release);
         cleaned.segment.release();
         self.durability.dir_changed = true;
         self.reader.view().segments = replaced.into();

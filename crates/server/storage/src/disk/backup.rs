@@ -8,7 +8,7 @@
 //! Invariant: before a file's original bytes are overwritten or removed, a backup of them is written, and it
 //! and its directory are fsynced. Appends and files created through this wrapper need no backup.
 //! [`BackupDisk::set_aside`] renames a symbolic link into the backup directory, without an fsync.
-//! `every_planted_corruption_is_repaired` checks the corrupted file's backup; no test checks durability.
+//! `no_crash_state_loses_the_original_bytes` tests each kind of change.
 //!
 //! The guarantee has three limits:
 //! - The ancestors of the backup's directory are not fsynced, so a power loss can still lose the backup.
@@ -217,5 +217,62 @@ impl File for BackupFile {
 
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::crash_recorder::RecorderDisk;
+    use crate::disk::memory::MemoryDisk;
+    use crate::disk::{read_file, replace_file};
+
+    const ORIGINAL: &[u8] = b"original bytes";
+    const FILE: &str = "/data/file";
+    /// The recording's mark once the original is durable.
+    const WRITTEN: u64 = 1;
+
+    /// Checks that every crash during `change` leaves the original in the file, or in a prefix of it and `backup`.
+    fn check(name: &str, backup: &str, change: impl FnOnce(&BackupDisk, &Path) -> io::Result<()>) {
+        let (disk, recording) = RecorderDisk::new(MemoryDisk::new().shared());
+        let [root, data, kept, file] = ["/", "/data", "/kept", FILE].map(Path::new);
+        disk.create_dir_all(data).unwrap();
+        disk.create_dir_all(kept).unwrap();
+        disk.sync_dir(root).unwrap();
+        replace_file(&disk, file, ORIGINAL).unwrap();
+        recording.mark(WRITTEN);
+        let disk = BackupDisk::new(Arc::new(disk), data, kept);
+        change(&disk, file).unwrap();
+        disk.sync_dir(data).unwrap();
+        let mut changed = 0;
+        recording.states(4, |state| {
+            let left = read_file(&state.disk, file).unwrap().unwrap_or_default();
+            if state.mark != WRITTEN || left == ORIGINAL {
+                return;
+            }
+            changed += 1;
+            let copy = read_file(&state.disk, &kept.join(backup)).unwrap().unwrap_or_default();
+            let is_whole = ORIGINAL.strip_suffix(&copy[..]).is_some_and(|rest| left.starts_with(rest));
+            assert!(is_whole, "{name}: {:?} after {} changes", state.crash, state.changes);
+        });
+        assert!(changed > 0, "{name} changes the file");
+    }
+
+    #[test]
+    fn no_crash_state_loses_the_original_bytes() {
+        check("overwrite", "file", |disk, path| {
+            let file = disk.open(path, OpenMode::Write)?;
+            file.write_at(&mut [IoSlice::new(b"new")], 2)?;
+            file.sync_data()
+        });
+        check("truncate", "file.from-4", |disk, path| {
+            let file = disk.open(path, OpenMode::Write)?;
+            file.set_len(4)?;
+            file.sync_data()
+        });
+        check("open and truncate", "file", |disk, path| disk.open(path, OpenMode::Truncate)?.sync_data());
+        check("replace", "file", |disk, path| replace_file(disk, path, b"new"));
+        check("rename", "file", |disk, path| disk.rename(path, &path.with_file_name("other")));
+        check("remove", "file", |disk, path| disk.remove_file(path));
     }
 }

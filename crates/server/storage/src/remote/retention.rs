@@ -231,6 +231,10 @@ impl Log {
     pub(crate) fn delete_local_segments(&mut self, count: usize, now: Now) -> Result<(), Error> {
         let segments = self.segments();
         let (deleted @ [_, ..], kept @ [first, ..]) = segments.split_at(count) else { return Ok(()) };
+        debug_assert!(
+            first.base() <= self.ends.high_watermark,
+            "retention must not delete uncommitted records"
+        );
         self.store_log_start(self.ends.log_start)?;
         self.persist_snapshot(first.base(), now)?;
         self.ends.local_log_start = self.ends.local_log_start.max(first.base());

@@ -175,6 +175,52 @@ fn an_interrupted_repair_can_be_resumed() {
     }
 }
 
+/// Returns the files of the log directory with their content.
+fn snapshot(disk: &MemoryDisk) -> BTreeMap<PathBuf, Vec<u8>> {
+    let with_content = |path: PathBuf| (path.clone(), read_file(disk, &path).unwrap().unwrap());
+    disk.files(Path::new(DATA)).into_iter().map(with_content).collect()
+}
+
+#[test]
+fn the_clean_shutdown_marker_is_absent_exactly_while_files_change() {
+    let marker = Path::new(DATA).join(crate::clean_shutdown::FILE_NAME);
+    let damaged = healthy();
+    damaged.set_content(&files(&damaged, "txn-0", ".index")[1], b"damaged");
+    let plan = planned(&damaged, &known());
+    let before = snapshot(&damaged);
+
+    let disk = damaged.copy();
+    let start = disk.operations();
+    repaired(&disk, &plan);
+    let operations = disk.operations() - start;
+    let after = snapshot(&disk);
+    assert_ne!(after, before);
+    assert_eq!(after.get(&marker), Some(&before[&marker]));
+
+    for at in 0..operations {
+        let disk = damaged.copy();
+        disk.plan(DiskFault::From { at, error: std::io::ErrorKind::StorageFull });
+        let ended = repair(disk.shared(), Path::new(DATA), &plan, Path::new(KEPT), now(100));
+        assert!(ended.is_err(), "operation {at} of {operations}");
+        for crash in [Crash::LoseUnsynced, Crash::KeepAll] {
+            let disk = disk.copy();
+            disk.crash(crash);
+            let left = snapshot(&disk);
+            assert!(
+                !left.contains_key(&marker) || left == before || left == after,
+                "operation {at}, {crash:?}"
+            );
+        }
+    }
+
+    damaged.remove_file(&marker).unwrap();
+    assert_ne!(repaired(&damaged, &plan), Repaired::default());
+    assert!(
+        !snapshot(&damaged).contains_key(&marker),
+        "a repair does not turn a crash into a clean shutdown"
+    );
+}
+
 #[test]
 fn a_resumed_repair_still_finds_a_corrupt_last_batch() {
     let disk = healthy();

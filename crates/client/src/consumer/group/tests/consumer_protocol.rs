@@ -50,6 +50,7 @@ fn a_target_that_changes_on_the_way_is_reached_in_steps() {
         done            => wait | assign
         done            => beat 1 owns
         beat 2 x2       => wait | assign x2
+        wait 5          => beat 2 owns x2 | assign x2
         broken          => pause | assign x2
         wait 0          => beat 2 topics x owns x2 | assign x2
         ",

@@ -180,7 +180,8 @@ fn a_topic_that_is_deleted_during_a_sync_does_not_fail_its_log_directory() {
     let check = |name: &str, stays_online: bool| {
         let (mut replica, effects) = (follower(&[1], 0), &mut Effects::default());
         replica.log.roll(NOW).unwrap();
-        let job = replica.log.sync_job().expect("a segment was closed");
+        replica.settle(SLOT, NOW, effects);
+        let (_, job) = effects.syncs.pop().expect("a segment was closed");
         replica.shared.reader().rename_dir(&PathBuf::from("/data").join(name)).unwrap();
         replica.on_synced(SLOT, job.run(), NOW, effects);
         replica.settle(SLOT, NOW, effects);
@@ -189,4 +190,25 @@ fn a_topic_that_is_deleted_during_a_sync_does_not_fail_its_log_directory() {
     check("t-0.16ab2ad37964a924e76a491585d1f7b0-delete", true);
     // Files that vanish from a log that was not deleted are a failure.
     check("u-0", false);
+}
+
+#[test]
+fn a_replica_has_one_fsync_in_flight() {
+    let mut replica = follower(&[1], 0);
+    let effects = &mut Effects::default();
+    replica.configure(Arc::new(LogConfig { flush_messages: 1, ..LogConfig::default() }));
+    replica.settle(SLOT, NOW, effects);
+    let (_, job) = effects.syncs.pop().expect("a record is not durable");
+    let mut batch =
+        BatchBuilder::new(Compression::None).base_offset(Offset(1)).partition_leader_epoch(LeaderEpoch(1));
+    batch.append(0, None, Some(b"value"), &[]);
+    follow(
+        &mut replica,
+        Follow::Append { batches: batch.finish(), high_watermark: Offset::ZERO, log_start: Offset::ZERO },
+    );
+    replica.settle(SLOT, NOW, effects);
+    assert!(effects.syncs.is_empty(), "the second record waits for the next fsync");
+    replica.on_synced(SLOT, job.run(), NOW, effects);
+    replica.settle(SLOT, NOW, effects);
+    assert_eq!(effects.syncs.len(), 1);
 }

@@ -70,6 +70,27 @@ fn a_swap_is_rejected_after_the_log_changed() {
 }
 
 #[test]
+fn a_finished_compaction_survives_a_power_loss() {
+    let disk = disk();
+    let mut log = log(&disk, small());
+    let dirty = disk.files(Path::new(DATA));
+    clean(&mut log, now(50)).unwrap().expect("the log is dirty");
+    let cleaned = disk.files(Path::new(DATA));
+    assert_ne!(cleaned, dirty);
+    disk.crash(crate::disk::memory::Crash::LoseUnsynced);
+    assert_eq!(disk.files(Path::new(DATA)), cleaned);
+}
+
+#[test]
+#[should_panic(expected = "the directory is fsynced after the last swap")]
+fn a_compaction_cannot_finish_before_its_last_swap() {
+    let disk = disk();
+    let mut log = log(&disk, compacted());
+    let (_unswapped, round) = ready(&mut log);
+    drop(round.finish());
+}
+
+#[test]
 fn what_is_not_synced_is_not_compacted() {
     let disk = disk();
     let mut log = log(&disk, small());
