@@ -17,6 +17,7 @@ mod manager;
 mod metadata_cache;
 mod metadata_topic;
 mod ownership;
+mod partition_state;
 mod read;
 mod reconcile;
 mod retention;
@@ -40,9 +41,7 @@ use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use replication::throttle::Throttle;
 use storage::log::Log;
-use storage::remote::{
-    OwnerCache, RemoteLog, RemotePartition, RemoteStart, RemoteStore, StoreError, TopicFolder,
-};
+use storage::remote::{OwnerCache, RemoteLog, RemotePartition, RemoteStore, StoreError, TopicFolder};
 
 use crate::broker::Broker;
 use crate::mpsc_queue::Queue;
@@ -55,6 +54,7 @@ use executor::{Permit, Permits, Signal};
 pub use log_end::ReadSavedEnd;
 use metadata_cache::Catalog;
 use ownership::{Lease, NotOwner};
+use partition_state::PartitionStates;
 pub(crate) use read::{Delay, RemoteSearch};
 pub use status::TierStatus;
 pub use truncation::Cut;
@@ -65,19 +65,15 @@ pub struct TieredStorage {
     settings: RemoteSettings,
     /// Tasks that the worker has not started yet.
     jobs: Queue<Job>,
+    /// The running activities that belong to no partition.
     running: Mutex<BTreeSet<Activity>>,
+    partitions: PartitionStates,
     catalog: Mutex<Catalog>,
     cache: Mutex<Cache>,
     /// The limits on running downloads and on queued ones.
     downloads_max: Mutex<(usize, usize)>,
-    /// The state from which a follower restarts in a leader epoch, kept until its fetcher takes it.
-    starts: Mutex<BTreeMap<TopicIdPartition, (LeaderEpoch, RemoteStart)>>,
-    /// The last failure of each activity of a partition, until it succeeds.
-    failures: Mutex<BTreeMap<(TopicIdPartition, Kind), String>>,
-    /// The same for the activities that clean up after whole topics.
+    /// The last failure of each activity that cleans up after whole topics, until it succeeds.
     cleanup_failures: Mutex<BTreeMap<Activity, String>>,
-    /// The segments that a replica could not read, or has found damaged.
-    suspects: Mutex<BTreeMap<TopicIdPartition, scrub::Suspects>>,
     /// The topics whose deletion is still to be recorded in the store.
     deleted_topics: Mutex<BTreeSet<TopicFolder>>,
     /// The topics with segments in the store that the cluster neither has nor has deleted.
@@ -178,12 +174,8 @@ struct Limits {
     metadata_reads: Mutex<BTreeMap<PartitionIndex, Permits>>,
     upload_rate: Mutex<Throttle>,
     download_rate: Mutex<Throttle>,
-    /// For each led partition, when to list the store next: to sweep orphans, and to fill a hole.
-    reconcile_at: Mutex<BTreeMap<TopicIdPartition, (MonoTime, MonoTime)>>,
     /// The number of tiered partitions that this broker led in the last round.
     led_count: AtomicUsize,
-    /// The active segment of each led partition; `None` while it is empty.
-    active_segments: Mutex<BTreeMap<TopicIdPartition, Option<segment_age::ActiveSegment>>>,
     /// The activities that found everything in order, and skip the rounds before this time.
     idle_until: Mutex<BTreeMap<Activity, MonoTime>>,
     /// One check of the store's marker at a time.
@@ -215,11 +207,9 @@ impl TieredStorage {
             settings,
             jobs: Queue::new(waker),
             running: Mutex::default(),
+            partitions: PartitionStates::default(),
             catalog: Mutex::default(),
-            starts: Mutex::default(),
-            failures: Mutex::default(),
             cleanup_failures: Mutex::default(),
-            suspects: Mutex::default(),
             deleted_topics: Mutex::default(),
             unknown_topics: Mutex::default(),
             read_saved_end: OnceLock::new(),
@@ -280,35 +270,53 @@ impl TieredStorage {
         self.jobs.submit_one(Box::new(|context| Box::pin(task(context))));
     }
 
+    /// Returns false if the activity is running already.
+    fn begin(&self, activity: Activity) -> bool {
+        match activity {
+            Activity::Of(partition, kind) => self.partitions.update(partition, |state| state.begin(kind)),
+            _ => self.running.lock().insert(activity),
+        }
+    }
+
+    fn end(&self, activity: Activity) {
+        match activity {
+            Activity::Of(partition, kind) => self.partitions.update(partition, |state| state.end(kind)),
+            _ => {
+                let was_running = self.running.lock().remove(&activity);
+                assert!(was_running, "an activity ends only after it has begun");
+            }
+        }
+    }
+
     /// Starts a task unless one is running for this activity, or the activity is idle.
     fn spawn_once<F: Future<Output = ()> + Send + 'static>(
         &self,
         activity: Activity,
         task: impl FnOnce(Context) -> F + Send + 'static,
     ) {
-        if self.running.lock().insert(activity) {
+        if self.begin(activity) {
             self.spawn(move |context| async move {
                 let tiers = context.tiers.clone();
                 if !context.is_idle(activity) {
                     task(context).await;
                 }
-                tiers.running.lock().remove(&activity);
+                tiers.end(activity);
             });
         }
     }
 
     /// Records a task's outcome for the status, and logs changes between success and failure.
     fn record_outcome<T>(&self, shared: &PartitionShared, kind: Kind, outcome: &Result<T, Failure>) {
-        let (key, partition) = ((shared.replica(), kind), shared.name());
+        let partition = shared.name();
         match outcome {
-            Ok(_) if self.failures.lock().remove(&key).is_some() => {
+            Ok(_) if self.partitions.update(shared.replica(), |state| state.succeed(kind)) => {
                 tracing::info!(%partition, "tiered storage can {} again", kind.verb())
             }
             Ok(_) | Err(Failure::Obsolete | Failure::NotOwner(NotOwner::Unclaimed)) => {}
             // It is reported once, and not for each task.
             Err(Failure::NotOwner(_)) if !matches!(kind, Kind::CheckOwner | Kind::CheckLogEnd) => {}
             Err(failure) => {
-                if self.failures.lock().insert(key, failure.to_string()).is_none() {
+                if self.partitions.update(shared.replica(), |state| state.fail(kind, failure.to_string())) {
                     tracing::warn!(%partition, "tiered storage cannot {}; retrying: {failure}", kind.verb());
                 }
             }

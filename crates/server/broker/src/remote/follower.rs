@@ -25,10 +25,8 @@ impl TieredStorage {
         leader: NodeId,
         epoch: LeaderEpoch,
     ) -> Option<RemoteStart> {
-        let ready = self.starts.lock().remove(&shared.replica());
-        if let Some((_, start)) =
-            ready.filter(|(of, start)| *of == epoch && start.offset > shared.reader().ends().log_end)
-        {
+        let ready = self.partitions.update(shared.replica(), |state| state.take_follower_start(epoch));
+        if let Some(start) = ready.filter(|start| start.offset > shared.reader().ends().log_end) {
             return Some(start);
         }
         let shared = shared.clone();
@@ -40,7 +38,12 @@ impl TieredStorage {
                 )
                 .await;
             context.tiers.record_outcome(&shared, Kind::StartFollower, &start);
-            context.tiers.starts.lock().extend(start.map(|start| (shared.replica(), (epoch, start))));
+            if let Ok(start) = start {
+                context
+                    .tiers
+                    .partitions
+                    .update(shared.replica(), |state| state.on_follower_start_built(epoch, start));
+            }
         });
         None
     }

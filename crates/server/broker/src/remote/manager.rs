@@ -8,9 +8,9 @@ use base::config::tiered_storage::METADATA_TOPIC;
 use base::ids::PartitionIndex;
 
 use super::metadata_cache::metadata_partition;
+use super::partition_state::Role;
 use super::scrub::Scope;
 use super::{Activity, Context, Failure, Kind, Replica};
-use crate::partition::TopicIdPartition;
 use crate::repair_state::Repair;
 use crate::shard::Closed;
 
@@ -65,11 +65,11 @@ impl Context {
                 rounds.entry(handle.shared.index).or_default();
             }
         }
-        let leads = |partition: &TopicIdPartition| {
-            tiered.get(partition).is_some_and(|replica| replica.shared().leads())
-        };
-        self.limits.reconcile_at.lock().retain(|partition, _| leads(partition));
-        self.limits.active_segments.lock().retain(|partition, _| leads(partition));
+        tiers.partitions.apply_roles(|partition| match tiered.get(partition) {
+            Some(replica) if replica.shared().leads() => Role::Leader,
+            Some(_) => Role::Follower,
+            None => Role::Removed,
+        });
         self.limits
             .led_count
             .store(tiered.values().filter(|replica| replica.shared().leads()).count(), Relaxed);
@@ -77,18 +77,6 @@ impl Context {
             Activity::Cleanup(index) => rounds.contains_key(index),
             Activity::ReviewTopicFolders => self.broker.is_among_first_brokers(1),
             _ => true,
-        });
-        tiers.suspects.lock().retain(|partition, _| tiered.contains_key(partition));
-        tiers.starts.lock().retain(|partition, _| tiered.contains_key(partition) && !leads(partition));
-        tiers.failures.lock().retain(|(partition, kind), _| match kind {
-            Kind::ReadMetadata
-            | Kind::CheckOwner
-            | Kind::Download
-            | Kind::DeleteLocal
-            | Kind::Scrub
-            | Kind::RepairLocal => tiered.contains_key(partition),
-            Kind::StartFollower => tiered.contains_key(partition) && !leads(partition),
-            Kind::CheckLogEnd | Kind::Upload | Kind::Delete | Kind::Reconcile => leads(partition),
         });
         self.start_topic_tasks();
         if tiered.is_empty() && rounds.is_empty() {
@@ -180,8 +168,9 @@ impl Context {
     }
 
     fn start_repairs(&self, replica: &Replica) {
-        let has_failed = self.tiers.failures.lock().contains_key(&(replica.shared().replica(), Kind::Scrub));
-        if self.has_suspects(replica) || has_failed {
+        let partition = replica.shared().replica();
+        let states = &self.tiers.partitions;
+        if states.has_suspects(partition) || states.has_failed(partition, Kind::Scrub) {
             self.start(replica, Kind::Scrub, |context, replica| async move {
                 context.scrub(&replica, Scope::Suspects).await.map(drop)
             });

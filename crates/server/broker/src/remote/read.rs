@@ -237,11 +237,7 @@ impl TieredStorage {
             // restart it.
             tiers.spawn(move |context| async move { context.wake_readers(replica) });
         });
-        if self.failures.lock().contains_key(&(replica, Kind::Download)) {
-            Delay::Failing
-        } else {
-            Delay::Loading
-        }
+        if self.partitions.has_failed(replica, Kind::Download) { Delay::Failing } else { Delay::Loading }
     }
 
     /// Drops a segment without checksums that a read found corrupt. It is downloaded again after a pause.

@@ -28,6 +28,7 @@ use storage::remote::{
 };
 
 use super::metadata_cache::SegmentState;
+use super::partition_state::Reconciliation;
 use super::scrub::repeat_if_damaged;
 use super::{Context, Failure, Kind, Replica};
 
@@ -58,16 +59,17 @@ impl Context {
 
     pub(super) fn is_reconciliation_due(&self, replica: &Replica) -> bool {
         let now = self.now().mono;
-        let has_failed =
-            self.tiers.failures.lock().contains_key(&(replica.shared().replica(), Kind::Reconcile));
+        let partition = replica.shared().replica();
+        let has_failed = self.tiers.partitions.has_failed(partition, Kind::Reconcile);
         let must_retry = has_failed || !replica.shared().lost_offsets().is_empty();
-        let mut schedule = self.limits.reconcile_at.lock();
         // Leaders change often, and a listing costs money: the first sweep is at a random time within the
         // interval.
-        let (sweep_at, retry_at) = *schedule
-            .entry(replica.shared().replica())
-            .or_insert_with(|| (now.plus_ms(self.random_below(self.sweep_interval_ms() as u64) as i64), now));
-        sweep_at <= now || (must_retry && retry_at <= now)
+        let first = || Reconciliation {
+            sweep_at: now.plus_ms(self.random_below(self.sweep_interval_ms() as u64) as i64),
+            retry_at: now,
+        };
+        let next = self.tiers.partitions.update(partition, |state| state.next_reconciliation(first));
+        next.sweep_at <= now || (must_retry && next.retry_at <= now)
     }
 
     pub(super) async fn reconcile(&self, replica: &Replica) -> Result<(), Failure> {
@@ -116,10 +118,11 @@ impl Context {
         drop(permit);
         self.sweep(replica, &unknown, log_start).await?;
         let (now, grace_ms) = (self.now().mono, self.tiers.settings.orphan_grace_ms);
-        self.limits.reconcile_at.lock().insert(
-            shared.replica(),
-            (now.plus_ms(self.sweep_interval_ms()), now.plus_ms(HOLE_RETRY_MS.min(grace_ms))),
-        );
+        let next = Reconciliation {
+            sweep_at: now.plus_ms(self.sweep_interval_ms()),
+            retry_at: now.plus_ms(HOLE_RETRY_MS.min(grace_ms)),
+        };
+        self.tiers.partitions.update(shared.replica(), |state| state.on_reconciled(next));
         Ok(())
     }
 

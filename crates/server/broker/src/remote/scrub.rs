@@ -45,7 +45,7 @@ pub(super) struct Scrubbed {
 #[derive(Clone, Default)]
 pub(super) struct Suspect {
     /// The chunk that could not be read.
-    chunk: Option<u32>,
+    pub(super) chunk: Option<u32>,
     /// What is wrong with it; `None` until that is confirmed.
     damage: Option<String>,
 }
@@ -56,29 +56,20 @@ pub(super) type Suspects = BTreeMap<Uuid, Suspect>;
 impl TieredStorage {
     /// Asks the next round to examine a segment.
     pub(super) fn suspect(&self, segment: &RemoteSegment, chunk: Option<u32>) {
-        let mut all = self.suspects.lock();
-        let suspect = all
-            .entry((segment.partition.topic_id, segment.partition.index))
-            .or_default()
-            .entry(segment.id)
-            .or_default();
-        suspect.chunk = suspect.chunk.or(chunk);
+        let partition = (segment.partition.topic_id, segment.partition.index);
+        self.partitions.update(partition, |state| state.suspect(segment.id, chunk));
     }
 
     /// Returns what is wrong with a segment.
     pub(super) fn damage_of(&self, segment: &RemoteSegment) -> Option<String> {
-        self.suspects
-            .lock()
-            .get(&(segment.partition.topic_id, segment.partition.index))?
-            .get(&segment.id)?
-            .damage
-            .clone()
+        let partition = (segment.partition.topic_id, segment.partition.index);
+        self.partitions.read(partition, |state| state.suspects().get(&segment.id)?.damage.clone())?
     }
 
     /// Like [`TieredStorage::remote_log`], without the damaged segments.
     pub(super) fn intact_log(&self, partition: TopicIdPartition) -> Option<Arc<RemoteLog>> {
         let listed = self.remote_log(partition)?;
-        if self.suspects.lock().get(&partition).is_none_or(Suspects::is_empty) {
+        if !self.partitions.has_suspects(partition) {
             return Some(listed);
         }
         let mut intact = RemoteLog::clone(&listed);
@@ -91,14 +82,6 @@ impl TieredStorage {
 }
 
 impl Context {
-    pub(super) fn has_suspects(&self, replica: &Replica) -> bool {
-        self.tiers
-            .suspects
-            .lock()
-            .get(&replica.shared().replica())
-            .is_some_and(|suspects| !suspects.is_empty())
-    }
-
     /// Compares the partition's segments with a listing, and examines those of `scope`.
     pub(super) async fn scrub(&self, replica: &Replica, scope: Scope) -> Result<Scrubbed, Failure> {
         let _permit = self.housekeeping_permit().await;
@@ -111,7 +94,11 @@ impl Context {
         let segments: Vec<_> = listed.after(log_start).filter(is_needed).cloned().collect();
         let objects = self.tiers.store.list(&replica.partition().folder(prefix)).await?;
         let sizes: BTreeMap<_, _> = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
-        let suspects = self.tiers.suspects.lock().get(&shared.replica()).cloned().unwrap_or_default();
+        let suspects = self
+            .tiers
+            .partitions
+            .read(shared.replica(), |state| state.suspects().clone())
+            .unwrap_or_default();
         let sample =
             (scope == Scope::SuspectsAndSample).then(|| self.random_below(segments.len() as u64) as usize);
         let mut found = Suspects::new();
@@ -147,19 +134,16 @@ impl Context {
         }
         // Retention may have deleted a segment since the list was made.
         let current = self.listed_log(shared)?;
-        let damaged = current
-            .after(shared.reader().ends().log_start)
-            .filter_map(|segment| Some((segment, found.remove(&segment.id)?)));
-        let mut all = self.tiers.suspects.lock();
-        let known = all.entry(shared.replica()).or_default();
-        known.retain(|id, _| !suspects.contains_key(id));
-        for (segment, suspect) in damaged {
+        let mut damaged = Suspects::new();
+        for segment in current.after(shared.reader().ends().log_start) {
+            let Some(suspect) = found.remove(&segment.id) else { continue };
             if suspects.get(&segment.id).is_none_or(|before| before.damage.is_none()) {
                 scrubbed.has_new_damage = true;
                 tracing::error!(partition = %shared.name(), start = %segment.start, end = %segment.end, reason = suspect.damage, "a segment in the store is damaged");
             }
-            known.insert(segment.id, suspect);
+            damaged.insert(segment.id, suspect);
         }
+        self.tiers.partitions.update(shared.replica(), |state| state.on_scrubbed(&suspects, damaged));
         Ok(scrubbed)
     }
 

@@ -71,12 +71,12 @@ impl Context {
 
     async fn scrub_with_sample(&self, replica: &Replica) -> Scrubbed {
         let activity = Activity::Of(replica.shared().replica(), Kind::Scrub);
-        if !self.tiers.running.lock().insert(activity) {
+        if !self.tiers.begin(activity) {
             return Scrubbed::default();
         }
         let scrubbed = self.scrub(replica, Scope::SuspectsAndSample).await;
         self.tiers.record_outcome(replica.shared(), Kind::Scrub, &scrubbed);
-        self.tiers.running.lock().remove(&activity);
+        self.tiers.end(activity);
         scrubbed.unwrap_or_default()
     }
 }

@@ -8,7 +8,6 @@ use serde_json::json;
 use storage::Ends;
 use storage::remote::TierReport;
 
-use super::Kind;
 use super::metadata_cache::SegmentState;
 use crate::partition::PartitionShared;
 use crate::shard::Closed;
@@ -70,11 +69,11 @@ impl PartitionShared {
         };
         // A follower's list of segments may be older than its log start offset.
         let lost: Vec<_> = self.lost_offsets().into_iter().filter(|_| self.leads()).map(describe).collect();
-        let failures = tiers.failures.lock();
+        let failures = tiers.partitions.read(self.replica(), |state| state.failures().clone());
         let own = failures
-            .range((self.replica(), Kind::ReadMetadata)..)
-            .take_while(|((replica, _), _)| *replica == self.replica());
-        let own = own.map(|((_, kind), failure)| format!("tiered storage cannot {}: {failure}", kind.verb()));
+            .into_iter()
+            .flatten()
+            .map(|(kind, failure)| format!("tiered storage cannot {}: {failure}", kind.verb()));
         own.chain(lost).collect()
     }
 
