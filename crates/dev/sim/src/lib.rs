@@ -10,6 +10,7 @@
 //! code. Invariant: the same seed and options give the same transcript, so a failing seed reproduces its
 //! failure.
 
+mod builders;
 pub mod check;
 pub mod client;
 pub mod clock;

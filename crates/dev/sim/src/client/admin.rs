@@ -7,7 +7,6 @@ use base::ids::TopicId;
 use base::time::{MonoTime, Now};
 use protocol::api::ApiKey;
 use protocol::messages::api_versions_response::ApiVersionsResponse;
-use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreateTopicsResponse;
 use protocol::messages::current::api_versions_request::ApiVersionsRequest;
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
@@ -19,6 +18,7 @@ use wire::reader::Reader;
 use super::link::{Link, Received, any_version, read};
 use super::topics::Topics;
 use super::{Client, Io};
+use crate::builders;
 use crate::event::Event;
 use crate::ledger::Intent;
 use crate::network::Network;
@@ -165,16 +165,8 @@ impl Admin {
 
     fn create(&mut self, name: Arc<str>, io: &mut Io<'_>) {
         let Some(Intent { partitions, configs, .. }) = io.ledger.topic(&name).cloned() else { return };
-        let configs =
-            configs.into_iter().map(|(name, value)| CreatableTopicConfig { name, value: Some(value) });
-        let topic = CreatableTopic {
-            name: name.to_string(),
-            num_partitions: partitions.unwrap_or(-1),
-            replication_factor: -1,
-            assignments: Vec::new(),
-            configs: configs.collect(),
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false };
+        let topic = builders::topic(&name, partitions.unwrap_or(-1), -1);
+        let request = builders::create_topics(30_000, [builders::with_configs(topic, configs)]);
         // Defaults for partitions and replicas came with version 4.
         let version = any_version(ApiKey::CREATE_TOPICS, 4, io.random);
         self.link.send(io, version, &request, What::Create(name), true);

@@ -16,7 +16,6 @@ use bytes::Bytes;
 use protocol::api::ApiKey;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
-use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse};
 use wire::builder::BatchBuilder;
 use wire::compress::{Compression, CompressionType, Compressors};
@@ -24,6 +23,7 @@ use wire::compress::{Compression, CompressionType, Compressors};
 use super::link::{Link, Received, any_version, read};
 use super::topics::{Known, Topics};
 use super::{Client, Io};
+use crate::builders;
 use crate::event::Event;
 use crate::ledger::{Place, ProducerKey};
 use crate::network::Network;
@@ -302,20 +302,10 @@ impl Producer {
             Kind::Plain(acks) => acks,
             Kind::Idempotent => -1,
         };
-        let topics = batches.iter().map(|(part, bytes)| TopicProduceData {
-            name: part.place.topic.to_string(),
-            topic_id: part.topic_id.0,
-            partition_data: vec![PartitionProduceData {
-                index: part.place.partition,
-                records: Some(bytes.clone().into()),
-            }],
+        let topics = batches.iter().map(|(part, bytes)| {
+            builders::batch_for(&part.place.topic, part.topic_id, part.place.partition, bytes.clone())
         });
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks,
-            timeout_ms: self.timeout_ms,
-            topic_data: topics.collect(),
-        };
+        let request = builders::produce(None, acks, self.timeout_ms, topics);
         let parts = batches.into_iter().map(|(part, _)| part).collect();
         self.link.send(io, self.produce, &request, What::Produce(parts), acks != 0);
         if io.random.chance(1, 4) {

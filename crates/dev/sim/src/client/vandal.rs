@@ -2,12 +2,10 @@
 //! others.
 
 use base::time::{MonoTime, Now};
-use base::uuid::Uuid;
 use bytes::Bytes;
 use protocol::Message;
 use protocol::api::ApiKey;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::request::RequestHeader;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
@@ -15,6 +13,7 @@ use wire::output::Output;
 
 use super::link::any_version;
 use super::{Client, Io};
+use crate::builders;
 use crate::network::{ConnectionId, Network};
 
 /// A simulated client that sends malformed requests.
@@ -52,19 +51,8 @@ impl Vandal {
         batch[place] ^= 1 << io.random.below(8);
         let living = io.ledger.living();
         let topic = living.first().map_or("t0", |name| name);
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks: io.random.range(-1, 1) as i16,
-            timeout_ms: 100,
-            topic_data: vec![TopicProduceData {
-                name: topic.to_owned(),
-                topic_id: Uuid::ZERO,
-                partition_data: vec![PartitionProduceData {
-                    index: 0,
-                    records: Some(Bytes::from(batch).into()),
-                }],
-            }],
-        };
+        let acks = io.random.range(-1, 1) as i16;
+        let request = builders::produce(None, acks, 100, [builders::by_name(topic, 0, batch.into())]);
         let (key, version) = any_version(ApiKey::PRODUCE, 0, io.random);
         self.frame(key, version.min(12), &request)
     }

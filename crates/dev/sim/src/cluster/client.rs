@@ -10,21 +10,20 @@ use base::ids::TopicId;
 use base::time::{MonoTime, Now};
 use bytes::Bytes;
 use protocol::api::ApiKey;
-use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreateTopicsResponse;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
-use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::messages::produce_request::ProduceRequest;
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::request::{Request, RequestHeader, decode_response_header};
 use protocol::{EncodeError, Message};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::output::Output;
-use wire::piece::Piece;
 use wire::reader::Reader;
 
 use super::machine::Machine;
+use crate::builders;
 use crate::network::ConnectionId;
 use crate::random::Random;
 use crate::record::RecordId;
@@ -178,19 +177,11 @@ impl Writer {
         let wants_topic = self.next_topic == 0 || (self.left.is_none() && self.random.chance(1, 12));
         let places: Vec<_> = self.leaders.iter().map(|(place, leader)| (*place, *leader)).collect();
         let (to, frame, what) = if wants_topic {
-            let topic = CreatableTopic {
-                name: format!("w{}-{}", self.number, self.next_topic),
-                num_partitions: self.random.range(1, 4) as i32,
-                replication_factor: *self.random.pick(if self.is_replicated {
-                    &[2, 3][..]
-                } else {
-                    &[1, 2, 3, 3]
-                }),
-                ..CreatableTopic::default()
-            };
-            let request =
-                CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
-            (any, frame(CREATE, &request), What::Create)
+            let name = format!("w{}-{}", self.number, self.next_topic);
+            let partitions = self.random.range(1, 4) as i32;
+            let factors = if self.is_replicated { &[2, 3][..] } else { &[1, 2, 3, 3] };
+            let topic = builders::topic(&name, partitions, *self.random.pick(factors));
+            (any, frame(CREATE, &builders::create_topics(30_000, [topic])), What::Create)
         } else if places.is_empty() || self.random.chance(1, 20) {
             let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
             (any, frame(METADATA, &request), What::Metadata)
@@ -225,9 +216,7 @@ pub(super) fn pause_ms(is_ending: bool, random: &mut Random) -> i64 {
 pub(super) fn produce(topic: TopicId, index: i32, record: RecordId, acks: i16, now: Now) -> ProduceRequest {
     let mut batch = BatchBuilder::new(Compression::None);
     batch.append(now.wall.0, None, Some(&record.value()), &[]);
-    let data = PartitionProduceData { index, records: Some(Piece::Memory(batch.finish())) };
-    let topic = TopicProduceData { name: String::new(), topic_id: topic.0, partition_data: vec![data] };
-    ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() }
+    builders::produce(None, acks, 30_000, [builders::by_id(topic, index, batch.finish())])
 }
 
 pub(super) fn frame<M: Message>(api: (ApiKey, i16), request: &M) -> Bytes {

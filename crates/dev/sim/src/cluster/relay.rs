@@ -10,15 +10,13 @@ use base::config::replication_mode::MODE;
 use base::time::Now;
 use broker::relay::RelayCounters;
 use metadata::image::ResourceType;
-use protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use protocol::request::Request;
 
 use super::CONTROLLER;
 use super::machine::Machine;
 use super::operator::Order;
 use super::tiering::store::MemoryStore;
+use crate::builders;
 use crate::check::Violation;
 use crate::random::Random;
 use access::{Access, Reach};
@@ -153,12 +151,6 @@ impl super::World {
 }
 
 fn set_mode(topic: &str, mode: &str) -> Order {
-    let config = AlterableConfig { name: MODE.to_owned(), config_operation: 0, value: Some(mode.to_owned()) };
-    let resource = AlterConfigsResource {
-        resource_type: ResourceType::Topic.number(),
-        resource_name: topic.to_owned(),
-        configs: vec![config],
-    };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let request = builders::alter_configs(ResourceType::Topic, topic, [(MODE, mode.to_owned())]);
     Order::new(&Request::IncrementalAlterConfigs(request), 1, String::new())
 }

@@ -1,14 +1,12 @@
 //! Scripted tests, on an otherwise healthy cluster, of interleavings that random seeds rarely reach.
 
 use base::ids::PartitionIndex;
-use protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
-};
 use protocol::request::Request;
 
 use super::client::produce;
 use super::operator::{Order, TIMEOUT_MS};
 use super::{Options, Plan, Random, World};
+use crate::builders;
 use crate::record::RecordId;
 
 const TOPIC: &str = "scripted";
@@ -21,16 +19,7 @@ impl World {
         let mut world = Self::of(plan, random, &Options { seed: 0, mode: None, steps: 0, trace: false });
         world.start_all().unwrap();
         world.bring_to_end().unwrap();
-        let assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids }];
-        let topic = CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments,
-            ..Default::default()
-        };
-        let request =
-            CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, validate_only: false };
+        let request = builders::create_topics(TIMEOUT_MS, [builders::topic_on(TOPIC, broker_ids)]);
         world.order(Order::new(&Request::CreateTopics(request), 7, String::new()));
         world
     }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use protocol::api::ApiKey;
 use protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
 use protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnResponse;
-use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use protocol::messages::create_topics_request::CreateTopicsRequest;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::end_txn_response::EndTxnResponse;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
@@ -25,16 +25,16 @@ use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
-use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::messages::produce_request::ProduceRequest;
 use protocol::messages::produce_response::ProduceResponse;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
-use wire::piece::Piece;
 use wire::reader::Reader;
 
 use super::client::{frame, pause_ms, read};
 use super::ledger::{Fate, Ledger, TransactionId};
 use super::machine::Machine;
+use crate::builders;
 use crate::network::ConnectionId;
 use crate::random::Random;
 use crate::record::RecordId;
@@ -381,13 +381,7 @@ impl Transactor {
 }
 
 fn topic() -> CreateTopicsRequest {
-    let topic = CreatableTopic {
-        name: TOPIC.to_owned(),
-        num_partitions: PARTITIONS,
-        replication_factor: 3,
-        ..CreatableTopic::default()
-    };
-    CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..CreateTopicsRequest::default() }
+    builders::create_topics(30_000, [builders::topic(TOPIC, PARTITIONS, 3)])
 }
 
 fn produce(
@@ -399,13 +393,7 @@ fn produce(
 ) -> ProduceRequest {
     let mut batch = BatchBuilder::new(Compression::None).producer(id, epoch, sequence).transactional(true);
     batch.append(now.wall.0, None, Some(&record.value()), &[]);
-    let data = PartitionProduceData { index, records: Some(Piece::Memory(batch.finish())) };
-    let topic = TopicProduceData {
-        name: TOPIC.to_owned(),
-        partition_data: vec![data],
-        ..TopicProduceData::default()
-    };
-    ProduceRequest { transactional_id: Some(name), acks: -1, timeout_ms: 30_000, topic_data: vec![topic] }
+    builders::produce(Some(name), -1, 30_000, [builders::by_name(TOPIC, index, batch.finish())])
 }
 
 /// Returns a Metadata request for all topics.

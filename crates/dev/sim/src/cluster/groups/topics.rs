@@ -5,20 +5,15 @@ use groups::OFFSETS_TOPIC;
 use metadata::image::{Image, ResourceType};
 use protocol::group_record::GroupRecord;
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
-use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
-use protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::records::offset_commit_key::OffsetCommitKey;
 use protocol::request::Request;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::output::Output;
-use wire::piece::Piece;
 
+use crate::builders;
 use crate::cluster::operator::{Order, TIMEOUT_MS};
 
 const BATCH_LIMIT: &str = "max.message.bytes";
@@ -42,9 +37,7 @@ pub(super) fn grow(image: &Image, name: &str, by: i32) -> Order {
     let (count, timeout_ms) = (partitions(image, name) + by, TIMEOUT_MS);
     let (words, name) = (format!("{name} is to have {count} partitions"), name.to_owned());
     let request = if count == by {
-        let topics =
-            vec![CreatableTopic { name, num_partitions: count, replication_factor: 1, ..Default::default() }];
-        Request::CreateTopics(CreateTopicsRequest { topics, timeout_ms, validate_only: false })
+        Request::CreateTopics(builders::create_topics(timeout_ms, [builders::topic(&name, count, 1)]))
     } else {
         let topics = vec![CreatePartitionsTopic { name, count, assignments: None }];
         Request::CreatePartitions(CreatePartitionsRequest { topics, timeout_ms, validate_only: false })
@@ -69,19 +62,8 @@ pub(super) fn limits_batches(image: &Image) -> bool {
 
 /// Returns a request that sets or removes the offsets topic's `max.message.bytes`.
 pub(super) fn limit_batches(bytes: Option<i64>) -> Order {
-    const SET: i8 = 0;
-    const DELETE: i8 = 1;
-    let config = AlterableConfig {
-        name: BATCH_LIMIT.to_owned(),
-        config_operation: if bytes.is_some() { SET } else { DELETE },
-        value: bytes.map(|bytes| bytes.to_string()),
-    };
-    let resource = AlterConfigsResource {
-        resource_type: ResourceType::Topic as i8,
-        resource_name: OFFSETS_TOPIC.to_owned(),
-        configs: vec![config],
-    };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let change = (BATCH_LIMIT, bytes.map(|bytes| bytes.to_string()));
+    let request = builders::alter_configs(ResourceType::Topic, OFFSETS_TOPIC, [change]);
     Order::new(&Request::IncrementalAlterConfigs(request), 1, format!("{BATCH_LIMIT} is to be {bytes:?}"))
 }
 
@@ -92,10 +74,7 @@ pub(super) fn write_foreign(now: Now) -> Order {
     GroupRecord::OffsetCommit(key, None).encode(4, &mut bytes).expect("the version is known");
     let mut batch = BatchBuilder::new(Compression::None);
     batch.append(now.wall.0, Some(&bytes.to_bytes().expect("the output is in memory")), None, &[]);
-    let partition_data =
-        vec![PartitionProduceData { index: 0, records: Some(Piece::Memory(batch.finish())) }];
-    let topic_data =
-        vec![TopicProduceData { name: OFFSETS_TOPIC.to_owned(), partition_data, ..Default::default() }];
-    let request = ProduceRequest { acks: 1, timeout_ms: TIMEOUT_MS, topic_data, ..Default::default() };
+    let request =
+        builders::produce(None, 1, TIMEOUT_MS, [builders::by_name(OFFSETS_TOPIC, 0, batch.finish())]);
     Order::new(&Request::Produce(request), 9, "write into the coordinator's log".to_owned())
 }

@@ -10,6 +10,7 @@ use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
 use super::{Checked, GROUP, TOPIC, World};
+use crate::builders;
 
 const TIMEOUT_MS: i32 = 1500;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -88,28 +89,17 @@ impl World {
     }
 
     pub(super) fn create_topic(&mut self, cluster: usize) -> Checked<Option<()>> {
-        let mut configs = Vec::new();
+        let mut topic = builders::topic(TOPIC, self.partitions, -1);
         if self.is_tiered {
             let local_bytes = *self.random.pick(&["0", "300", "-1"]);
-            for (name, value) in [
+            let configs = [
                 ("remote.storage.enable", "true"),
                 ("segment.ms", "300"),
                 ("local.retention.bytes", local_bytes),
-            ] {
-                configs.push(create_topics_request::CreatableTopicConfig {
-                    name: name.to_owned(),
-                    value: Some(value.to_owned()),
-                });
-            }
+            ];
+            topic = builders::with_configs(topic, configs);
         }
-        let topics = vec![create_topics_request::CreatableTopic {
-            name: TOPIC.to_owned(),
-            num_partitions: self.partitions,
-            replication_factor: -1,
-            configs,
-            ..Default::default()
-        }];
-        let request = create_topics_request::CreateTopicsRequest { topics, ..Default::default() };
+        let request = builders::create_topics(60_000, [topic]);
         call!(self, self.any_broker(cluster), 7, CreateTopics(request), |_created| self
             .image(cluster)
             .topic_by_name(TOPIC)
@@ -174,19 +164,8 @@ impl World {
         (0..count).for_each(|_| {
             builder.append(self.scheduler.clock.now().wall.0, None, Some(self.last_value().as_bytes()), &[])
         });
-        let partition_data =
-            vec![produce_request::PartitionProduceData { index, records: Some(builder.finish().into()) }];
-        let topic_data = vec![produce_request::TopicProduceData {
-            name: TOPIC.to_owned(),
-            partition_data,
-            ..Default::default()
-        }];
-        let request = produce_request::ProduceRequest {
-            transactional_id: transaction.map(|id| id.to_string()),
-            acks: -1,
-            timeout_ms: TIMEOUT_MS,
-            topic_data,
-        };
+        let batch = builders::by_name(TOPIC, index, builder.finish());
+        let request = builders::produce(transaction.map(|id| id.to_string()), -1, TIMEOUT_MS, [batch]);
         let offset = call!(self, self.leader(cluster, TOPIC, index), 9, Produce(request), |response| {
             Some(&response.responses[0].partition_responses[0])
                 .filter(|one| one.error_code.is_none())
@@ -292,15 +271,8 @@ impl World {
         kind: ResourceType,
         configs: impl Iterator<Item = (String, String)>,
     ) -> Checked<Option<()>> {
-        use incremental_alter_configs_request::{
-            AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-        };
-        let configs = configs
-            .map(|(name, value)| AlterableConfig { name, config_operation: 0, value: Some(value) })
-            .collect();
-        let resource_name = if kind == ResourceType::Topic { TOPIC } else { "" }.to_owned();
-        let resources = vec![AlterConfigsResource { resource_type: kind.number(), resource_name, configs }];
-        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        let resource = if kind == ResourceType::Topic { TOPIC } else { "" };
+        let request = builders::alter_configs(kind, resource, configs);
         call!(self, self.any_broker(self.copy()), 1, IncrementalAlterConfigs(request), |response| response
             .responses[0]
             .error_code

@@ -1,22 +1,19 @@
 //! Configures the group, creates the topics, and then produces jobs. It never retries a batch.
 
 use base::error_code::ErrorCode;
-use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use base::ids::TopicId;
+use metadata::image::ResourceType;
 use protocol::request::{Request, Response};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::record::RecordHeader;
 
 use super::{DEAD_LETTERS, GROUP, QueuePlan, Scene, TIME_HEADER, TOPIC};
+use crate::builders;
 use crate::cluster::link::{Link, leader};
 use crate::cluster::machine::Machine;
 use crate::record::RecordId;
 
-const GROUP_RESOURCE: i8 = 32;
 /// Batches that must be acknowledged after the last fault.
 const LAST_BATCHES: u32 = 2;
 
@@ -110,17 +107,8 @@ impl Producer {
             });
             batch.append(scene.now.wall.0, None, Some(&record.value()), due.as_slice());
         }
-        let partition_data = vec![PartitionProduceData { index, records: Some(batch.finish().into()) }];
-        let topic_data = vec![TopicProduceData { name: String::new(), topic_id, partition_data }];
-        Some((
-            to,
-            Request::Produce(ProduceRequest {
-                transactional_id: None,
-                acks: -1,
-                timeout_ms: 10_000,
-                topic_data,
-            }),
-        ))
+        let batch = builders::by_id(TopicId(topic_id), index, batch.finish());
+        Some((to, Request::Produce(builders::produce(None, -1, 10_000, [batch]))))
     }
 }
 
@@ -134,36 +122,14 @@ fn configure(plan: QueuePlan) -> Request {
         ("errors.deadletterqueue.topic.name", DEAD_LETTERS.to_owned()),
         ("errors.deadletterqueue.copy.record.enable", "true".to_owned()),
     ];
-    let configs = configs.map(|(name, value)| AlterableConfig {
-        name: name.to_owned(),
-        config_operation: 0,
-        value: Some(value),
-    });
-    let resource = AlterConfigsResource {
-        resource_type: GROUP_RESOURCE,
-        resource_name: GROUP.to_owned(),
-        configs: configs.into(),
-    };
-    Request::IncrementalAlterConfigs(IncrementalAlterConfigsRequest {
-        resources: vec![resource],
-        validate_only: false,
-    })
+    Request::IncrementalAlterConfigs(builders::alter_configs(ResourceType::Group, GROUP, configs))
 }
 
 fn create_topics(plan: QueuePlan) -> Request {
-    let topic = |name: &str, num_partitions| CreatableTopic {
-        name: name.to_owned(),
-        num_partitions,
-        replication_factor: 3,
-        ..Default::default()
-    };
-    let opt_in = CreatableTopicConfig {
-        name: "errors.deadletterqueue.group.enable".to_owned(),
-        value: Some("true".to_owned()),
-    };
-    let topics = vec![
-        topic(TOPIC, plan.partitions),
-        CreatableTopic { configs: vec![opt_in], ..topic(DEAD_LETTERS, 1) },
-    ];
-    Request::CreateTopics(CreateTopicsRequest { topics, timeout_ms: 10_000, validate_only: false })
+    let opt_in = [("errors.deadletterqueue.group.enable", "true")];
+    let dead_letters = builders::with_configs(builders::topic(DEAD_LETTERS, 1, 3), opt_in);
+    Request::CreateTopics(builders::create_topics(
+        10_000,
+        [builders::topic(TOPIC, plan.partitions, 3), dead_letters],
+    ))
 }

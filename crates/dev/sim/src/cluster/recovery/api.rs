@@ -17,31 +17,27 @@ use client::admin::{
 use client::{ConsumerRecord, Record, TopicPartition};
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
+use metadata::image::ResourceType;
 use protocol::api::ApiKey;
-use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
-use protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
-use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::request::{Request, Response, decode_response_header};
 use recovery::{ClusterApi, ReplicaStatus, Reply};
 use session::{Error, ErrorKind, Result, Session};
 use wire::batch::Batch;
 use wire::builder::BatchBuilder;
 use wire::compress::{Compression, Decompressors};
-use wire::piece::Piece;
 use wire::reader::Reader;
 use wire::record::Records;
 
 use super::scheduler::{Call, Mailbox};
+use crate::builders;
 use crate::cluster::client::frame_from;
 use crate::cluster::reader::{committed_batches, fetch};
 use crate::random::Random;
@@ -188,19 +184,8 @@ impl Api {
                 let timestamp = record.timestamp.unwrap_or_else(|| self.now_ms());
                 batch.append(timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
             }
-            let records = Some(Piece::Memory(batch.finish()));
-            let topic = TopicProduceData {
-                name: partition.topic.to_string(),
-                partition_data: vec![PartitionProduceData { index: partition.partition.0, records }],
-                ..Default::default()
-            };
-            let request = ProduceRequest {
-                acks: -1,
-                timeout_ms: TIMEOUT_MS,
-                topic_data: vec![topic],
-                ..Default::default()
-            };
-            encode(9, Request::Produce(request))
+            let batch = builders::by_name(&partition.topic, partition.partition.0, batch.finish());
+            encode(9, Request::Produce(builders::produce(None, -1, TIMEOUT_MS, [batch])))
         };
         self.change(Target::Leader(partition), request, |response| {
             let result = response!(Produce, response).responses.remove(0).partition_responses.remove(0);
@@ -366,16 +351,12 @@ impl ClusterApi for Api {
     }
 
     fn create_topic(&self, topic: NewTopic) -> Reply<'_, ()> {
-        let configs =
-            topic.configs.into_iter().map(|(name, value)| CreatableTopicConfig { name, value: Some(value) });
-        let topics = vec![CreatableTopic {
-            name: topic.name,
-            num_partitions: topic.partitions.unwrap_or(-1),
-            replication_factor: topic.replication_factor.unwrap_or(-1),
-            configs: configs.collect(),
-            ..Default::default()
-        }];
-        let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
+        let plain = builders::topic(
+            &topic.name,
+            topic.partitions.unwrap_or(-1),
+            topic.replication_factor.unwrap_or(-1),
+        );
+        let request = builders::create_topics(TIMEOUT_MS, [builders::with_configs(plain, topic.configs)]);
         Box::pin(self.change(Target::AnyBroker, encode(7, Request::CreateTopics(request)), |response| {
             check(response!(CreateTopics, response).topics[0].error_code)
         }))
@@ -383,16 +364,11 @@ impl ClusterApi for Api {
 
     fn alter_topic<'a>(&'a self, name: &'a str, changes: &'a [(String, ConfigChange)]) -> Reply<'a, ()> {
         let configs = changes.iter().cloned().map(|(name, change)| match change {
-            ConfigChange::Set(value) => AlterableConfig { name, config_operation: 0, value: Some(value) },
-            ConfigChange::Delete => AlterableConfig { name, config_operation: 1, value: None },
+            ConfigChange::Set(value) => (name, Some(value)),
+            ConfigChange::Delete => (name, None),
             other => unreachable!("no restore asks for {other:?}"),
         });
-        let resources = vec![AlterConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: name.to_owned(),
-            configs: configs.collect(),
-        }];
-        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        let request = builders::alter_configs(ResourceType::Topic, name, configs);
         Box::pin(self.change(
             Target::AnyBroker,
             encode(1, Request::IncrementalAlterConfigs(request)),

@@ -13,9 +13,6 @@ use broker::partition::PartitionShared;
 use broker::relay::{BYPASS_MS, TIMEOUT_MS};
 use metadata::image::Partition;
 use protocol::api::ApiKey;
-use protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::request::Request;
@@ -24,6 +21,7 @@ use wire::compress::Compression;
 use wire::reader::Reader;
 
 use super::{Reach, Relaying};
+use crate::builders;
 use crate::check::Violation;
 use crate::cluster::client::{frame, produce, read};
 use crate::cluster::machine::Machine;
@@ -303,18 +301,8 @@ impl World {
         broker_ids: Vec<i32>,
         configs: &[(&str, &str)],
     ) -> Result<(), Violation> {
-        let config = |&(name, value): &(&str, &str)| CreatableTopicConfig {
-            name: name.into(),
-            value: Some(value.into()),
-        };
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids }],
-            configs: configs.iter().map(config).collect(),
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 5_000, validate_only: false };
+        let topic = builders::with_configs(builders::topic_on(name, broker_ids), configs.iter().copied());
+        let request = builders::create_topics(5_000, [topic]);
         self.order(Order::new(&Request::CreateTopics(request), 7, String::new()))
     }
 

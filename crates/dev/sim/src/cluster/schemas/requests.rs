@@ -3,19 +3,13 @@
 use bytes::Bytes;
 use metadata::image::ResourceType;
 use protocol::api::ApiKey;
-use protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
-};
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
-use protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
-use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::request::Request;
 
 use super::{CHECKED_TOPIC, OTHER_TOPIC};
+use crate::builders;
 
 const TRANSACTIONAL_ID: &str = "billing";
 const TIMEOUT_MS: i32 = 30_000;
@@ -32,43 +26,25 @@ pub(super) fn version(api: ApiKey) -> i16 {
 }
 
 pub(super) fn create_topics() -> Request {
-    let topic = |name: &str| CreatableTopic {
-        name: name.to_owned(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2] }],
-        ..Default::default()
-    };
-    let topics = vec![topic(CHECKED_TOPIC), topic(OTHER_TOPIC)];
-    Request::CreateTopics(CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false })
+    let topics = [CHECKED_TOPIC, OTHER_TOPIC].map(|name| builders::topic_on(name, vec![1, 2]));
+    Request::CreateTopics(builders::create_topics(TIMEOUT_MS, topics))
 }
 
 pub(super) fn configure(configs: &[(&str, &str)]) -> Request {
-    let set = |&(name, value): &(&str, &str)| AlterableConfig {
-        name: name.to_owned(),
-        config_operation: 0,
-        value: Some(value.to_owned()),
-    };
-    let resource = AlterConfigsResource {
-        resource_type: ResourceType::Topic.number(),
-        resource_name: CHECKED_TOPIC.to_owned(),
-        configs: configs.iter().map(set).collect(),
-    };
-    Request::IncrementalAlterConfigs(IncrementalAlterConfigsRequest {
-        resources: vec![resource],
-        validate_only: false,
-    })
+    let configs = configs.iter().map(|&(name, value)| (name, value.to_owned()));
+    Request::IncrementalAlterConfigs(builders::alter_configs(ResourceType::Topic, CHECKED_TOPIC, configs))
 }
 
 pub(super) fn produce(topic: &str, batch: Bytes, is_transactional: bool) -> Request {
-    let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch.into()) }];
-    Request::Produce(ProduceRequest {
-        transactional_id: is_transactional.then(|| TRANSACTIONAL_ID.to_owned()),
-        // The other topic's latency is measured, and must not include a follower's.
-        acks: if topic == OTHER_TOPIC { 1 } else { -1 },
-        timeout_ms: TIMEOUT_MS,
-        topic_data: vec![TopicProduceData { name: topic.to_owned(), partition_data, ..Default::default() }],
-    })
+    let transactional_id = is_transactional.then(|| TRANSACTIONAL_ID.to_owned());
+    // The other topic's latency is measured, and must not include a follower's.
+    let acks = if topic == OTHER_TOPIC { 1 } else { -1 };
+    Request::Produce(builders::produce(
+        transactional_id,
+        acks,
+        TIMEOUT_MS,
+        [builders::by_name(topic, 0, batch)],
+    ))
 }
 
 pub(super) fn find_coordinator() -> Request {

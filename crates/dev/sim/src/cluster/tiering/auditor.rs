@@ -7,17 +7,16 @@
 use base::error_code::ErrorCode;
 use base::ids::{Offset, PartitionIndex};
 use bytes::Bytes;
+use metadata::image::ResourceType;
 use protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use protocol::messages::fetch_response::PartitionData;
-use protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::request::{Request, Response};
 use wire::batch::Batch;
 
+use crate::builders;
 use crate::check::Violation;
 use crate::cluster::ledger::Ledger;
 use crate::cluster::link::{Link, Stage, leader};
@@ -26,8 +25,6 @@ use crate::cluster::reader::{committed_batches, fetch};
 use crate::cluster::transactor::{PARTITIONS, TOPIC};
 use crate::content;
 use crate::random::Random;
-
-const TOPIC_RESOURCE: i8 = 2;
 
 pub(super) struct Auditor {
     pub(super) link: Link,
@@ -144,22 +141,11 @@ impl Auditor {
                 .iter()
                 .map(|(name, value)| (*name, value.to_string()))
                 .chain([("remote.storage.enable", true.to_string())]);
-            let configs = configs
-                .map(|(name, value)| AlterableConfig {
-                    name: name.to_owned(),
-                    config_operation: 0,
-                    value: Some(value),
-                })
-                .collect();
-            let resources = vec![AlterConfigsResource {
-                resource_type: TOPIC_RESOURCE,
-                resource_name: TOPIC.to_owned(),
+            let request = Request::IncrementalAlterConfigs(builders::alter_configs(
+                ResourceType::Topic,
+                TOPIC,
                 configs,
-            }];
-            let request = Request::IncrementalAlterConfigs(IncrementalAlterConfigsRequest {
-                resources,
-                validate_only: false,
-            });
+            ));
             return (Some(Machine::any_broker(stage.machines, stage.random)), 1, request);
         }
         if let Some(&(partition, place, offset)) = self.last_pass.as_ref().and_then(|pass| pass.last()) {
