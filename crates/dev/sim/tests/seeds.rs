@@ -5,7 +5,8 @@ use sim::run::run;
 
 /// Regression seeds, each with the bug that it found.
 const FOUND: &str = include_str!("found.txt");
-/// Few enough to keep the suite fast. The long run is `cargo run --release -p sim -- --seeds 0..2000`.
+/// Few enough to keep the suite fast. The long run is
+/// `cargo run --profile quick -p sim -- --seeds 0..2000`.
 const SEEDS: u64 = 100;
 const STEPS: u64 = 500;
 

@@ -10,7 +10,7 @@ const FOUND_IN_CLUSTERS: &str = include_str!("found_in_clusters.txt");
 const FOUND_IN_TIERING: &str = include_str!("found_in_tiering.txt");
 const FOUND_IN_CONTROLLERS: &str = include_str!("found_in_controllers.txt");
 /// Few enough to keep the suite fast. For long runs, use
-/// `cargo run --release -p sim -- --world groups --seeds 0..5000`, and likewise for the other worlds.
+/// `cargo run --profile quick -p sim -- --world groups --seeds 0..5000`, and likewise for the other worlds.
 const CLUSTERS: u64 = 4;
 
 fn run<W: Run>(seed: u64) -> Outcome<W::Counts> {
