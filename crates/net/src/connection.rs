@@ -8,7 +8,7 @@
 //! - A partly read large frame waits for its memory permit. No permit is needed before authentication.
 //!
 //! TCP flow control therefore stalls a client that lets its responses pile up unread. `read` is the only
-//! reader and checks all three conditions first; no unit test covers it.
+//! reader and checks all three conditions first (`the_socket_is_not_read_under_backpressure`).
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -357,6 +357,7 @@ impl<S: Session> Connection<S> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
     use std::time::Duration;
 
     use tokio::net::{TcpListener, TcpStream};
@@ -367,11 +368,12 @@ mod tests {
     /// Exhausts the task's cooperative budget in each turn, like a connection with much to read.
     struct Busy {
         deadline: MonoTime,
+        accepts: bool,
     }
 
     impl Session for Busy {
         fn accepts(&self) -> bool {
-            true
+            self.accepts
         }
 
         fn on_frame(&mut self, _: Frame, _: Now) -> Result<(), Close> {
@@ -400,6 +402,52 @@ mod tests {
         }
     }
 
+    /// Returns whether the connection reads the bytes that have arrived.
+    async fn reads(connection: &mut Connection<Busy>) -> bool {
+        connection.stream.plain().unwrap().readable().await.unwrap();
+        let now = connection.clock.now();
+        connection.read(&mut Context::from_waker(Waker::noop()), now).unwrap()
+    }
+
+    #[tokio::test]
+    async fn the_socket_is_not_read_under_backpressure() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let frame_size = 2 * FREE;
+        let permits = Permits::new(frame_size);
+        let clock = SystemClock::start();
+        let mut connection = Connection {
+            stream: listener.accept().await.unwrap().0.into(),
+            activity: Arc::default(),
+            session: Busy { deadline: clock.mono(), accepts: false },
+            framing: Framing::new(frame_size),
+            permit: None,
+            permit_deadline: clock.mono(),
+            send_queue: SendQueue::default(),
+            timer: None,
+            is_logging_in: false,
+            last_activity: clock.mono(),
+            limits: Limits { request_max_bytes: frame_size, max_idle_ms: -1, permits: permits.clone() },
+            clock,
+        };
+        client.write_all(&(frame_size as u32).to_be_bytes()).unwrap();
+        assert!(!reads(&mut connection).await, "the session accepts no frames");
+
+        connection.session.accepts = true;
+        let mut responses = Output::new();
+        responses.put_slice(&vec![0; SEND_QUEUE_LIMIT]);
+        connection.send_queue.push(responses).unwrap();
+        assert!(!reads(&mut connection).await, "the send queue is full");
+        connection.send_queue = SendQueue::default();
+        assert!(reads(&mut connection).await);
+
+        let all_memory = permits.take(frame_size, Waker::noop());
+        client.write_all(b"the body begins").unwrap();
+        assert!(!reads(&mut connection).await, "the frame has no permit");
+        drop(all_memory);
+        assert!(reads(&mut connection).await);
+    }
+
     #[tokio::test]
     async fn a_timeout_fires_although_the_task_had_no_budget_left_to_register_it() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -407,7 +455,7 @@ mod tests {
         let (stream, clock) = (listener.accept().await.unwrap().0, SystemClock::start());
         let limits = Limits { request_max_bytes: 1024, max_idle_ms: -1, permits: Permits::new(1024) };
         let deadline = clock.mono().plus_ms(300);
-        let task = tokio::spawn(serve(stream, limits, clock, move |_| Busy { deadline }));
+        let task = tokio::spawn(serve(stream, limits, clock, move |_| Busy { deadline, accepts: true }));
         let closed =
             tokio::time::timeout(Duration::from_secs(20), task).await.expect("it times out").unwrap();
         assert_eq!(closed.to_string(), "timed out");

@@ -4,7 +4,8 @@
 //! [`AccessControl::mark_loaded`] is called, because an incomplete set of ACLs could lack a DENY.
 //! ApiVersions, SaslHandshake and SaslAuthenticate are exempt. For any other request, `BrokerSession::admit`
 //! closes the connection, and the Envelope handler refuses a forwarded one with NOT_CONTROLLER.
-//! [`Rights::allows`] also returns false for other users. No unit test covers it.
+//! [`Rights::allows`] also returns false for other users. `only_super_users_are_served_before_the_acls_load`
+//! tests that and the session.
 //!
 //! This guards only the initial load, which ends when the node's metadata first catches up with the quorum.
 //! Afterwards the node authorizes with the ACLs that it has, even if they lag behind the controller's.
@@ -117,5 +118,54 @@ impl AccessControl {
             listener: listener.to_owned(),
             denials: AtomicU32::new(0),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use base::time::Now;
+    use net::session::{Frame, Session};
+    use protocol::api::ApiKey;
+    use protocol::request::RequestHeader;
+    use security::acl::{Operation, ResourceType};
+    use wire::output::Output;
+
+    use super::*;
+    use crate::broker::Broker;
+    use crate::session::BrokerSession;
+    use crate::testing;
+
+    /// Returns whether a request of version 0 with an empty body leaves the user's connection open.
+    fn is_served(broker: &Arc<Broker>, user: &str, api_key: ApiKey) -> bool {
+        let mut session = BrokerSession::new(broker.clone(), testing::connection(), Waker::noop().clone());
+        session.authenticate_by_certificate(Principal::user(user));
+        let mut request = Output::new();
+        let header = RequestHeader { api_key, api_version: 0, correlation_id: 1, client_id: None };
+        header.encode(&mut request).unwrap();
+        session.on_frame(Frame { bytes: request.to_bytes().unwrap(), permit: None }, Now::default()).is_ok()
+    }
+
+    #[test]
+    fn only_super_users_are_served_before_the_acls_load() {
+        let configs = [
+            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+            ("super.users", "User:admin"),
+            ("allow.everyone.if.no.acl.found", "true"),
+        ];
+        let broker = testing::configured_broker(&[], &configs);
+        let check = |user: &str, expected: bool| {
+            let caller =
+                broker.access().caller(Principal::user(user), testing::connection().peer, "SSL", true);
+            let rights = Rights::new(&broker, &caller, || "Fetch");
+            assert_eq!(rights.allows(Operation::Read, ResourceType::Topic, "t"), expected, "{user}");
+            assert_eq!(is_served(&broker, user, ApiKey::LIST_GROUPS), expected, "{user}");
+            assert!(is_served(&broker, user, ApiKey::API_VERSIONS), "{user}");
+        };
+        check("admin", true);
+        check("alice", false);
+        broker.access().mark_loaded();
+        check("alice", true);
     }
 }

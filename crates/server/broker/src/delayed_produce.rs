@@ -6,8 +6,8 @@
 //!
 //! With `acks=1`, the timeout applies only if a partition is relayed.
 //! With `acks=0`, there is no response, and an error closes the
-//! connection. In debug builds, `PendingProduce::finish_if_complete` asserts that no result is missing. No
-//! unit test covers partitions that complete concurrently.
+//! connection. In debug builds, `PendingProduce::finish_if_complete` asserts that no result is missing.
+//! `a_partition_keeps_its_first_result_in_any_order` tests the orders in which shards and the timeout take the lock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -335,4 +335,76 @@ fn fill_error(response: &mut PartitionProduceResponse, code: ErrorCode) {
     response.base_offset = -1;
     response.log_append_time_ms = -1;
     response.log_start_offset = -1;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::task::Waker;
+
+    use protocol::api::ApiKey;
+    use protocol::request::RequestHeader;
+
+    use super::*;
+    use crate::response_queue::Tickets;
+    use crate::testing;
+
+    #[derive(Clone, Copy, Debug)]
+    enum Event {
+        Appended(u32),
+        Timeout,
+    }
+
+    /// Checks that the response follows the event at index `last`, with these errors for two partitions.
+    fn check(events: [Event; 3], last: usize, errors: [ErrorCode; 2]) {
+        let partition_data = [0, 1].map(|index| PartitionProduceData { index, records: None }).into();
+        let topic = TopicProduceData { name: "t".to_owned(), partition_data, ..Default::default() };
+        let request = ProduceRequest { topic_data: vec![topic], ..Default::default() };
+        let header =
+            RequestHeader { api_key: ApiKey::PRODUCE, api_version: 9, correlation_id: 1, client_id: None };
+        let mut tickets = Tickets::default();
+        let pending = PendingProduce {
+            context: RequestContext { connection: Arc::new(testing::connection()), header },
+            acks: Acks::All,
+            transactional_id: None,
+            ticket: tickets.issue(),
+            received: MonoTime(0),
+            replies: Replies::new(Waker::noop().clone()),
+            broker: testing::broker(&[]),
+            state: Mutex::new(ProduceState::new(&request, None)),
+        };
+        let append = |response: &mut PartitionProduceResponse| response.base_offset = 5;
+        let mut ready = VecDeque::new();
+        for (index, event) in events.into_iter().enumerate() {
+            match event {
+                Event::Appended(partition) => {
+                    pending.complete_partition((0, partition), append, &mut Effects::default())
+                }
+                Event::Timeout => pending.expire(),
+            }
+            tickets.look(&pending.replies, &mut ready);
+            assert_eq!(ready.len(), usize::from(index >= last), "{events:?}, after {event:?}");
+        }
+        let mut expected = ProduceState::new(&request, None).response;
+        for (response, error) in expected.responses[0].partition_responses.iter_mut().zip(errors) {
+            if error == ErrorCode::NONE { append(response) } else { fill_error(response, error) }
+        }
+        let bytes = |reply: Reply| match reply {
+            Reply::Send(output) => output.to_bytes().unwrap(),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(bytes(ready.pop_front().unwrap()), bytes(pending.reply(expected)), "{events:?}");
+    }
+
+    #[test]
+    fn a_partition_keeps_its_first_result_in_any_order() {
+        use Event::{Appended, Timeout};
+        const NONE: ErrorCode = ErrorCode::NONE;
+        const TIMED_OUT: ErrorCode = ErrorCode::REQUEST_TIMED_OUT;
+        check([Appended(0), Appended(1), Timeout], 1, [NONE, NONE]);
+        check([Appended(1), Appended(1), Appended(0)], 2, [NONE, NONE]);
+        check([Appended(0), Timeout, Appended(1)], 1, [NONE, TIMED_OUT]);
+        check([Appended(1), Timeout, Appended(0)], 1, [TIMED_OUT, NONE]);
+        check([Timeout, Appended(0), Appended(1)], 0, [TIMED_OUT, TIMED_OUT]);
+    }
 }

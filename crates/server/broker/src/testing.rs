@@ -1,5 +1,6 @@
 //! Test fixtures: a broker without a runtime, and a metadata image.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -17,9 +18,15 @@ use crate::broker::{Broker, CoordinatorQueues};
 use crate::controller_channel::ControllerHandle;
 use crate::log_dirs::LogDirState;
 use crate::mpsc_queue::Queue;
+use crate::request_context::{Advertised, ConnectionContext, ListenerContext};
 
 /// Returns broker 1 with these log directories, an empty metadata image and no-op wakers.
 pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {
+    configured_broker(dirs, &[])
+}
+
+/// Like [`broker`], with further static configs.
+pub(crate) fn configured_broker(dirs: &[Arc<LogDirState>], configs: &[(&str, &str)]) -> Arc<Broker> {
     let paths: Vec<_> = dirs.iter().map(|dir| dir.path().display().to_string()).collect();
     let set = [
         ("node.id", "1"),
@@ -29,7 +36,7 @@ pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {
         ("controller.listener.names", "CONTROLLER"),
         ("controller.quorum.bootstrap.servers", "localhost:9093"),
     ];
-    let set = set.into_iter().filter(|(_, value)| !value.is_empty());
+    let set = set.into_iter().chain(configs.iter().copied()).filter(|(_, value)| !value.is_empty());
     let set = set.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let config = NodeConfig::parse(set.collect()).expect("the config is valid");
     let handle = Arc::new(ControllerHandle::new(Waker::noop().clone()));
@@ -48,6 +55,17 @@ pub(crate) fn broker(dirs: &[Arc<LogDirState>]) -> Arc<Broker> {
     );
     broker.set_log_dirs(dirs.to_vec());
     Arc::new(broker)
+}
+
+/// Returns the context of a client's connection.
+pub(crate) fn connection() -> ConnectionContext {
+    let listener = ListenerContext {
+        name: "PLAINTEXT".to_owned(),
+        advertised: Advertised::default(),
+        is_controller: false,
+    };
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
+    ConnectionContext::new(Arc::new(listener), address, address.ip())
 }
 
 /// Returns an image with broker 1 and these topics, given as name and partition count.
