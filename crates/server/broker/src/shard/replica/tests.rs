@@ -199,15 +199,10 @@ fn a_replica_has_one_fsync_in_flight() {
     replica.configure(Arc::new(LogConfig { flush_messages: 1, ..LogConfig::default() }));
     replica.settle(SLOT, NOW, effects);
     let (_, job) = effects.syncs.pop().expect("a record is not durable");
-    let mut batch =
-        BatchBuilder::new(Compression::None).base_offset(Offset(1)).partition_leader_epoch(LeaderEpoch(1));
-    batch.append(0, None, Some(b"value"), &[]);
-    follow(
-        &mut replica,
-        Follow::Append { batches: batch.finish(), high_watermark: Offset::ZERO, log_start: Offset::ZERO },
-    );
+    // As after a swap of log directories, the new log knows nothing of that job.
+    replica.log = follower(&[1], 0).log;
     replica.settle(SLOT, NOW, effects);
-    assert!(effects.syncs.is_empty(), "the second record waits for the next fsync");
+    assert!(effects.syncs.is_empty(), "the new log waits for the next fsync");
     replica.on_synced(SLOT, job.run(), NOW, effects);
     replica.settle(SLOT, NOW, effects);
     assert_eq!(effects.syncs.len(), 1);
