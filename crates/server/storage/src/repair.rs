@@ -17,7 +17,8 @@
 //!   only the corrupted file's backup). That includes the valid batches after a corrupt one, which the
 //!   truncation also removes. A power loss can still lose a backup: see `disk::backup`.
 //! - The clean shutdown marker is absent while a repair changes files, so an interrupted repair is followed
-//!   by log recovery. A repair that completes restores the marker if it found one. No test checks that.
+//!   by log recovery. A repair that completes restores the marker if it found one
+//!   (`the_clean_shutdown_marker_is_absent_exactly_while_files_change`).
 //! - After an interrupted repair, verifying and repairing again fixes what `verify` still reports as
 //!   corruption, unless it needs the operator's input (`an_interrupted_repair_can_be_resumed`). Starting the
 //!   broker does not always fix that, because recovery trusts the segments below the recovery point.
@@ -37,9 +38,9 @@ use std::path::{Path, PathBuf};
 use base::ids::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicId};
 
 pub use self::run::{Repaired, repair};
-use crate::directory::{FileKind, TopicPartition};
 use crate::disk::Disk;
 use crate::error::Error;
+use crate::file_names::{FileKind, TopicPartition};
 use crate::meta_properties::MetaProperties;
 use crate::verify::{Fault, Finding, Report, Severity};
 
@@ -218,7 +219,7 @@ fn bases(disk: &dyn Disk, dir: &Path) -> std::io::Result<Vec<Offset>> {
 /// Returns the default backup directory. It is a sibling of `dir`, because a log directory may contain only
 /// partition directories.
 pub fn default_kept(dir: &Path, now_ms: i64) -> PathBuf {
-    crate::directory::with_suffix(dir, &format!(".repaired-{now_ms}"))
+    crate::file_names::with_suffix(dir, &format!(".repaired-{now_ms}"))
 }
 
 #[cfg(test)]
