@@ -324,7 +324,6 @@ fn instants_are_printed_with_their_zone_and_written_back() {
 #[tokio::test]
 #[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 async fn the_keys_of_a_windowed_table_show_their_window() {
-    testkit::long_test!(Tools);
     let shell = Shell::start(&["registry", "sql"]);
     shell.run("ottla topic create views -c retention.ms=-1");
     let view = |(page, minute): (&str, i64)| {

@@ -91,7 +91,8 @@ impl Case {
         let shared =
             PartitionShared::new(TOPIC_ID, self.topic.into(), PartitionIndex(0), &state, log.reader(), dir);
         let shard = Arc::new(ShardQueue::new(Waker::noop().clone()));
-        broker.insert_partition(PartitionHandle { slot: shard.reserve(), shard, shared: Arc::new(shared) });
+        let handle = PartitionHandle { slot: shard.reserve(), shard, shared: Arc::new(shared) };
+        broker.insert_partition(&broker.take_writer(), handle);
         broker
     }
 
