@@ -1,5 +1,7 @@
 //! Prints in one line what the test command has left out, and how to run that.
 
+#![allow(clippy::disallowed_methods)]
+
 use testkit::Area;
 
 fn main() {
