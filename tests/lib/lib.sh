@@ -83,8 +83,15 @@ stop_both() {
 stale() { ! cmp -s "$1" "$2"; }
 fresh() { cp "$1" "$2"; }
 
+# locked NAME COMMAND…: one script at a time runs a command or function under that name, such as an installation into COMPAT_HOME
+locked() {
+  mkdir -p "$COMPAT_HOME/locks"
+  { ! command -v flock >/dev/null || flock 9; "${@:2}"; } 9>"$COMPAT_HOME/locks/${1//\//-}"
+}
+
 # python_venv NAME [REQUIREMENTS]: a virtual environment, by default with clients/NAME/requirements.txt in it
-python_venv() {
+python_venv() { locked "venv-$1" install_venv "$@"; }
+install_venv() {
   local venv=$COMPAT_HOME/$1/venv pinned=${2:-$COMPAT/clients/$1/requirements.txt}
   need python3
   stale "$pinned" "$venv/pinned" || return 0
@@ -104,5 +111,5 @@ python_run() {
 go_build() {
   need go
   (cd "$COMPAT/$1" && go mod download) >&2 || absent "go cannot fetch what $1 needs"
-  (cd "$COMPAT/$1" && go build -o "$COMPAT_HOME/${1#*/}/program" .) >&2
+  (cd "$COMPAT/$1" && locked "go-$1" go build -o "$COMPAT_HOME/${1#*/}/program" .) >&2
 }
