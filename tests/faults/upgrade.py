@@ -2,20 +2,17 @@
 """Checks that what an older release stored under `ottla`, `ottla connect` and `ottla sql` continues in this build.
 
     [OTTLA=PROGRAM] tests/faults/upgrade.py OLD_PROGRAM
-
-The commands use their default ports, so run it where those are free: `unshare -rn sh -c 'ip link set lo up; …'`.
 """
 import json
 import subprocess
 import sys
-import tempfile
 import urllib.request
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-from local import end, end_all, listens, program, start, until
+from cluster import end, end_all, isolate, listens, program, start, until, workspace
 
-OLD, NEW = str(Path(sys.argv[1]).resolve()), str(Path(program()).resolve())
+OLD, NEW = str(Path(sys.argv[1]).resolve()), program()
 SCHEMA = json.dumps({"type": "record", "name": "Note", "fields": [{"name": "n", "type": "int"}]}, separators=(",", ":"))
 
 
@@ -34,7 +31,7 @@ def run(ottla, home, *arguments, text=""):
 
 def serve(ottla, home, port, *arguments):
     process = start([ottla, *arguments], home / "log")
-    until(f"a listener on {port}", lambda: listens(9092) and listens(port), 60)
+    until(f"a listener on {port}", lambda: listens(9092) and listens(port))
     return process
 
 
@@ -76,7 +73,7 @@ def connect(home):
         node = serve(ottla, home, 8083, *arguments)
         if not arguments:
             run(ottla, home, "connect", "in.json", "out.json")
-        until(f"line {line} in the sink", lambda line=line: out.exists() and line in out.read_text(), 60)
+        until(f"line {line} in the sink", lambda line=line: out.exists() and line in out.read_text())
         assert consume(ottla, home, "lines") == lines.split()
         end(node)
         assert out.read_text() == lines
@@ -93,35 +90,27 @@ def sql(home):
         INSERT INTO shops VALUES ('a', 'Kiel');"""
     for step, (ottla, arguments) in enumerate([(OLD, ["sql"]), (NEW, ["sql"]), (NEW, [])], 1):
         # The prompt serves until its input ends.
-        with (home / "log").open("ab") as log:
-            process = subprocess.Popen([ottla, *arguments], cwd=home, stdin=subprocess.PIPE, stdout=log, stderr=log)
-        try:
-            until("the SQL server", lambda: listens(8088), 60)
-            ids = range(8 * step - 7, 8 * step + 1)
-            inserts = "".join(f"INSERT INTO sales VALUES ({number}, 'a', 1.25);" for number in ids)
-            run(ottla, home, "sql", "--execute", (create if step == 1 else "") + inserts)
-            count = 8 * step
-            for query, row in [
-                ("SELECT n, total, mean FROM totals WHERE shop = 'a';", [count, count * 1.25, (count + 1) / 2]),
-                ("SELECT n FROM days WHERE shop = 'a';", [count]),
-                ("SELECT city, n FROM places WHERE shop = 'a';", ["Kiel", count]),
-            ]:
-                def is_right(ottla=ottla, query=query, row=row):
-                    lines = run(ottla, home, "sql", "--output", "JSON", "--execute", query).splitlines()
-                    return json.loads(lines[-1]) == row
+        process = start([ottla, *arguments], home / "log", stdin=subprocess.PIPE)
+        until("the SQL server", lambda: listens(8088))
+        ids = range(8 * step - 7, 8 * step + 1)
+        inserts = "".join(f"INSERT INTO sales VALUES ({number}, 'a', 1.25);" for number in ids)
+        run(ottla, home, "sql", "--execute", (create if step == 1 else "") + inserts)
+        count = 8 * step
+        for query, row in [
+            ("SELECT n, total, mean FROM totals WHERE shop = 'a';", [count, count * 1.25, (count + 1) / 2]),
+            ("SELECT n FROM days WHERE shop = 'a';", [count]),
+            ("SELECT city, n FROM places WHERE shop = 'a';", ["Kiel", count]),
+        ]:
+            def is_right(ottla=ottla, query=query, row=row):
+                lines = run(ottla, home, "sql", "--output", "JSON", "--execute", query).splitlines()
+                return json.loads(lines[-1]) == row
 
-                until(f"{row} from {query} in step {step}", is_right, 90, 0.5)
-        finally:
-            process.communicate(timeout=60) if arguments else end(process)
+            until(f"{row} from {query} in step {step}", is_right, pause=0.5)
+        process.communicate(timeout=60) if arguments else end(process)
 
 
+isolate()
 for check in (plain, connect, sql):
-    with tempfile.TemporaryDirectory() as folder:
-        try:
-            check(Path(folder))
-        except BaseException:
-            print((Path(folder) / "log").read_text()[-3000:], file=sys.stderr)
-            raise
-        finally:
-            end_all()
+    with workspace() as folder:
+        check(folder)
     print(f"{check.__name__}: PASS")

@@ -52,9 +52,15 @@ def jars() -> str:
     return f"{run(ORACLE, 'jars', seconds=900).strip()}/*"
 
 
+def shell(*command: str | Path) -> None:
+    """Runs a function of lib.sh, such as `need` or `locked`. If it fails, the script ends with its status."""
+    if status := subprocess.run(["bash", "-c", '. "$0"; "$@"', COMPAT / "lib/lib.sh", *command], check=False).returncode:
+        sys.exit(status)
+
+
 def isolate(python: str | Path = sys.executable) -> None:
-    """Starts this script again under `isolated`, unless it runs there. Downloads must come before."""
-    if not os.environ.get("COMPAT_ISOLATED"):
+    """Starts this script again under `isolated` and that interpreter, unless it runs so. Downloads must come before."""
+    if not os.environ.get("COMPAT_ISOLATED") or str(python) != sys.executable:
         sys.stdout.flush()
         os.execv(COMPAT / "lib/isolated", ["isolated", python, "-B", *sys.argv])
 
@@ -71,6 +77,12 @@ def until(what: str, done: Callable[[], object], seconds: float = 300, pause: fl
         if time.monotonic() > deadline:
             raise Wrong(f"timed out after {seconds:.0f} s waiting for: {what}{cause}")
         time.sleep(pause)
+
+
+def time_when(*arguments: Any, **options: Any) -> float:
+    """Waits as `until` does, and returns `time.monotonic()`."""
+    until(*arguments, **options)
+    return time.monotonic()
 
 
 def run(*command: str | Path, more: dict[str, str] | None = None, given: str | None = None, seconds: int = 300) -> str:
@@ -184,8 +196,12 @@ class Node:
     def __init__(self, file: Path, settings: Iterable[str] = (), ottla: str | list[str] = "", wrapper: Sequence[str] = ()) -> None:
         self.file, self.ottla, self.wrapper = file.resolve(), ottla or program(), wrapper
         self.log = self.file.with_suffix(".log")
+        self.configure(settings)
+
+    def configure(self, settings: Iterable[str]) -> Self:
         with self.file.open("a") as properties:
             properties.writelines(f"\n{line}" for line in [*settings, ""])
+        return self
 
     def command(self, subcommand: str, java_class: str) -> list[str]:
         return [self.ottla, subcommand] if isinstance(self.ottla, str) else [*self.ottla, java_class]
@@ -243,7 +259,7 @@ class Cluster:
         self.servers = ",".join(f"127.0.0.1:{port}" for port in self.ports.values())
         for node in sorted(self.ports | self.controller_ports):
             lines = node_settings(node, home / str(node), self.quorum, self.ports.get(node), self.controller_ports.get(node))
-            self.nodes[node] = Node(home / f"{node}.properties", [*lines, *settings, *own(node)], ottla, wrapper)
+            self.nodes[node] = Node(home / f"{node}.properties", [*lines, *settings], ottla, wrapper).configure(own(node))
             self.nodes[node].format(*["--standalone"] * (node == 0))
         for node in self.nodes:
             self.start(node)
@@ -321,6 +337,8 @@ def prepared(names: list[str]) -> list[str]:
         done = subprocess.run([COMPAT / "clients" / name / "client", "prepare"], check=False, capture_output=True, text=True)
         if done.returncode == 0:
             ready.append(name)
-        else:
+        elif done.returncode == 77:
             print(f"SKIPPED {name}: {done.stderr.strip().splitlines()[-1:]}")
+        else:
+            raise Wrong(f"{name} cannot be built: {done.stderr[-1500:]}")
     return ready

@@ -19,6 +19,8 @@ need_ottla() {
   [ -n "$ottla" ] || absent "ottla is not built: cargo build --release"
 }
 
+need_oracle() { [ -n "${OTTLA_ORACLE:-}" ] || absent "OTTLA_ORACLE does not name the script that runs Apache Kafka"; }
+
 listening() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
 
 # free_port DISTANCE: sets `port` to one where nobody listens, nor at the port so far above it; $COMPAT_PORT is the first to be tried
@@ -43,7 +45,7 @@ start_node() {
 # controllers are 1000 above), `home`, the directory of `node` with its `data`, `logs`, `jars`; compiles apache/NAME/*.java into
 # $home/classes.
 beside_oracle() {
-  [ -n "${OTTLA_ORACLE:-}" ] || absent "OTTLA_ORACLE does not name the script that runs Apache Kafka"
+  need_oracle
   need java javac
   need_ottla
   home=$COMPAT_HOME/$1 node=$COMPAT_HOME/$1/node logs=$COMPAT_HOME/$1/logs
@@ -100,6 +102,24 @@ install_venv() {
   "$venv/bin/pip" --quiet --disable-pip-version-check install --requirement "$pinned" >&2 || absent "pip cannot install $(head -1 "$pinned")"
   fresh "$pinned" "$venv/pinned"
 }
+
+# run_isolated VENV SCRIPT args…: ends as that Python script under `isolated`, with OTTLA set and this folder on its path
+run_isolated() {
+  need_ottla
+  OTTLA=$(realpath "$ottla") PYTHONPATH=$COMPAT/lib${PYTHONPATH:+:$PYTHONPATH} exec "$COMPAT/lib/isolated" "$COMPAT_HOME/$1/venv/bin/python" -u "${@:2}"
+}
+
+# java_build FOLDER: compiles its sources once against Apache Kafka's jars, and exports CLASSPATH with both
+java_build() {
+  need_oracle
+  need java javac
+  local jars classes
+  jars=$(locked oracle "$OTTLA_ORACLE" jars)
+  classes=$COMPAT_HOME/classes/$(cat "$COMPAT/$1"/*.java | cksum | tr ' ' -)
+  [ -e "$classes/complete" ] || locked javac compile_java "$classes" "$jars" "$COMPAT/$1"/*.java
+  export CLASSPATH="$classes:$jars/*"
+}
+compile_java() { [ -e "$1/complete" ] || { javac -nowarn -proc:none -cp "$2/*" -d "$1" "${@:3}" && touch "$1/complete"; }; }
 
 # python_run CLIENT args…
 python_run() {

@@ -1,55 +1,35 @@
 """Secured nodes of Ottla or Apache Kafka on loopback, with a KDC and an OAuth identity provider."""
 import base64
-import contextlib
 import json
 import os
-import socket
 import subprocess
+import sys
 import threading
 import time
-from collections.abc import Callable
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-OTTLA = os.environ.get("OTTLA", str(HERE.parents[1] / "target/release/ottla"))
+sys.path.append(str(HERE.parent / "lib"))
+from cluster import Node, Wrong, jars, listens, program, run, start, until
+
+OTTLA = program()
 MODULES = "org.apache.kafka.common.security"
 PLAIN, SCRAM = f"{MODULES}.plain.PlainLoginModule", f"{MODULES}.scram.ScramLoginModule"
 OAUTH = f"{MODULES}.oauthbearer.OAuthBearer"
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI"]
 Settings = dict[str, str]
-
-
-def run(*command: str | Path, stdin: str = "", timeout: int = 300) -> str:
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=timeout, check=False)
-    if done.returncode:
-        raise RuntimeError(f"{command[0]} failed: {done.stdout[-600:]} {done.stderr[-1200:]}")
-    return done.stdout
+wait = partial(until, pause=0.2, retry=(OSError, Wrong))
 
 
 def java(*arguments: str) -> list[str]:
-    jars = run(os.environ["OTTLA_ORACLE"], "jars").strip()
-    return ["java", "-Xmx1g", *os.environ.get("KAFKA_OPTS", "").split(), "-cp", f"{jars}/*", *arguments]
+    return ["java", "-Xmx1g", *os.environ.get("KAFKA_OPTS", "").split(), "-cp", jars(), *arguments]
 
 
 def write(name: str, settings: Settings) -> str:
     Path(name).write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
     return name
-
-
-def wait(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 180
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError, RuntimeError):
-            if condition():
-                return
-        time.sleep(0.2)
-    raise TimeoutError(what)
-
-
-def listens(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def encode(data: bytes) -> str:
@@ -79,12 +59,11 @@ class IdentityProvider(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps(body).encode())
 
 
-class Rig(contextlib.ExitStack):
+class Rig:
     """Works in the current directory. Node N has the ports `port + 10 * N` (SASL_SSL), +1 (controller) and +2 (mutual TLS)."""
 
     def __init__(self, nodes: int = 1) -> None:
-        super().__init__()
-        self.port = int(os.environ.get("COMPAT_PORT", "19500"))
+        self.port = 19500
         self.nodes = range(1, nodes + 1)
         self.servers = ",".join(f"localhost:{self.port + 10 * node}" for node in self.nodes)
         self.provider = f"http://127.0.0.1:{self.port + 1}/"
@@ -92,12 +71,6 @@ class Rig(contextlib.ExitStack):
         run("bash", HERE / "certificates.sh")
         Path("server.jaas").write_text(f'KafkaServer {{\n  {SCRAM} required username="admin" password="secret";\n}};\n')
         os.environ["KAFKA_OPTS"] = "-Djava.security.auth.login.config=server.jaas"
-
-    def spawn(self, log: str, *command: str) -> "subprocess.Popen[bytes]":
-        with open(log, "ab") as output:
-            process = self.enter_context(subprocess.Popen(command, stdout=output, stderr=output))
-        self.callback(process.kill)
-        return process
 
     def enable_all_mechanisms(self) -> None:
         provider = ThreadingHTTPServer(("127.0.0.1", self.port + 1), IdentityProvider)
@@ -110,9 +83,9 @@ class Rig(contextlib.ExitStack):
         os.environ.update(KRB5_CONFIG=f"{here}/krb5.conf", KRB5_KDC_PROFILE=f"{here}/krb5.conf", KRB5CCNAME=f"FILE:{here}/cache")
         os.environ["KAFKA_OPTS"] += f" -Djava.security.krb5.conf=krb5.conf -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={self.provider}"
         run("kdb5_util", "create", "-s", "-P", "secret")
-        run("kadmin.local", stdin="addprinc -randkey kafka/localhost\nktadd -k node.keytab kafka/localhost\n"
+        run("kadmin.local", given="addprinc -randkey kafka/localhost\nktadd -k node.keytab kafka/localhost\n"
             "addprinc -randkey +requires_preauth alice\nktadd -k alice.keytab alice\n")
-        self.spawn("kdc.log", "krb5kdc", "-n")
+        start(["krb5kdc", "-n"], Path("kdc.log"))
         wait("the KDC", lambda: listens(self.port))
         run("kinit", "-kt", "alice.keytab", "alice")
         self.extra |= {
@@ -124,7 +97,7 @@ class Rig(contextlib.ExitStack):
             "sasl.oauthbearer.jwks.endpoint.url": self.provider, "sasl.oauthbearer.expected.audience": "kafka",
             "sasl.oauthbearer.expected.issuer": "test", "delegation.token.secret.key": "secret"}
 
-    def start(self, node: int, is_apache: bool) -> "subprocess.Popen[bytes]":
+    def start(self, node: int, is_apache: bool) -> Node:
         port, factor = self.port + 10 * node, str(len(self.nodes))
         file = write(f"{node}.properties", {
             "node.id": str(node), "process.roles": "broker,controller", "log.dirs": f"data-{node}",
@@ -141,11 +114,11 @@ class Rig(contextlib.ExitStack):
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:admin",
             "default.replication.factor": factor, "offsets.topic.replication.factor": factor, "offsets.topic.num.partitions": "3",
             "group.initial.rebalance.delay.ms": "0", "ottla.http.address": "127.0.0.1:0", **self.extra})
+        server = Node(Path(file), ottla=java() if is_apache else OTTLA)
         if not Path(f"data-{node}").exists():
             users = [f"--add-scram=SCRAM-SHA-{bits}=[name={user},password=secret]" for user in ("admin", "alice") for bits in (256, 512)]
-            tool = java("kafka.tools.StorageTool") if is_apache else [OTTLA, "storage"]
-            run(*tool, "format", "--release-version=4.3", "-t", "c2VjdXJlZC1jbHVzdGVyLQ", "-c", file, "--feature=share.version=0", "--feature=streams.version=0", *users)
-        return self.spawn(f"{node}.log", *(java("kafka.Kafka") if is_apache else [OTTLA, "server"]), file)
+            server.format("--release-version=4.3", "--feature=share.version=0", "--feature=streams.version=0", *users)
+        return server.start()
 
     def client(self, mechanism: str = "SCRAM-SHA-512", user: str = "alice") -> Settings:
         common = {"bootstrap.servers": self.servers, "ssl.truststore.location": "trust.jks", "ssl.truststore.password": "secret"}

@@ -78,14 +78,13 @@ def report_acls(rig: Rig) -> None:
 
 
 def speed() -> None:
-    with Rig() as rig:
-        write("alice.properties", rig.client())
-        for name in ("Apache Kafka", "Ottla"):
-            shutil.rmtree("data-1", ignore_errors=True)
-            node = rig.start(1, name != "Ottla")
-            rig.prepare_topic()
-            report(rig, name, node.pid)
-            if name == "Ottla":
-                report_acls(rig)
-            node.kill()
-            node.wait()
+    rig = Rig()
+    write("alice.properties", rig.client())
+    for name in ("Apache Kafka", "Ottla"):
+        shutil.rmtree("data-1", ignore_errors=True)
+        node = rig.start(1, name != "Ottla")
+        rig.prepare_topic()
+        report(rig, name, node.pid)
+        if name == "Ottla":
+            report_acls(rig)
+        node.end()

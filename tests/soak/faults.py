@@ -15,7 +15,7 @@ from monitor import processes_of
 def kill(site, chance, seconds):
     victims = chance.sample(site.nodes[1:], chance.choice([1, 1, 2]))
     for node in victims:
-        node.stop(signal.SIGKILL)
+        node.end()
     time.sleep(seconds)
     for node in victims:
         node.start()
@@ -67,7 +67,7 @@ def full_disk(site, chance, seconds):
 
 def wipe(site, chance, seconds):
     node = chance.choice(site.nodes[1:])
-    node.stop(signal.SIGKILL)
+    node.end()
     time.sleep(seconds)
     directory_id = (node.disk / "data/meta.properties").read_text().split("directory.id=")[1].split()[0]
     for path in node.disk.iterdir():
@@ -80,7 +80,7 @@ def wipe(site, chance, seconds):
 def replace_voter(site, node, old_directory_id):
     """Raising the feature levels makes the quorum dynamic. A new disk then votes only after the manual's two commands."""
     config = Path("keys/voter.properties")
-    config.write_text(Path(node.file).read_text() + Path("keys/admin.properties").read_text())
+    config.write_text(node.file.read_text() + Path("keys/admin.properties").read_text())
 
     def quorum(*words):
         return until(words[0], lambda: run(OTTLA, "kafka-metadata-quorum", "--bootstrap-server", site.client["bootstrap.servers"], "--command-config", config, *words))
@@ -121,8 +121,8 @@ def skew(site, chance, _):
 def upgrade(site):
     """Replaces the binary of each node and of the standby, and changes nothing else."""
     for node in site.nodes:
-        assert node.stop(signal.SIGTERM) == 0
-        node.program = OTTLA
+        assert node.end(signal.SIGTERM) == 0
+        node.ottla = OTTLA
         node.start()
         site.await_health()
     site.standby.terminate()

@@ -10,6 +10,7 @@ import urllib.request
 from pathlib import Path
 
 import boto3
+import cluster
 import psycopg
 
 OTTLA, HOST = os.environ["OTTLA"], "10.89.0.254"
@@ -19,10 +20,8 @@ DISK = "size=6g"
 #: The longest wait for anything while no fault is active, in seconds.
 PATIENCE = 240
 STARTED = time.monotonic()
-
-
-class Stall(Exception):
-    pass
+#: Each process leads a group, which a fault can stop as a whole.
+DETACHED = {"stdin": subprocess.DEVNULL, "start_new_session": True}
 
 
 def now():
@@ -42,20 +41,11 @@ def run(*command):
 
 def until(what, attempt):
     """Repeats an attempt while it raises or returns False."""
-    deadline, error = now() + PATIENCE, ""
-    while now() < deadline:
-        try:
-            if (result := attempt()) is not False:
-                return result
-        except Exception as caught:  # noqa: BLE001
-            error = caught
-        time.sleep(1)
-    raise Stall(f"{what}: {error}")
+    return cluster.until(what, lambda: (result := attempt()) is not False and [result], PATIENCE, 1, (Exception,))[0]
 
 
 def spawn(name, *command, **options):
-    with open(f"{name}.log", "ab") as log:
-        return subprocess.Popen([str(word) for word in command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True, **options)
+    return cluster.start(command, Path(f"{name}.log"), **DETACHED, **options)
 
 
 def database():
@@ -66,17 +56,18 @@ def aws(service):
     return boto3.client(service, endpoint_url=S3, aws_access_key_id=USER, aws_secret_access_key=SECRET, region_name="us-east-1")
 
 
-class Node:
+class Node(cluster.Node):
     def __init__(self, number, program):
-        self.name, self.address, self.program = f"node-{number}", f"10.89.0.{number}", program
-        self.disk, self.file = Path(self.name).resolve(), f"keys/{self.name}.properties"
+        self.name, self.address = f"node-{number}", f"10.89.0.{number}"
+        self.disk = Path(self.name).resolve()
+        super().__init__(Path(f"keys/{self.name}.properties"), self.settings(program), program, ["ip", "netns", "exec", self.name])
         for line in ("netns add {0}", "link add {0} type veth peer name eth0 netns {0}", "link set {0} master bridge0 up",
                      "-n {0} address add {1}/24 dev eth0", "-n {0} link set eth0 up", "-n {0} link set lo up"):
             run("ip", *line.format(self.name, self.address).split())
         self.disk.mkdir()
         run("mount", "-t", "tmpfs", "-o", DISK, "none", self.disk)
 
-    def configure(self):
+    def settings(self, program):
         """Intervals and caches are small, so that a short run reaches a steady state."""
         store = {"s3.bucket.name": "tiers", "s3.region": "us-east-1", "s3.endpoint.url": S3, "aws.access.key.id": USER, "aws.secret.access.key": SECRET}
         settings = {f"rsm.config.storage.{name}": value for name, value in store.items()} | {
@@ -90,35 +81,30 @@ class Node:
             "broker.rack": self.name, "ottla.relay.min.bytes": 0,
         }
         # Node 3 syncs each partition by itself, as an earlier release does.
-        if self.program == OTTLA and self.name != "node-3":
+        if program == OTTLA and self.name != "node-3":
             settings["ottla.log.journal.enable"] = "true"
-        with open(self.file, "a") as file:
-            file.writelines(f"{name}={value}\n" for name, value in settings.items())
+        return [f"{name}={value}" for name, value in settings.items()]
 
     def format(self):
-        run(self.program, "storage", "format", "--cluster-id", Path("keys/cluster.id").read_text().strip(), "--config", self.file)
+        super().format(cluster_id=Path("keys/cluster.id").read_text().strip())
 
     def start(self):
-        self.process = spawn(self.name if self.program == OTTLA else f"old-{self.name}", "ip", "netns", "exec", self.name, self.program, "server", self.file)
-
-    def stop(self, how):
-        self.process.send_signal(how)
-        return self.process.wait(PATIENCE)
+        self.log = Path(f"{self.name}.log" if self.ottla == OTTLA else f"old-{self.name}.log")
+        super().start(**DETACHED)
 
 
 class Site:
     def __init__(self, program):
         run("mount", "-t", "tmpfs", "none", "/run")
-        for line in ("link set lo up", "link add bridge0 address 02:00:00:00:00:01 type bridge", f"address add {HOST}/24 dev bridge0", "link set bridge0 up"):
+        for line in ("link add bridge0 address 02:00:00:00:00:01 type bridge", f"address add {HOST}/24 dev bridge0", "link set bridge0 up"):
             run("ip", *line.split())
         self.start_database()
         self.start_store()
+        run(program, "security", "init", "--dir", "keys", *(f"--node=10.89.0.{number}" for number in (1, 2, 3)))
         self.nodes = [Node(number, program) for number in (1, 2, 3)]
-        run(program, "security", "init", "--dir", "keys", *(f"--node={node.address}" for node in self.nodes))
         self.client = dict(line.split("=", 1) for line in Path("keys/admin.librdkafka.conf").read_text().splitlines()) | {"log_level": 0}
         self.tls = ssl.create_default_context(cafile="keys/ca.pem")
         for node in self.nodes:
-            node.configure()
             node.format()
             node.start()
         self.start_standby(program)
@@ -139,7 +125,7 @@ class Site:
         """SeaweedFS has sockets at fixed paths in /tmp, so it gets its own."""
         script = ("mkdir store /run/store; mount --bind store /run/store; mount -t tmpfs none /tmp; "
                   f"exec weed server -ip {HOST} -master.volumeSizeLimitMB 256 -volume.max 100 -s3 -s3.port.iceberg 8181 -dir /run/store")
-        self.store = spawn("store", "unshare", "--mount", "sh", "-ec", script, env=os.environ | {"AWS_ACCESS_KEY_ID": USER, "AWS_SECRET_ACCESS_KEY": SECRET})
+        self.store = spawn("store", "unshare", "--mount", "sh", "-ec", script, env=os.environ | {"TMPDIR": "/tmp", "AWS_ACCESS_KEY_ID": USER, "AWS_SECRET_ACCESS_KEY": SECRET})
         until("the catalog", lambda: aws("s3tables").create_table_bucket(name="lake"))
         aws("s3").create_bucket(Bucket="tiers")
 

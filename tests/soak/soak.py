@@ -14,7 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import faults
-from hosts import HOST, OTTLA, Site, Stall, database, now, say
+from cluster import Wrong
+from hosts import HOST, OTTLA, Site, database, now, say
 from monitor import Monitor
 from workloads import Workloads
 
@@ -70,7 +71,7 @@ def soak(options, problems):
         if "loss" in options.plant:
             plant_loss(site)
         problems += work.audit() + [fault for one in work.destinations for fault in one.faults()]
-    except Stall as stall:
+    except Wrong as stall:
         problems.append(f"STALLED: {stall}")
         say(f"not delivered: { {one.name: len(one.lost()) for one in work.destinations} }")
         with suppress(OSError):
@@ -106,8 +107,10 @@ def main():
         soak(options, problems)
     except Exception as error:  # noqa: BLE001
         record(error)
-    print(*problems or ["nothing was lost, duplicated or stalled"], f"The logs are in {Path.cwd()}.", sep="\n")
-    # The readers never return. The servers end with this process, which is the first of its namespace.
+    print(*problems or ["nothing was lost, duplicated or stalled"], sep="\n")
+    if problems or options.output:
+        print(f"The logs are in {Path.cwd()}.")
+    # The readers never return. The servers end with this process's namespace.
     os._exit(bool(problems))
 
 

@@ -5,6 +5,7 @@ import threading
 import time
 from collections import Counter
 
+from cluster import Wrong
 from confluent_kafka import (
     AcknowledgeType,
     Consumer,
@@ -19,7 +20,6 @@ from hosts import (
     LAKE,
     PATIENCE,
     STANDBY,
-    Stall,
     aws,
     database,
     now,
@@ -240,7 +240,7 @@ class Workloads:
         ended = set()
         while len(ended) < 3:
             if (message := consumer.poll(PATIENCE)) is None:
-                raise Stall(f"reading {topic} again")
+                raise Wrong(f"reading {topic} again")
             if not message.error():
                 yield number_in(message)
             elif message.error().code() == KafkaError._PARTITION_EOF:

@@ -20,7 +20,7 @@ import tempfile
 import time
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
-from local import (
+from cluster import (
     ORACLE,
     end,
     end_all,
@@ -30,6 +30,7 @@ from local import (
     program,
     start,
     start_node,
+    time_when,
     until,
 )
 
@@ -93,7 +94,7 @@ class Worker:
             connection.request("GET", "/metrics")
             return f'records_written_total{{connector="{name}",task="0"}} {count}\n' in connection.getresponse().read().decode()
 
-        return until("a full table", written)
+        return time_when("a full table", written)
 
     def memory_mib(self) -> int:
         """What it has resident."""
@@ -122,10 +123,10 @@ def moved(worker: Worker, topic: str, home: pathlib.Path, broker: str) -> dict[s
     source, copy = home / "lines.txt", home / f"{topic}.txt"
     lines, size = source.read_bytes().count(b"\n"), source.stat().st_size
     begun = worker.put(f"source-{topic}", {"connector.class": "FileStreamSource", "tasks.max": "1", "file": str(source), "topic": topic})
-    read = until("a full topic", lambda: end_offset(broker, topic) >= lines, pause=0.1) - begun
+    read = time_when("a full topic", lambda: end_offset(broker, topic) >= lines, pause=0.1) - begun
     begun = worker.put(f"sink-{topic}", {"connector.class": "FileStreamSink", "tasks.max": "1", "file": str(copy), "topics": topic})
-    first = until("a first line", lambda: copy.exists() and copy.stat().st_size > 0)
-    last = until("a full copy", lambda: copy.stat().st_size >= size)
+    first = time_when("a first line", lambda: copy.exists() and copy.stat().st_size > 0)
+    last = time_when("a full copy", lambda: copy.stat().st_size >= size)
     if source.read_bytes() != copy.read_bytes():
         sys.exit(f"{copy} is not {source}")
     copy.unlink()
@@ -139,7 +140,7 @@ def starts(who: str, home: pathlib.Path, broker: str) -> tuple[float, int]:
     settings = {"connector.class": "FileStreamSource", "tasks.max": "1", "file": str(line), "topic": topic}
     config.write_text(json.dumps({"name": "first", "config": settings}), encoding="utf-8")
     worker = Worker(who, home, broker, [str(config)])
-    seconds = until("a first record", lambda: end_offset(broker, topic) > 0) - worker.begun
+    seconds = time_when("a first record", lambda: end_offset(broker, topic) > 0) - worker.begun
     time.sleep(3)
     memory = worker.memory_mib()
     end(worker.process)

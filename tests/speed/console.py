@@ -15,9 +15,9 @@ import time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-from local import end_all, listens, program, start, until
+from cluster import end_all, listens, program, start, until
 
-OTTLA = str(Path(program()).resolve())
+OTTLA = program()
 RECORDS, TOPICS, GROUPS = 1_000_000, 10_000, 1000
 
 

@@ -14,34 +14,37 @@ import shutil
 import struct
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent / "lib"))
-from local import end_all, free_port, listens, program, start, until
+from cluster import (
+    Node,
+    free_port,
+    listens,
+    node_settings,
+    program,
+    until,
+    voters,
+    workspace,
+)
 from raw_producer import RawProducer
 
 RECORDED = HERE / "counts.json"
 REQUESTS, ROUNDS = 500, 3
 REPEATS_WITHIN, GROWTH_MAX = 1.02, 1.10
 EVENTS = {"instructions": "Ir", "system calls": "sysCount"}
+SETTINGS = ["num.network.threads=1", "ottla.scrub.bytes.per.second=0", "broker.session.timeout.ms=120000"]
 
 
 def start_nodes(ottla: str, home: Path, ports: list[int]) -> list[int]:
     """Starts a controller and two brokers. Returns the process ids of the brokers, which run under Valgrind."""
     pids = []
     for node, port in enumerate(ports):
-        role, listener = ("broker", "PLAINTEXT") if node else ("controller", "CONTROLLER")
-        file = home / f"{node}.properties"
-        file.write_text("\n".join([
-            f"process.roles={role}", f"node.id={node}", f"listeners={listener}://127.0.0.1:{port}", "controller.listener.names=CONTROLLER",
-            f"controller.quorum.voters=0@127.0.0.1:{ports[0]}", f"log.dirs={home}/{node}", "ottla.http.address=127.0.0.1:0",
-            "num.network.threads=1", "ottla.scrub.bytes.per.second=0", "broker.session.timeout.ms=120000"]))
-        subprocess.run([ottla, "storage", "format", "-t", "aW5zdHJ1Y3Rpb24tY291bg", "-c", file], check=True, capture_output=True)
+        own = node_settings(node, home / str(node), voters({0: ports[0]}), **{"broker" if node else "controller": port})
         valgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", f"--callgrind-out-file={home}/calls.%p"] if node else []
-        pids.append(start([*valgrind, ottla, "server", str(file)], home / f"{node}.log").pid)
+        pids.append(Node(home / f"{node}.properties", [*own, *SETTINGS], ottla, valgrind).format().start().pid)
     until("the start of the brokers", lambda: all(listens(port) and "serving" in (home / f"{node}.log").read_text()
                                                   for node, port in enumerate(ports) if node))
     return pids[1:]
@@ -98,11 +101,8 @@ def main() -> int:
     if not shutil.which("valgrind"):
         print("Valgrind is not installed")
         return 77
-    with tempfile.TemporaryDirectory() as folder:
-        try:
-            found = measure(str(Path(program()).resolve()), Path(folder))
-        finally:
-            end_all()
+    with workspace() as home:
+        found = measure(program(), home)
     if "--record" in sys.argv:
         RECORDED.write_text(json.dumps({name: round(max(values), 1) for name, values in found.items()}, indent=2) + "\n")
     recorded, status = json.loads(RECORDED.read_text()), 0

@@ -22,7 +22,7 @@ from functools import partial
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-from local import end, end_all, listens, start, until
+from cluster import end, end_all, listens, overrides, start, time_when, until
 from raw_producer import RawProducer
 
 KAFKA, CONNECT, SQL, METRICS = 9092, 8083, 8088, 9644
@@ -63,7 +63,7 @@ def node(ottla: str, settings: list[str]) -> Iterator[tuple[int, Path, float]]:
         sys.exit(f"port {KAFKA} is in use")
     with tempfile.TemporaryDirectory() as folder:
         began = time.monotonic()
-        process = start([ottla, *[part for one in settings for part in ("--override", one)]], Path(folder) / "log")
+        process = start([ottla, *overrides(settings)], Path(folder) / "log")
         try:
             until("the broker", lambda: listens(KAFKA), 30, 0.0005)
             RawProducer(KAFKA).first_ack()
@@ -111,7 +111,7 @@ def throughput(ottla: str, tools: str, records: int) -> Figures:
         def measure(name: str, request: tuple[int, str, str, object], is_done: Callable[[], bool], pause: float = 0.05) -> str:
             began, cpu = time.monotonic(), cpu_seconds(pid)
             text = succeed(*request)
-            found[f"{name}, records/s"] = records / (until(name, is_done, 600, pause) - began)
+            found[f"{name}, records/s"] = records / (time_when(name, is_done, 600, pause) - began)
             found[f"{name}, records per CPU-second"] = records / (cpu_seconds(pid) - cpu)
             return text
 
@@ -149,7 +149,7 @@ def kill_sql(kills: int) -> list[tuple[float, float]]:
         began = time.monotonic()
         call(SQL, "POST", "/query-stream", {"sql": GROWING})
         line = f"{series} {count}\n"
-        periods.append((began, until("the end of SQL", partial(has_metric, line), 30)))
+        periods.append((began, time_when("the end of SQL", partial(has_metric, line), 30)))
     return periods
 
 

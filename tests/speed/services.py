@@ -13,10 +13,10 @@ import time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-from local import end_all, listens, program, start, until
+from cluster import end_all, listens, program, start, until
 from raw_producer import RawProducer
 
-THIS, OTHER = str(Path(program()).resolve()), str(Path(sys.argv[1]).resolve())
+THIS, OTHER = program(), str(Path(sys.argv[1]).resolve())
 BROKER = ["--bootstrap-server", "127.0.0.1:9092"]
 RECORDS = 400_000
 QUERIES = {

@@ -16,7 +16,7 @@ import tempfile
 from typing import NamedTuple
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
-from local import COMPAT, ORACLE, end_all, jars, program, start_node
+from cluster import COMPAT, ORACLE, end_all, jars, program, start_node
 
 LOADS = {
     "words": "word count", "windows": "windowed count over 1,000,000 keys", "join": "stream–table join",

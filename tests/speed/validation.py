@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-from local import end_all, free_port, listens, program, start, start_node, until
+from cluster import end_all, free_port, listens, program, start, start_node, until
 from raw_producer import RawProducer
 
 ROUNDS = 7
@@ -120,6 +120,6 @@ def run(ottla: str, home: Path, batches: int) -> None:
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as folder:
         try:
-            run(str(Path(program()).resolve()), Path(folder), int(sys.argv[1]) if sys.argv[1:] else 30_000)
+            run(program(), Path(folder), int(sys.argv[1]) if sys.argv[1:] else 30_000)
         finally:
             end_all()

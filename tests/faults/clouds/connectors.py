@@ -3,7 +3,7 @@ import gzip
 import json
 import urllib.request
 
-from local import listens, until
+from cluster import listens, until
 
 URL = "http://127.0.0.1:8083/connectors"
 
@@ -28,16 +28,16 @@ def configs(store):
 
 def check(store, ottla):
     (sink, source, template), lines, raw = configs(store), "a\nb\nZoë\nd\n", {"format.class": "ByteArrayFormat"}
-    until("the worker", lambda: listens(8083), 60)
+    until("the worker", lambda: listens(8083))
     for topic in ("lines", "restored"):
         ottla(f"topic create {topic} -p 1")
     ottla("produce lines", lines)
     put("template", template | {"topics": "lines", "format.output.fields.value.encoding": "none"})
     put("backup", sink | raw | {"topics": "lines", "flush.size": "2"})
     names = [f"topics/lines/partition=0/lines+0+{first:010}.bin.gz" for first in (0, 2)]
-    until("the sink's objects", lambda: set(names) <= set(store.sizes()), 60, 0.5)
+    until("the sink's objects", lambda: set(names) <= set(store.sizes()), pause=0.5)
     assert b"".join(gzip.decompress(store.read(name)) for name in names).decode() == lines
     put("restore", source | raw | {"transforms": "to", "transforms.to.type": "RegexRouter", "transforms.to.regex": ".+", "transforms.to.replacement": "restored"})
-    until("the restored records", lambda: ottla("consume restored") == lines, 60, 0.5)
-    until("the object of Aiven's sink", lambda: "lines-0-0" in store.sizes(), 120, 0.5)
+    until("the restored records", lambda: ottla("consume restored") == lines, pause=0.5)
+    until("the object of Aiven's sink", lambda: "lines-0-0" in store.sizes(), pause=0.5)
     assert store.read("lines-0-0").decode().split() == lines.split()

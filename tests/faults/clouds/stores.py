@@ -4,10 +4,10 @@ import datetime
 import json
 
 from azure.storage.blob import ContainerClient, generate_container_sas
+from cluster import listens, start, until
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from gcs_mock import Bucket
-from local import listens, start, until
 
 
 class Azure:
@@ -16,7 +16,7 @@ class Azure:
     def __init__(self, home):
         options = ["--blobHost", "127.0.0.1", "--inMemoryPersistence", "--skipApiVersionCheck", "--disableTelemetry"]
         start(["env", f"AZURITE_ACCOUNTS={self.account}:{self.key}", "azurite-blob", *options], home / "azurite.log")
-        until("Azurite", lambda: listens(10000), 120, 0.2)
+        until("Azurite", lambda: listens(10000), pause=0.2)
         connection = f"AccountName={self.account};AccountKey={self.key};BlobEndpoint={self.endpoint}"
         self.container = ContainerClient.from_connection_string(connection, "data")
         self.container.create_container()

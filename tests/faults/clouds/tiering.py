@@ -4,11 +4,10 @@ import random
 import shutil
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import connectors
-from local import end_all, listens, start, until
+from cluster import kill, listens, start, until, workspace
 from stores import Azure, Gcs
 
 OTTLA = os.environ["OTTLA"]
@@ -31,13 +30,8 @@ def start_empty_node(login):
     shutil.rmtree("ottla-data", ignore_errors=True)
     configure(login)
     node = start([OTTLA, "server", "server.properties"], Path("node.log").resolve())
-    until("the node", lambda: listens(9092), 60)
+    until("the node", lambda: listens(9092))
     return node
-
-
-def kill(node):
-    node.kill()
-    node.wait()
 
 
 def check(store):
@@ -48,11 +42,11 @@ def check(store):
     ottla("produce events -p 0 -X compression.type=none", large)
     ottla("produce events -p 1", small)
     ottla("kafka-configs --alter --topic events --add-config local.retention.ms=1")
-    until("the upload", lambda: ottla("kafka-get-offsets --topic events --time earliest-local").split() == ["events:0:1000", "events:1:5"], 120, 0.5)
+    until("the upload", lambda: ottla("kafka-get-offsets --topic events --time earliest-local").split() == ["events:0:1000", "events:1:5"], pause=0.5)
     assert max(store.sizes().values()) > 8 << 20, "one object has several parts"
     assert ottla("consume events -p 0") == large
     ottla("group reset billing --topic events:0 --to 777 --yes")
-    until("the backup", lambda: "Groups: 1." in ottla("restore server.properties --verify", statuses=(0, 1)), 120, 1)
+    until("the backup", lambda: "Groups: 1." in ottla("restore server.properties --verify", statuses=(0, 1)), pause=1)
     for login in store.logins:
         configure(login)
         assert "Groups: 1." in ottla("restore server.properties --verify", statuses=(0, 1))
@@ -62,7 +56,7 @@ def check(store):
 
     node, stored = start_empty_node(store.logins[0]), store.sizes()
     ottla(f"topic create foreign {tiered}")
-    until("the refusal of a second owner", lambda: "key.prefix" in ottla("status", statuses=(0, 1)), 120, 0.5)
+    until("the refusal of a second owner", lambda: "key.prefix" in ottla("status", statuses=(0, 1)), pause=0.5)
     assert store.sizes() == stored
     kill(node)
 
@@ -71,7 +65,7 @@ def check(store):
     assert [ottla(f"consume events -p {partition}") for partition in (0, 1)] == [large, small]
     assert "777" in ottla("group describe billing")
     ottla("topic delete events --yes")
-    until("the deletion", lambda: not any(name.startswith("events-") for name in store.sizes()), 120, 0.5)
+    until("the deletion", lambda: not any(name.startswith("events-") for name in store.sizes()), pause=0.5)
     assert any(name.startswith("events-") for name in stored) and (store.name != "gcs" or store.bucket.conditional_writes > 0)
     kill(node)
 
@@ -81,15 +75,7 @@ def check(store):
 
 
 for kind in (kind for kind in (Gcs, Azure) if kind.name in sys.argv[1:] or not sys.argv[1:]):
-    with tempfile.TemporaryDirectory() as home:
+    with workspace() as home:
         os.chdir(home)
-        try:
-            own = kind(Path(home))
-            check(own)
-            print(f"{kind.name}: passed", flush=True)
-        except BaseException:
-            for log in Path().glob("*.log"):
-                print(f"--- {log}\n{log.read_text()[-3000:]}")
-            raise
-        finally:
-            end_all()
+        check(kind(home))
+    print(f"{kind.name}: passed", flush=True)

@@ -3,14 +3,22 @@
 A producer hangs if one call of `send_offsets_to_transaction` lasts for twice its timeout. It is then replaced, so every kill hits six.
 """
 import multiprocessing
-import os
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from cluster import (
+    ApacheNode,
+    Node,
+    is_in_sync,
+    node_settings,
+    program,
+    until,
+    voters,
+    workspace,
+)
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 NODES = (1, 2, 3)
@@ -19,64 +27,22 @@ TIMEOUT_S = 15
 DOWN_S = 3
 GROUP = "pipeline"
 SERVERS = ",".join(f"127.0.0.1:{9091 + node}" for node in NODES)
-VOTERS = ",".join(f"{node}@127.0.0.1:{10091 + node}" for node in NODES)
-OTTLA = os.environ["OTTLA"]
+VOTERS = voters({node: 10091 + node for node in NODES})
+SETTINGS = ["offsets.topic.replication.factor=3", "offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4"]
 PROCESSES = multiprocessing.get_context("spawn")
 # The fields of a producer's shared array: its last commit, and the start of its current send_offsets_to_transaction, or 0.
 COMMITTED, SENDING = 0, 1
 
 
 def tool(*arguments: str) -> str:
-    command = [OTTLA, *arguments, "--bootstrap-server", SERVERS]
+    command = [program(), *arguments, "--bootstrap-server", SERVERS]
     return subprocess.run(command, check=False, text=True, capture_output=True, timeout=180).stdout
 
 
-def wait_until(what: str, holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 300
-    while not holds():
-        if time.monotonic() > deadline:
-            sys.exit(f"FAIL: timed out waiting until {what}")
-        time.sleep(0.5)
-
-
-class Ottla:
-    """Three combined nodes."""
-
-    def __init__(self, home: Path) -> None:
-        self.home = home
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
-
-    def start(self, node: int) -> None:
-        file = self.home / f"{node}.properties"
-        if not file.exists():
-            file.write_text("\n".join([
-                "process.roles=broker,controller", f"node.id={node}", f"controller.quorum.voters={VOTERS}",
-                f"listeners=PLAINTEXT://127.0.0.1:{9091 + node},CONTROLLER://127.0.0.1:{10091 + node}",
-                "controller.listener.names=CONTROLLER", f"log.dirs={self.home / str(node)}", "ottla.http.address=127.0.0.1:0",
-                "offsets.topic.replication.factor=3", "offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4",
-            ]))
-            subprocess.run([OTTLA, "storage", "format", "-t", "b3R0bGEtb3JhY2xlLTAwMQ", "-c", file], check=True, stdout=subprocess.DEVNULL)
-        with open(self.home / f"{node}.log", "ab") as log:
-            self.processes[node] = subprocess.Popen([OTTLA, "server", file], stdout=log, stderr=log)
-
-    def kill(self, node: int) -> None:
-        self.processes[node].kill()
-        self.processes[node].wait()
-
-
-class Apache:
-    """The same three nodes of Apache Kafka."""
-
-    def __init__(self, home: Path) -> None:
-        self.home, self.oracle = home, os.environ["OTTLA_ORACLE"]
-
-    def start(self, node: int) -> None:
-        # The script returns only once the node listens, which needs a quorum.
-        command = [self.oracle, "node", str(self.home / str(node)), str(node), str(9091 + node), "broker,controller", f"voters:{VOTERS}"]
-        subprocess.Popen(command, env={**os.environ, "FACTOR": "3"}, stdout=subprocess.DEVNULL)
-
-    def kill(self, node: int) -> None:
-        subprocess.run([self.oracle, "kill", self.home / str(node)], check=True)
+def new_node(name: str, home: Path, node: int) -> Node | ApacheNode:
+    if name == "apache":
+        return ApacheNode(home / str(node), node, 9091 + node, "broker,controller", VOTERS, FACTOR="3", KAFKA_HEAP="-Xmx1g")
+    return Node(home / f"{node}.properties", [*node_settings(node, home / str(node), VOTERS, 9091 + node, 10091 + node), *SETTINGS]).format()
 
 
 def transact(number: int, times: list[float]) -> None:
@@ -127,51 +93,39 @@ class Worker:
         return bool(self.times[COMMITTED] > since)
 
 
-def is_in_sync() -> bool:
-    in_sync = [line.split("Isr: ")[1].split("\t")[0] for line in tool("kafka-topics", "--describe").splitlines() if "Isr: " in line]
-    return bool(in_sync) and all(len(isr.split(",")) == len(NODES) for isr in in_sync)
-
-
 def settle(workers: list[Worker]) -> None:
-    wait_until("all replicas are in sync", is_in_sync)
+    until("all replicas are in sync", lambda: is_in_sync(tool("kafka-topics", "--describe")), pause=0.5)
     since = time.monotonic()
-    wait_until("every producer commits", lambda: sum(worker.has_committed_since(since) for worker in workers) == len(workers))
+    until("every producer commits", lambda: sum(worker.has_committed_since(since) for worker in workers) == len(workers), pause=0.5)
 
 
-def coordinator() -> int:
-    found: list[int] = []
-
-    def is_found() -> bool:
-        state = tool("kafka-consumer-groups", "--describe", "--state", "--group", GROUP)
-        found.extend(node for node in NODES if f":{9091 + node} " in state)
-        return bool(found)
-
-    wait_until("the group has a coordinator", is_found)
-    return found[0]
+def coordinator() -> int | None:
+    state = tool("kafka-consumer-groups", "--describe", "--state", "--group", GROUP)
+    return next((node for node in NODES if f":{9091 + node} " in state), None)
 
 
-def count_hangs(cluster: Ottla | Apache, kills: int) -> int:
-    for node in NODES:
-        cluster.start(node)
+def count_hangs(name: str, home: Path, kills: int) -> int:
+    # A start of Apache Kafka returns only once the node listens, which needs a quorum.
+    starter, nodes = ThreadPoolExecutor(len(NODES)), {node: new_node(name, home, node) for node in NODES}
+    list(starter.map(lambda node: node.start(), nodes.values()))
     create = ["kafka-topics", "--create", "--if-not-exists", "--topic", "t", "--partitions", str(PRODUCERS), "--replication-factor", "3"]
-    wait_until("the topic exists", lambda: "Isr" in tool(*create) + tool("kafka-topics", "--describe", "--topic", "t"))
+    until("the topic exists", lambda: "Isr" in tool(*create) + tool("kafka-topics", "--describe", "--topic", "t"), pause=0.5)
     workers = [Worker(number) for number in range(PRODUCERS)]
     settle(workers)
     for kill in range(kills):
-        node, killed_at = coordinator(), time.monotonic()
-        cluster.kill(node)
+        node, killed_at = until("the group has a coordinator", coordinator, pause=0.5), time.monotonic()
+        nodes[node].end()
         time.sleep(DOWN_S)
-        cluster.start(node)
+        started = starter.submit(nodes[node].start)
         resumed = sum(worker.has_committed_since(killed_at + 0.5) for worker in workers)
+        started.result()
         # Apache Kafka reports the node as in sync until its session has expired.
-        time.sleep(0 if isinstance(cluster, Ottla) else 10)
+        time.sleep(0 if name == "ottla" else 10)
         settle(workers)
         hangs = sum(worker.hangs for worker in workers)
-        print(f"{type(cluster).__name__}: kill {kill + 1} of node {node}: {resumed} resumed within {DOWN_S} s; {hangs} hangs so far", flush=True)
+        print(f"{name.title()}: kill {kill + 1} of node {node}: {resumed} resumed within {DOWN_S} s; {hangs} hangs so far", flush=True)
     for worker in workers:
         worker.process.kill()
-    for node in NODES:
-        cluster.kill(node)
     return sum(worker.hangs for worker in workers)
 
 
@@ -179,8 +133,8 @@ def main() -> None:
     kills = int(sys.argv[1]) if len(sys.argv) > 1 else 30
     hangs = {"ottla": 0, "apache": 0}
     for name in sys.argv[2:] or hangs:
-        with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as home:
-            hangs[name] = count_hangs(Ottla(Path(home)) if name == "ottla" else Apache(Path(home)), kills)
+        with workspace() as home:
+            hangs[name] = count_hangs(name, home, kills)
         print(f"{name}: {hangs[name]} hangs in {kills} kills under {PRODUCERS} producers", flush=True)
     sys.exit(hangs["ottla"] > hangs["apache"])
 

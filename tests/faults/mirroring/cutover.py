@@ -2,8 +2,8 @@
 import sys
 from pathlib import Path
 
-import local
-from clusters import QUICK_JAVA, Cluster, workspace
+from cluster import end, start, until, workspace
+from clusters import QUICK_JAVA, Cluster
 from confluent_kafka import Consumer, Producer
 
 PARTITIONS, KEYS, STEP = 4, 17, 1000
@@ -22,7 +22,7 @@ class Clients:
 
     def work(self, cluster, backlog):
         """Both leave a backlog, so that they continue in the middle of their topics."""
-        application = local.start([*QUICK_JAVA, str(Path(__file__).with_name("Counter.java")), cluster.bootstrap], self.home / "counter.log")
+        application = start([*QUICK_JAVA, str(Path(__file__).with_name("Counter.java")), cluster.bootstrap], self.home / "counter.log")
         # With automatic storing, librdkafka's close() commits a prefetched transaction marker, past records that it never delivered.
         settings = {"group.id": "audit", "auto.offset.reset": "earliest", "enable.auto.offset.store": False}
         members = [Consumer({**cluster.client, **settings}) for _ in range(2)]
@@ -39,10 +39,10 @@ class Clients:
             return len(self.consumed) >= self.produced - backlog
         for _ in range(3):
             self.produce(cluster)
-            local.until("the processing of the input", has_consumed, 180)
+            until("the processing of the input", has_consumed, 180)
         for member in members:
             member.close()
-        local.end(application)
+        end(application)
         if backlog:
             self.produce(cluster)
         print(f"at {cluster.home.name}: {self.produced} produced, {len(self.consumed)} consumed")

@@ -4,8 +4,8 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import local
-from clusters import Cluster, workspace
+from cluster import until, workspace
+from clusters import Cluster
 from load import Load
 
 TOPIC, PARTITIONS = "orders", 6
@@ -40,7 +40,7 @@ def main(home, kind, rounds="20"):
                 killed.result()
         print(f"round {number + 1}: {compare(source, copy)} batches are identical")
     load.stop()
-    local.until("zero lag", lambda: source.high_watermarks(TOPIC, PARTITIONS) == copy.high_watermarks(TOPIC, PARTITIONS), 60, 0.5)
+    until("zero lag", lambda: source.high_watermarks(TOPIC, PARTITIONS) == copy.high_watermarks(TOPIC, PARTITIONS), 60, 0.5)
     batches = compare(source, copy)
     copy.ottla("mirror promote m")
     print(f"PASS from {kind}: {rounds} kills on each side, {batches} identical batches, {load.check(copy)} records after the promotion")

@@ -2,8 +2,8 @@
 import re
 import sys
 
-import local
-from clusters import Cluster, workspace
+from cluster import until, workspace
+from clusters import Cluster
 from load import Load
 
 TOPIC, PARTITIONS = "orders", 6
@@ -35,7 +35,7 @@ def main(home, version):
             assert re.search(rf"(?m)^{TOPIC} +0 +{offset} ", cluster.ottla("group describe billing")), "the group's offset has changed"
             cluster.ottla(f"kafka-topics --create --topic {kind}-{node}")
             count = len(load.committed)
-            local.until("a commit", lambda count=count: len(load.committed) > count + PARTITIONS, 120, 0.2)
+            until("a commit", lambda count=count: len(load.committed) > count + PARTITIONS, 120, 0.2)
             print(f"node {node} runs {kind}; {len(load.acknowledged)} records are acknowledged")
     load.stop()
     assert capabilities(cluster) == before, "the feature levels have changed"

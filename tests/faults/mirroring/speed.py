@@ -6,9 +6,8 @@ import sys
 import time
 from pathlib import Path
 
-import local
-from cluster import run
-from clusters import OTTLA, Cluster, workspace
+from cluster import run, start, time_when, until, workspace
+from clusters import OTTLA, Cluster
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 JAVA = ["java", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"]
@@ -25,7 +24,7 @@ def cpu_per_gb(source, copy, topic, processes, megabytes):
     before = [cpu_seconds(process) for process in processes]
     run(OTTLA, "kafka-producer-perf-test", "--topic", topic, "--num-records", str(megabytes * 1000), "--record-size", "1000",
         "--throughput", str(RECORDS_PER_SECOND), "--bootstrap-server", source.bootstrap, seconds=600)
-    local.until("zero lag", lambda: source.high_watermarks(topic, PARTITIONS) == copy.high_watermarks(topic, PARTITIONS), 600, 0.5)
+    until("zero lag", lambda: source.high_watermarks(topic, PARTITIONS) == copy.high_watermarks(topic, PARTITIONS), 600, 0.5)
     return [(cpu_seconds(process) - earlier) * 1000 / megabytes for process, earlier in zip(processes, before)]
 
 
@@ -34,7 +33,7 @@ def measure_cpu(home, source, copy, megabytes):
         source.ottla(f"kafka-topics --create --topic {topic} --replica-assignment {','.join(['1:2'] * PARTITIONS)}")
     copy.ottla(f"mirror create cpu --source {source.bootstrap} --topics mirrored")
     for size in (megabytes // 10, megabytes):
-        mirror, follower = cpu_per_gb(source, copy, "mirrored", [copy.processes[1], source.processes[2]], size)
+        mirror, follower = cpu_per_gb(source, copy, "mirrored", [copy.nodes[1].process, source.nodes[2].process], size)
     print(f"CPU s/GB: mirror {mirror:.2f}, follower {follower:.2f}, ratio {mirror / follower:.2f}")
 
     apache = Cluster(home / "apache", "4.3.0", 9300, size=1, java=JAVA)
@@ -43,13 +42,13 @@ def measure_cpu(home, source, copy, megabytes):
         "clusters=a,b", f"a.bootstrap.servers={source.bootstrap}", f"b.bootstrap.servers={apache.bootstrap}", "a->b.enabled=true",
         "a->b.topics=made", "replication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy",
         *[f"{prefix}replication.factor=1" for prefix in factors]]))
-    maker = local.start([*JAVA, "org.apache.kafka.connect.mirror.MirrorMaker", "maker.properties", "--clusters", "b"], home / "maker.log")
-    local.until("MirrorMaker's start", lambda: "made" in apache.ottla("kafka-topics --list").split(), 180, 0.5)
+    maker = start([*JAVA, "org.apache.kafka.connect.mirror.MirrorMaker", "maker.properties", "--clusters", "b"], home / "maker.log")
+    until("MirrorMaker's start", lambda: "made" in apache.ottla("kafka-topics --list").split(), 180, 0.5)
     # The first run warms up the JVMs.
     for size in (megabytes * 3 // 2, megabytes):
-        costs = cpu_per_gb(source, apache, "made", [maker, apache.processes[1]], size)
+        costs = cpu_per_gb(source, apache, "made", [maker, apache.nodes[1].process], size)
     print(f"CPU s/GB: MirrorMaker {costs[0]:.2f} and its broker {costs[1]:.2f}, ratio 1/{sum(costs) / mirror:.1f}")
-    for process in (maker, apache.processes[1]):
+    for process in (maker, apache.nodes[1].process):
         process.kill()
 
 
@@ -70,21 +69,21 @@ def measure_wide(source, copy):
     for _ in range(11):
         write_each(producer)
     copy.ottla(f"mirror create wide --source {source.bootstrap} --topics wide")
-    local.until("zero lag", lambda: copy.status("wide")["lag"] == 0, 120, 0.5)
+    until("zero lag", lambda: copy.status("wide")["lag"] == 0, 120, 0.5)
     there, here = (Consumer({**cluster.client, "group.id": "billing"}) for cluster in (source, copy))
     ages, dice = [], random.Random(1)
     for offset in range(1, 12):
         time.sleep(dice.random())
         there.commit(offsets=[TopicPartition("wide", index, offset) for index in range(WIDE)], asynchronous=False)
         began = time.monotonic()
-        ages.append(local.until("a copy", lambda offset=offset: here.committed([TopicPartition("wide", WIDE - 1)])[0].offset == offset) - began)
+        ages.append(time_when("a copy", lambda offset=offset: here.committed([TopicPartition("wide", WIDE - 1)])[0].offset == offset) - began)
     # The first commit creates the offsets topic.
     print(f"age of group offsets: median {statistics.median(ages[1:]):.2f} s, maximum {max(ages[1:]):.2f} s")
 
     producer = Producer(copy.client)
     producer.list_topics("wide")
-    for process in source.processes.values():
-        process.kill()
+    for node in source.nodes.values():
+        node.process.kill()
     began = time.monotonic()
     copy.ottla("mirror failover wide --yes")
     returned = time.monotonic() - began

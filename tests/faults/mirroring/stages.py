@@ -11,12 +11,12 @@ import time
 import urllib.request
 from pathlib import Path
 
-import local
-from clusters import OTTLA, QUICK_JAVA, Cluster, workspace
+from cluster import end, listens, start, until, workspace
+from clusters import OTTLA, QUICK_JAVA, Cluster
 from confluent_kafka import Consumer, Producer
 
 PARTITIONS = 2
-OUTAGE_SECONDS = 120
+OUTAGE_SECONDS = int(sys.argv[2]) if sys.argv[2:] else 120
 RECORDS_MAX = 10_000
 # What each client leaves unread when it moves.
 BACKLOG = 20
@@ -152,7 +152,7 @@ class Application:
                 self.produce(producer)
                 self.consume(consumer)
             if self.is_final:
-                local.until(f"the end of {self.reads}", lambda: self.consume(consumer) >= self.produced, 180, 0.2)
+                until(f"the end of {self.reads}", lambda: self.consume(consumer) >= self.produced, 180, 0.2)
         for _ in range(0 if self.is_final else BACKLOG):
             self.produce(producer)
         producer.flush(60)
@@ -179,7 +179,7 @@ class Application:
 
     def await_progress(self):
         goal = self.produced + 5
-        local.until(f"progress of {self.user}", lambda: self.errors or len(self.consumed) > goal, 300, 0.2)
+        until(f"progress of {self.user}", lambda: self.errors or len(self.consumed) > goal, 300, 0.2)
         assert not self.errors, f"{self.user}: {self.errors}"
 
 
@@ -194,7 +194,7 @@ def beat(cluster):
 def start_totals(cluster):
     """Its state is rebuilt from the changelog in each cluster."""
     (cluster.home / "totals.properties").write_text(java_login(cluster.port + 21, "totals") + "state.dir=state\n")
-    return local.start([*QUICK_JAVA, str(Path(__file__).with_name("Totals.java")), "totals.properties"], cluster.home / "totals.log")
+    return start([*QUICK_JAVA, str(Path(__file__).with_name("Totals.java")), "totals.properties"], cluster.home / "totals.log")
 
 
 def register(registry, user, subject, kind):
@@ -221,8 +221,8 @@ def set_up_source(east):
     for topic in ("orders", "payments", "balances", "heartbeat", "clicks -c retention.bytes=1048576 -c segment.bytes=1048576"):
         east.ottla(f"topic create {topic} --partitions {PARTITIONS}")
     (east.home / "registry.properties").write_text(f"listeners={EAST_REGISTRY}\nkafkastore.bootstrap.servers={east.bootstrap}\n")
-    registry = local.start([OTTLA, "registry", "registry.properties"], east.home / "registry.log")
-    local.until("the registry's start", lambda: local.listens(9181))
+    registry = start([OTTLA, "registry", "registry.properties"], east.home / "registry.log")
+    until("the registry's start", lambda: listens(9181))
     assert [register(EAST_REGISTRY, "web", "clicks-key", "int"), register(EAST_REGISTRY, "shop", "orders-value", "string")] == [1, 2]
     return registry
 
@@ -230,15 +230,16 @@ def set_up_source(east):
 def interrupt(link, east, west):
     link.is_up.clear()
     time.sleep(OUTAGE_SECONDS)
-    assert "not copying" in west.follow_manual("ottla mirror status from-east", status=1)
     for topic in ("clicks", "totals-.*-repartition"):
-        assert east.offsets(topic, "earliest")[0] > west.offsets(topic, "latest")[0], f"deletion has not overtaken the copy of {topic}"
+        until(f"deletion overtakes the copy of {topic}", lambda topic=topic: east.offsets(topic, "earliest")[0] > west.offsets(topic, "latest")[0], pause=2)
+    until("the mirror's problem", lambda: west.status("from-east")["problems"], pause=2)
+    assert "not copying" in west.follow_manual("ottla mirror status from-east", status=1)
     link.is_up.set()
 
     def has_caught_up():
         status = west.status("from-east")
         return not status["problems"] and status["lag"] is not None and status["lag"] < 10
-    local.until("the mirror's recovery", has_caught_up, 120, 2)
+    until("the mirror's recovery", has_caught_up, 120, 2)
     west.follow_manual("ottla mirror status from-east")
 
 
@@ -270,7 +271,7 @@ def main(home, kind):
     totals = start_totals(east)
     threading.Thread(target=beat, args=[east], daemon=True).start()
     bank.await_progress()
-    local.until("the retention limit", lambda: min(east.offsets("clicks", "earliest")) > 0, 300, 3)
+    until("the retention limit", lambda: min(east.offsets("clicks", "earliest")) > 0, 300, 3)
 
     west = SecuredCluster(home / "west", "ottla", 9200)
     link = Link(east.port + 31)
@@ -288,7 +289,7 @@ def main(home, kind):
 
     interrupt(link, east, west)
 
-    local.end(totals)
+    end(totals)
     bank.stop()
     west.follow_manual("ottla mirror promote from-east --topics 'payments,balances,totals-.*'")
     start_totals(west)
@@ -299,7 +300,7 @@ def main(home, kind):
     bank.await_progress()
 
     web.stop()
-    local.end(registry)
+    end(registry)
     refusal = west.follow_manual("ottla mirror promote from-east", "--timeout", "20", status=1)
     assert "heartbeat" in refusal.split("within the timeout")[1]
     west.follow_manual("ottla mirror create from-east --update -c 'topics.exclude=__.*,heartbeat'")

@@ -7,17 +7,15 @@ import json
 import re
 import subprocess
 import sys
-import time
 import urllib.request
 
-import local
-from cluster import Wrong, run
-from clusters import OTTLA, Cluster, workspace
+from cluster import COMPAT, Wrong, run, until, workspace
+from clusters import OTTLA, Cluster
 
-MANUAL = (local.COMPAT.parent / "docs/standby.md").read_text()
+MANUAL = (COMPAT.parent / "docs/standby.md").read_text()
 SERVICES = ["registry", "connect", "sql", "proxy", "console"]
 SETTINGS = [
-    "ottla.services=all", "ottla.connect.offset.flush.interval.ms=1000", "ottla.http.address=127.0.0.1:0",
+    "ottla.services=all", "ottla.connect.offset.flush.interval.ms=1000",
     "remote.log.storage.system.enable=true", "rsm.config.storage.root=store", "remote.log.manager.task.interval.ms=2000",
     "rlmm.config.remote.log.metadata.topic.num.partitions=2", "ottla.backup.interval.ms=5000", "broker.session.timeout.ms=18000",
 ]
@@ -28,16 +26,11 @@ HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 def expect(what, read, wanted):
     """Waits until `read` returns `wanted`."""
-    deadline = time.monotonic() + 240
-    while True:
-        try:
-            found = read()
-        except (OSError, Wrong) as error:
-            found = error
-        if found == wanted:
-            return
-        assert time.monotonic() < deadline, f"{what}: {found}, and not {wanted}"
-        time.sleep(2)
+    def is_found():
+        if (found := read()) != wanted:
+            raise Wrong(f"{found}, and not {wanted}")
+        return True
+    until(what, is_found, pause=1, retry=(OSError, Wrong))
 
 
 def lines_of(phases):
@@ -148,7 +141,7 @@ def main(home, size):
         expect("an unused registry", lambda site=site: site.http("registry", "/subjects"), [])
         expect("an unused Connect", lambda site=site: site.http("connect", "/connectors"), [])
     east.ottla(f"kafka-topics --create --topic events --partitions 2 --replication-factor {size} "
-               "--config remote.storage.enable=true --config retention.ms=-1 --config local.retention.ms=1000")
+               "--config remote.storage.enable=true --config retention.ms=-1 --config retention.ms=1000")
     east.add_connector("in", {"connector.class": "FileStreamSource", "file": "in", "topic": "events"})
     east.add_connector("out", {"connector.class": "FileStreamSink", "file": "out", "topics": "events"})
     east.sql("""SET 'auto.offset.reset'='earliest';
@@ -173,15 +166,14 @@ def main(home, size):
 
     west.ottla("mirror pause from-east")
     east.works([*phases, "stranded"], 3)
-    for process in east.processes.values():
-        process.kill()
-        process.wait()
+    for node in east.nodes.values():
+        node.end()
     manual("Fail over", east, west)
     phases.append("failed_over")
     west.works(phases, 10_003)
 
-    for node in east.kinds:
-        east.start(node)
+    for node in east.nodes.values():
+        node.start()
     east.await_in_sync()
     manual("Reverse", east, west)
     east.follows("from-west", phases)

@@ -2,15 +2,16 @@
 import re
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
-import local
-from cluster import run
-from clusters import OTTLA, Cluster, workspace
+from cluster import end_all, run, until, workspace
+from clusters import OTTLA, Cluster
 from load import Load
 
 OLD = str(Path(sys.argv[1]).resolve())
 PARTITIONS = 3
+wait = partial(until, pause=1)
 
 
 class Released(Cluster):
@@ -18,11 +19,7 @@ class Released(Cluster):
 
     def __init__(self, *arguments, **options):
         self.upgraded = set()
-        super().__init__(*arguments, **options)
-
-    def start(self, node):
-        program = OTTLA if node in self.upgraded else OLD
-        self.processes[node] = local.start([program, "server", f"{node}.properties"], self.home / f"{node}.log")
+        super().__init__(*arguments, **options, ottla=OLD)
 
     def ottla(self, line):
         return super().ottla(line) if self.upgraded else run(OLD, *line.split(), "--bootstrap-server", self.bootstrap, seconds=300)
@@ -34,10 +31,6 @@ class Released(Cluster):
 
 def attempt(cluster, line):
     return subprocess.run([OTTLA, *line.split(), "-b", cluster.bootstrap], capture_output=True, text=True, check=False, timeout=300)
-
-
-def wait(what, done):
-    local.until(what, done, 180, 1)
 
 
 def await_group(cluster, group, topic):
@@ -77,7 +70,7 @@ def main(home):
     cluster = Released(home / "cluster", "ottla", 9200, settings=settings)
     source.ottla(f"topic create orders --partitions {PARTITIONS}")
     cluster.ottla(f"topic create events --partitions {PARTITIONS} -c remote.storage.enable=true -c retention.ms=-1 "
-                  "-c local.retention.ms=4000 -c segment.ms=4000")
+                  "-c retention.ms=4000 -c segment.ms=4000")
     cluster.ottla("topic create table --partitions 1 -c cleanup.policy=compact")
     cluster.ottla(f"mirror create m --source {source.bootstrap}")
     orders = Load(source, "orders", PARTITIONS)
@@ -95,7 +88,7 @@ def main(home):
     cluster.ottla("mirror promote m")
     print(f"{orders.check(cluster)} mirrored and {events.check(cluster)} tiered records, none lost")
 
-    local.end_all()
+    end_all()
     restored = Cluster(home / "restored", "ottla", 9300, settings=settings)
     restore = attempt(restored, f"restore {restored.home}/1.properties --yes")
     assert restore.returncode == 3, f"only the untiered topics should lack records: {restore}"

@@ -18,7 +18,6 @@ from rig import (
     CHANCE,
     JAVA,
     Clients,
-    create,
     kill_node,
     lags,
     main,
@@ -81,9 +80,9 @@ def dead_letters(servers: str) -> dict[history.Place, int]:
 def test(home: Path, kills: int = 20) -> str:
     with three_nodes(home) as nodes:
         servers, configs = nodes.servers, "share.auto.offset.reset=earliest"
-        create(nodes, "jobs", PARTITIONS)
+        nodes.create("jobs", PARTITIONS)
         if HAS_DEAD_LETTERS:
-            create(nodes, "dlq.jobs", 1, "--config errors.deadletterqueue.group.enable=true")
+            nodes.create("dlq.jobs", 1, "--config=errors.deadletterqueue.group.enable=true")
             configs += ",errors.deadletterqueue.topic.name=dlq.jobs"
         tool(servers, f"kafka-configs --alter --group workers --add-config {configs}")
         python = [sys.executable, str(Path(__file__).with_name("worker.py")), servers]

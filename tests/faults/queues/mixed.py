@@ -6,18 +6,15 @@ exactly the records that were not accepted, with the next delivery count. In two
 move. An acquisition is not stored, so that one delivery may go uncounted.
 """
 import json
-import os
 import re
-import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
 
-from cluster import Wrong, free_port, program, run, two_ports
+from cluster import ApacheNode, Node, Wrong, free_port, node_settings, voters
 from confluent_kafka import AcknowledgeType, KafkaException, Message, ShareConsumer
 from rig import CHANCE, lags, main, table, tool, until
 
-ORACLE = os.environ["OTTLA_ORACLE"]
 CONTROLLER, APACHE, OTTLA = 0, 1, 2
 NAMES = {APACHE: "Apache", OTTLA: "Ottla"}
 TOPICS = ("jobs", "__share_group_state", "__consumer_offsets")
@@ -34,39 +31,13 @@ SETTINGS = [
 
 class Pair:
     def __init__(self, home: Path) -> None:
-        self.home, self.ports = home, {CONTROLLER: free_port(), APACHE: two_ports(), OTTLA: free_port()}
-        self.voters = f"{CONTROLLER}@127.0.0.1:{self.ports[CONTROLLER]}"
-        self.servers = ",".join(f"127.0.0.1:{self.ports[node]}" for node in NAMES)
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
-        for node, role, listener in ((CONTROLLER, "controller", "CONTROLLER"), (OTTLA, "broker", "PLAINTEXT")):
-            (home / f"{node}.properties").write_text("\n".join([
-                f"process.roles={role}", f"node.id={node}", f"listeners={listener}://127.0.0.1:{self.ports[node]}",
-                "controller.listener.names=CONTROLLER", f"controller.quorum.voters={self.voters}", f"log.dirs={home}/{node}",
-                "ottla.http.address=127.0.0.1:0", *SETTINGS]))
-            run(program(), "storage", "format", "--release-version", "4.3", "-t", "b3R0bGEtb3JhY2xlLTAwMQ", "-c", f"{home}/{node}.properties")
-
-    def start(self, node: int) -> None:
-        if node == APACHE:
-            run(ORACLE, "node", f"{self.home}/{node}", str(node), str(self.ports[node]), "broker", f"voters:{self.voters}",
-                "authorizer.class.name=", *SETTINGS, more={"KAFKA_HEAP": "-Xmx400m -XX:TieredStopAtLevel=1"}, seconds=180)
-            return
-        with open(self.home / f"{node}.log", "ab") as log:
-            self.processes[node] = subprocess.Popen([program(), "server", f"{self.home}/{node}.properties"], stdout=log, stderr=log)
-
-    def kill(self, node: int) -> None:
-        if node == APACHE:
-            run(ORACLE, "kill", f"{self.home}/{node}")
-            (self.home / f"{node}/log").rename(self.home / f"{node}/log-{time.time():.0f}")
-            (self.home / f"{node}/pid").unlink()
-        else:
-            self.processes[node].kill()
-            self.processes.pop(node).wait()
-
-    def end(self) -> None:
-        for node in list(self.processes):
-            self.kill(node)
-        if (self.home / f"{APACHE}/pid").exists():
-            self.kill(APACHE)
+        self.home, ports = home, {node: free_port() for node in (CONTROLLER, APACHE, OTTLA)}
+        quorum = voters({CONTROLLER: ports[CONTROLLER]})
+        self.servers = ",".join(f"127.0.0.1:{ports[node]}" for node in NAMES)
+        self.nodes = {APACHE: ApacheNode(home / str(APACHE), APACHE, ports[APACHE], "broker", quorum, "authorizer.class.name=", *SETTINGS)}
+        for node, role in ((CONTROLLER, "controller"), (OTTLA, "broker")):
+            own = node_settings(node, home / str(node), quorum, **{role: ports[node]})
+            self.nodes[node] = Node(home / f"{node}.properties", [*own, *SETTINGS]).format("--release-version", "4.3")
 
     def state(self, topic: str) -> tuple[int, int]:
         """The leader and the size of the ISR."""
@@ -160,9 +131,10 @@ class Queue:
         return [row.get("CONSUMER-ID", "") for row in table(tool(self.servers, "kafka-share-groups --describe --members --group workers"))]
 
 
-def play(pair: Pair) -> str:
+def test(home: Path) -> str:
+    pair = Pair(home)
     for node in (CONTROLLER, APACHE, OTTLA):
-        pair.start(node)
+        pair.nodes[node].start()
     until("both brokers are registered", lambda: len(table(tool(pair.servers, "kafka-cluster list-endpoints"))) == 2)
     tool(pair.servers, "kafka-topics --create --topic jobs --partitions 1 --replication-factor 2")
     tool(pair.servers, "kafka-configs --alter --group workers --add-config share.auto.offset.reset=earliest")
@@ -182,22 +154,14 @@ def play(pair: Pair) -> str:
         for topic in TOPICS:
             pair.lead(topic, node)
         queue.step(f"{NAMES[node]} leads everything")
-        pair.kill(node)
+        pair.nodes[node].end()
         until("the other broker leads", lambda node=node: all(pair.state(topic)[0] == other(node) for topic in TOPICS))
         queue.step(f"{NAMES[node]} was killed", is_last=node == APACHE)
         if node == OTTLA:
-            pair.start(node)
+            pair.nodes[node].start()
     queue.consumer.close()
     return (f"{len(MOVES)} moves and 2 kills; {queue.end} records, {queue.redeliveries} redeliveries with the right delivery counts, "
             f"{queue.unacknowledged} records held across a step")
-
-
-def test(home: Path) -> str:
-    pair = Pair(home)
-    try:
-        return play(pair)
-    finally:
-        pair.end()
 
 
 if __name__ == "__main__":

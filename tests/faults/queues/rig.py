@@ -3,18 +3,18 @@ import os
 import random
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Self
 
-from cluster import BROKERS, Wrong, program, run
-from operations import Nodes
+import cluster
+from cluster import Cluster, Wrong, kill, program, run, start, workspace
 
 JAVA = ["java", "-Xmx300m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 CHANCE = random.Random(int(os.environ.get("SEED", "1")))
+until = partial(cluster.until, pause=0.3)
 
 #: A dead member is noticed in 6 s instead of 45 s, and internal topics are small.
 SETTINGS = [
@@ -41,36 +41,13 @@ def lags(servers: str, group: str) -> list[int]:
     return [int(row["LAG"]) for row in rows if row.get("LAG", "").isdigit()]
 
 
-def until(what: str, is_true: Callable[[], bool], seconds: float = 180) -> None:
-    deadline = time.time() + seconds
-    while not is_true():
-        if time.time() > deadline:
-            raise Wrong(f"timed out after {seconds} s waiting until {what}")
-        time.sleep(0.3)
+def three_nodes(home: Path, settings: Sequence[str] = SETTINGS, own_settings: Callable[[int], list[str]] = lambda _: []) -> Cluster:
+    return Cluster(program(), home, ["min.insync.replicas=2", *settings], combined=True, own=own_settings)
 
 
-@contextmanager
-def three_nodes(home: Path, settings: Sequence[str] = SETTINGS, own_settings: Callable[[int], list[str]] = lambda _: []) -> Iterator[Nodes]:
-    nodes = Nodes(home, program(), "")
-    try:
-        for node in BROKERS:
-            with open(home / f"{node}.properties", "a") as properties:
-                properties.write("\n" + "\n".join([*settings, *own_settings(node)]))
-            nodes.start(node)
-        yield nodes
-    finally:
-        for process in nodes.processes.values():
-            process.kill()
-            process.wait()
-
-
-def create(nodes: Nodes, topic: str, partitions: int, more: str = "") -> None:
-    nodes.await_tool(f"kafka-topics --create --topic {topic} --partitions {partitions} --replication-factor 3 {more}", "Created")
-
-
-def kill_node(nodes: Nodes, node: int) -> None:
+def kill_node(nodes: Cluster, node: int) -> None:
     """Kills a node, and restarts it at once or after a failover."""
-    nodes.end(node)
+    nodes.kill(node)
     time.sleep(CHANCE.choice([0, 0, 2]))
     nodes.start(node)
 
@@ -89,14 +66,13 @@ class Clients:
 
     def __exit__(self, *_: object) -> None:
         for process in self.processes.values():
-            process.kill()
-            process.wait()
+            kill(process)
 
     def start(self, name: str) -> None:
         self.starts += 1
         stem = self.home / f"{name}-{self.starts}"
-        with open(f"{stem}.out", "wb") as out, open(f"{stem}.err", "wb") as err:
-            self.processes[name] = subprocess.Popen(self.commands[name], stdout=out, stderr=err)
+        with open(f"{stem}.out", "wb") as out:
+            self.processes[name] = start(self.commands[name], Path(f"{stem}.err"), stdout=out)
 
     def check_alive(self) -> None:
         for name, process in self.processes.items():
@@ -105,15 +81,11 @@ class Clients:
 
     def kill_and_restart(self, name: str) -> None:
         self.check_alive()
-        self.processes[name].kill()
-        self.processes[name].wait()
+        kill(self.processes[name])
         self.start(name)
 
 
 def main(test: Callable[..., str]) -> None:
     """Runs a test in a new directory, with the numbers on the command line."""
-    home = Path(tempfile.mkdtemp(prefix="ottla-queues-"))
-    try:
-        print(f"PASS {test(home, *map(int, sys.argv[1:]))}; the logs are in {home}")
-    except Wrong as wrong:
-        sys.exit(f"FAIL {wrong}; the logs are in {home}")
+    with workspace() as home:
+        print(f"PASS {test(home, *map(int, sys.argv[1:]))}")

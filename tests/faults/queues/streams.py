@@ -8,7 +8,6 @@ from rig import (
     CHANCE,
     JAVA,
     Clients,
-    create,
     kill_node,
     main,
     table,
@@ -45,7 +44,7 @@ def test(home: Path, kills: int = 10) -> str:
             return found.total() >= at_least
 
         for topic in ("words", "counts"):
-            create(nodes, topic, 4)
+            nodes.create(topic, 4)
         tool(servers, "kafka-configs --alter --group word-counts --add-config streams.num.standby.replicas=1")
         with Clients(home, {name: [*JAVA, "WordCounts", servers, str(home / name), "3"] for name in ("one", "two")}) as instances:
             for kill in range(kills):

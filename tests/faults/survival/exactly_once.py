@@ -8,15 +8,15 @@ committed records must find each double once. Environment as for run.py, and REC
 """
 import os
 import random
-import shutil
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "lib"))
-from cluster import BROKERS, Cluster, client, prepared, program
-from run import CLIENTS, HOME, PARTITIONS, SPACING
+from cluster import BROKERS, Cluster, Wrong, client, kill, prepared, program, until, workspace
+from run import CLIENTS, PARTITIONS, SPACING
 
 RECORDS = int(os.environ.get("RECORDS", "6000"))
 WORKERS = ("a", "b")
@@ -28,13 +28,9 @@ def read(cluster: Cluster, isolation: str) -> list[int]:
     return [int(line) for line in listed.splitlines()]
 
 
-def play(name: str, ottla: str, kills: int) -> bool:
-    home = HOME.parent / f"exactly-once-{name}"
-    shutil.rmtree(home, ignore_errors=True)
-    home.mkdir(parents=True)
-    cluster = Cluster(ottla, home)
+def play(name: str, ottla: str, kills: int, home: Path) -> None:
     workers: dict[str, subprocess.Popen[bytes]] = {}
-    try:
+    with Cluster(ottla, home) as cluster:
         for topic in ("numbers", "doubles"):
             cluster.create(topic, PARTITIONS)
         numbers = "\n".join(str(number) for number in range(RECORDS))
@@ -47,36 +43,37 @@ def play(name: str, ottla: str, kills: int) -> bool:
         for worker in WORKERS:
             start(worker)
         chance = random.Random(int(os.environ.get("SEED", "1")))
-        for kill in range(kills):
+        for number in range(kills):
             time.sleep(chance.uniform(*SPACING))
             if chance.random() < 0.4:
                 broker = chance.choice(BROKERS)
-                print(f"{name} {kill + 1}: broker {broker}", flush=True)
+                print(f"{name} {number + 1}: broker {broker}", flush=True)
                 cluster.restart(broker)
             else:
                 worker = chance.choice(WORKERS)
-                print(f"{name} {kill + 1}: application {worker}", flush=True)
-                workers[worker].kill()
-                workers[worker].wait()
+                print(f"{name} {number + 1}: application {worker}", flush=True)
+                kill(workers[worker])
                 start(worker)
         expected = [2 * number for number in range(RECORDS)]
-        until = time.time() + 120
-        while time.time() < until and len(set(found := read(cluster, "read_committed"))) < RECORDS:
+
+        def is_complete() -> bool:
             for worker, process in workers.items():
                 if process.poll() is not None:
                     start(worker)
+            return len(set(read(cluster, "read_committed"))) >= RECORDS
+
+        # The verdict below says what is missing.
+        with suppress(Wrong):
+            until("all doubles", is_complete)
         for process in workers.values():
-            process.kill()
+            kill(process)
         found = sorted(read(cluster, "read_committed"))
         written = len(read(cluster, "read_uncommitted"))
-    finally:
-        cluster.end()
-        for process in workers.values():
-            process.kill()
     missing, twice = len(set(expected) - set(found)), len(found) - len(set(found))
     print(f"{'PASS' if found == expected else 'FAIL'} {name}: {kills} kills; {len(found)} committed of {written} written, "
           f"{missing} missing, {twice} twice", flush=True)
-    return found == expected
+    if found != expected:
+        sys.exit(1)
 
 
 def main() -> int:
@@ -84,8 +81,10 @@ def main() -> int:
     ottla, clients = program(), prepared(CLIENTS)
     if not clients:
         return 77
-    right = [play(name, ottla, kills) for name in clients]
-    return 0 if all(right) else 1
+    for name in clients:
+        with workspace() as home:
+            play(name, ottla, kills, home)
+    return 0
 
 
 if __name__ == "__main__":

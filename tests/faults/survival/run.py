@@ -9,18 +9,15 @@ Environment: OTTLA, the program (default: the newer of target/release/ottla and 
 """
 import os
 import random
-import shutil
 import signal
-import subprocess
 import sys
 import time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "lib"))
 from check import Acked, Found, History, anomalies
-from cluster import BROKERS, Cluster, client, prepared, program
+from cluster import BROKERS, Cluster, client, kill, prepared, program, until, workspace
 
-HOME = Path(os.environ.get("COMPAT_HOME", Path.home() / ".cache/ottla-compat")) / "survival"
 TOPIC, GROUP, PARTITIONS = "kept", "readers", 3
 SPACING = tuple(float(part) for part in os.environ.get("SPACING", "2,5").split(","))
 CLIENTS = os.environ.get("CLIENTS", "java,confluent-kafka,franz-go").split(",")
@@ -35,32 +32,30 @@ def disturb(cluster: Cluster, kills: int) -> None:
         away = chance.uniform(0.2, 12.0 if stops else 3.0)
         print(f"{number + 1}: {'stops' if stops else 'kills'} {hit} for {away:.1f} s", flush=True)
         for broker in hit:
-            cluster.processes[broker].send_signal(signal.SIGSTOP if stops else signal.SIGKILL)
+            cluster.nodes[broker].process.send_signal(signal.SIGSTOP if stops else signal.SIGKILL)
         time.sleep(away)
         for broker in hit:
             if stops:
-                cluster.processes[broker].send_signal(signal.SIGCONT)
+                cluster.nodes[broker].process.send_signal(signal.SIGCONT)
             else:
-                cluster.processes[broker].wait()
+                cluster.nodes[broker].process.wait()
                 cluster.start(broker)
 
 
 def upgrade(cluster: Cluster, old: str, new: str) -> None:
     """Replaces the program node by node. One goes back, as long as no feature was raised, and forth again."""
     for node, program in [(1, new), (2, new), (2, old), (2, new), (3, new), (0, new)]:
-        cluster.processes[node].terminate()
-        cluster.processes[node].wait(60)
-        cluster.ottla = program
-        cluster.start(node)
+        cluster.nodes[node].ottla = program
+        cluster.restart(node, signal.SIGTERM)
         cluster.wait_for_all(TOPIC, f"node {node} runs {program}")
         print(f"node {node} runs {'the old' if program == old else 'the new'} version", flush=True)
     cluster.tool("kafka-features", "upgrade", "--release-version", "4.3")
 
 
-def read_acked(names: list[str]) -> list[Acked]:
+def read_acked(home: Path, names: list[str]) -> list[Acked]:
     acked = []
     for name in names:
-        for line in (HOME / f"write-{name}").read_text().splitlines():
+        for line in (home / f"write-{name}").read_text().splitlines():
             writer, number, partition, offset = line.split()
             acked.append(Acked(writer, int(number), int(partition), int(offset)))
     return acked
@@ -77,15 +72,15 @@ def read_topic(cluster: Cluster) -> list[Found]:
     return found
 
 
-def read_committed(name: str) -> list[tuple[int, int]]:
-    lines = (HOME / f"committed-{name}").read_text().splitlines()
+def read_committed(home: Path, name: str) -> list[tuple[int, int]]:
+    lines = (home / f"committed-{name}").read_text().splitlines()
     words = (line.split() for line in lines)
     return [(int(partition), int(offset)) for _, verb, partition, offset in words if verb == "committed"]
 
 
-def read_replicas() -> dict[int, list[bytes]]:
+def read_replicas(home: Path) -> dict[int, list[bytes]]:
     def log(broker: int, partition: int) -> bytes:
-        segments = sorted((HOME / str(broker) / f"{TOPIC}-{partition}").glob("*.log"))
+        segments = sorted((home / str(broker) / f"{TOPIC}-{partition}").glob("*.log"))
         return b"".join(segment.read_bytes() for segment in segments)
     return {partition: [log(broker, partition) for broker in BROKERS] for partition in range(PARTITIONS)}
 
@@ -93,20 +88,19 @@ def read_replicas() -> dict[int, list[bytes]]:
 def main() -> int:
     kills = int(sys.argv[1]) if len(sys.argv) > 1 else 30
     ottla = program()
-    shutil.rmtree(HOME, ignore_errors=True)
-    HOME.mkdir(parents=True)
     clients = prepared(CLIENTS)
     if not clients:
         return 77
     old = os.environ.get("OLD")
-    cluster = Cluster(old or ottla, HOME)
-    running: list[subprocess.Popen[bytes]] = []
-    try:
+    with workspace() as home:
+        cluster = Cluster(old or ottla, home)
         cluster.create(TOPIC, PARTITIONS)
         cluster.wait_for_all(TOPIC, "at the start")
-        running = [client(HOME, name, "write", cluster.bootstrap(), TOPIC, name) for name in clients]
-        readers = [client(HOME, clients[0], "committed", cluster.bootstrap(), TOPIC, GROUP),
-                   client(HOME, clients[0], "member", cluster.bootstrap(), TOPIC, GROUP, "reader", "eager")]
+        running = [client(home, name, "write", cluster.bootstrap(), TOPIC, name) for name in clients]
+        readers = [client(home, clients[0], "committed", cluster.bootstrap(), TOPIC, GROUP),
+                   client(home, clients[0], "member", cluster.bootstrap(), TOPIC, GROUP, "reader", "eager")]
+        until("a record of each writer, and a commit", lambda: all((home / f"write-{name}").stat().st_size for name in clients)
+              and " committed " in (home / f"committed-{clients[0]}").read_text(), pause=0.2)
         if old:
             upgrade(cluster, old, ottla)
         else:
@@ -116,26 +110,23 @@ def main() -> int:
         late = [name for name, writer in zip(clients, running, strict=True) if writer.wait(90) not in (0, 128 + signal.SIGTERM)]
         time.sleep(3)
         for reader in readers:
-            reader.kill()
-            reader.wait()
+            kill(reader)
         cluster.wait_for_all(TOPIC, "after the last kill")
-        for node in cluster.processes:
+        for node in cluster.nodes:
             cluster.kill(node)
-        replicas = read_replicas()
-        for node in cluster.processes:
+        replicas = read_replicas(home)
+        for node in cluster.nodes:
             cluster.start(node)
         cluster.wait_for_all(TOPIC, "after all were killed")
-        history = History(read_acked(clients), read_topic(cluster), read_committed(clients[0]), replicas, set(clients))
-    finally:
-        cluster.end()
-        for process in running:
-            process.kill()
-    wrong = anomalies(history) + [f"{name} did not end well" for name in late]
-    for sentence in wrong[:20]:
-        print(sentence)
-    print(f"{'6 upgrades' if old else f'{kills} kills'}; {len(history.acked)} records acknowledged, {len(history.found)} read, "
-          f"{len(history.committed)} commits seen; {len(wrong)} anomalies")
-    return 1 if wrong else 0
+        history = History(read_acked(home, clients), read_topic(cluster), read_committed(home, clients[0]), replicas, set(clients))
+        wrong = anomalies(history) + [f"{name} did not end well" for name in late]
+        for sentence in wrong[:20]:
+            print(sentence)
+        print(f"{'6 upgrades' if old else f'{kills} kills'}; {len(history.acked)} records acknowledged, {len(history.found)} read, "
+              f"{len(history.committed)} commits seen; {len(wrong)} anomalies")
+        if wrong:
+            sys.exit(1)
+    return 0
 
 
 if __name__ == "__main__":

@@ -9,10 +9,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import unquote
 
-from cluster import BROKERS, Wrong
+from cluster import BROKERS, Cluster, Wrong
 from confluent_kafka import Producer
-from operations import Nodes
-from rig import create, main, three_nodes, tool, until
+from rig import main, three_nodes, tool, until
 from store import PORT, SETTINGS, curl, running_store
 
 TOPICS, PARTITIONS, RECORD_BYTES = 20, 50, 16 << 10
@@ -52,13 +51,13 @@ def uploaded(suffix: str) -> list[str]:
     return [path for method, path, _ in requests if method == "PUT" and path.endswith(suffix)]
 
 
-def fill(nodes: Nodes) -> None:
+def fill(nodes: Cluster) -> None:
     """Gives each partition a remote segment, and the backup a compacted topic and a group."""
-    create(nodes, "table", 1, "--config cleanup.policy=compact")
+    nodes.create("table", 1, "--config=cleanup.policy=compact")
     producer = Producer({"bootstrap.servers": nodes.servers})
     producer.produce("table", "value", "key")
     for topic in range(TOPICS):
-        create(nodes, f"t{topic}", PARTITIONS, "--config remote.storage.enable=true --config segment.ms=1000")
+        nodes.create(f"t{topic}", PARTITIONS, "--config=remote.storage.enable=true", "--config=segment.ms=1000")
         for partition in range(PARTITIONS):
             producer.produce(f"t{topic}", bytes(RECORD_BYTES), partition=partition)
     producer.flush(300)
@@ -84,7 +83,7 @@ def count(minutes: int) -> str:
     return result
 
 
-def find_corruption(nodes: Nodes) -> None:
+def find_corruption(nodes: Cluster) -> None:
     """A pass takes days at the default interval, so this shortens it."""
     path = uploaded(".log")[TOPICS * PARTITIONS // 2]
     url = f"http://127.0.0.1:{PORT}{path}"

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from json import loads
 from pathlib import Path
 
-from cluster import Wrong, program, run
+from cluster import Node, Wrong, program, run
 from confluent_kafka import Consumer, Producer, TopicPartition
 from rig import JAVA, main, until
 from store import SETTINGS, running_store
@@ -27,29 +27,21 @@ class Cluster:
     def __init__(self, home: Path, first: int) -> None:
         self.keys = home
         run(program(), "security", "init", "--dir", str(home), *(f"--node=127.0.0.{first + node}" for node in NODES))
-        for node in NODES:
-            with open(home / f"node-{node}.properties", "a") as properties:
-                properties.write("\n".join(["", *NODE_SETTINGS, f"log.dirs={home}/data-{node}", f"ottla.audit.log.file={home}/audit-{node}"]))
+        own = {node: [f"log.dirs={home}/data-{node}", f"ottla.audit.log.file={home}/audit-{node}"] for node in NODES}
+        self.nodes = {node: Node(home / f"node-{node}.properties", [*NODE_SETTINGS, *own[node]]) for node in NODES}
         lines = (home / "admin.librdkafka.conf").read_text().splitlines()
         self.client = {"log_level": 0, **dict(line.split("=", 1) for line in lines if "=" in line and not line.startswith("#"))}
 
     @contextmanager
     def running(self) -> Iterator[None]:
         """Starts the nodes on empty disks, and kills them at the end."""
-        processes = []
-        try:
-            for node in NODES:
-                shutil.rmtree(self.keys / f"data-{node}", ignore_errors=True)
-                config = f"{self.keys}/node-{node}.properties"
-                run(program(), "storage", "format", "--cluster-id", (self.keys / "cluster.id").read_text().strip(), "--config", config)
-                with open(self.keys / f"{node}.log", "ab") as log:
-                    processes.append(subprocess.Popen([program(), "server", config], stdout=log, stderr=log))
-            until("all brokers run", lambda: self.attempt("kafka-broker-api-versions").stdout.count("(id: ") == len(NODES))
-            yield
-        finally:
-            for process in processes:
-                process.kill()
-                process.wait()
+        for number, node in self.nodes.items():
+            shutil.rmtree(self.keys / f"data-{number}", ignore_errors=True)
+            node.format(cluster_id=(self.keys / "cluster.id").read_text().strip()).start()
+        until("all brokers run", lambda: self.attempt("kafka-broker-api-versions").stdout.count("(id: ") == len(NODES))
+        yield
+        for node in self.nodes.values():
+            node.end()
 
     def attempt(self, line: str) -> subprocess.CompletedProcess[str]:
         command = [program(), *line.split(), "--command-config", f"{self.keys}/admin.properties", "--bootstrap-server", self.client["bootstrap.servers"]]

@@ -6,10 +6,9 @@ import time
 from json import loads
 from pathlib import Path
 
-from cluster import BROKERS, Wrong, program
+from cluster import BROKERS, Cluster, Wrong, program
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from operations import Nodes
-from rig import CHANCE, JAVA, create, kill_node, main, three_nodes, tool, until
+from rig import CHANCE, JAVA, kill_node, main, three_nodes, tool, until
 from store import SETTINGS, running_store
 
 PARTITIONS, LOCAL_BYTES = 3, 1 << 20
@@ -142,17 +141,20 @@ def tiers(servers: str) -> list[dict]:
 def test(home: Path, kills: int = 20) -> str:
     with running_store(home) as store:
         with three_nodes(home, NODE_SETTINGS) as nodes:
-            create(nodes, "t", PARTITIONS, f"--config remote.storage.enable=true --config segment.bytes={LOCAL_BYTES} "
-                                           f"--config local.retention.bytes={LOCAL_BYTES} --config file.delete.delay.ms=1000")
+            nodes.create("t", PARTITIONS, "--config=remote.storage.enable=true", f"--config=segment.bytes={LOCAL_BYTES}",
+                         f"--config=local.retention.bytes={LOCAL_BYTES}", "--config=file.delete.delay.ms=1000")
             nodes.await_healthy()
             writer = Writer(nodes.servers)
             readers = [Rereader(read, nodes.servers, writer) for read in (read_java, read_librdkafka)]
+            until("the first upload", lambda: any(row.get("uploaded_end") for row in tiers(nodes.servers)))
             for kill in range(kills):
-                if kill in (kills // 2, kills // 2 + 3):
-                    (store.stop if kill == kills // 2 else store.start)()
+                if kill == kills // 2:
+                    store.stop()
                 time.sleep(CHANCE.uniform(1, 4))
                 kill_node(nodes, CHANCE.choice(list(BROKERS)))
                 until("all replicas are in sync", lambda: tool_says_in_sync(nodes))
+                if kill == min(kills // 2 + 2, kills - 1):
+                    store.start()
             until("the topic is large enough", lambda: writer.bytes > 21 * PARTITIONS * LOCAL_BYTES, 600)
             writer.stopping.set()
             for thread in (writer, *readers):
@@ -171,6 +173,7 @@ def test(home: Path, kills: int = 20) -> str:
             uploaded = sorted(row for row in read_librdkafka(nodes.servers, -1, "read_uncommitted") if row[1] < ends[row[0]])
         for node in BROKERS:
             shutil.rmtree(home / str(node))
+            (home / f"{node}.properties").unlink()
         with three_nodes(home, NODE_SETTINGS) as nodes:
             nodes.await_healthy()
             command = [program(), "restore", f"{home}/1.properties", "--yes", "--bootstrap-server", nodes.servers]
@@ -184,7 +187,7 @@ def test(home: Path, kills: int = 20) -> str:
             f"records in {[len(reader.passes) for reader in readers]} passes of Java and librdkafka; {len(uploaded)} records restored")
 
 
-def tool_says_in_sync(nodes: Nodes) -> bool:
+def tool_says_in_sync(nodes: Cluster) -> bool:
     """A follower that needs the store cannot catch up during the outage, but none is that far behind."""
     command = [program(), "kafka-topics", "--describe", "--under-replicated-partitions", "--bootstrap-server", nodes.servers]
     ran = subprocess.run(command, check=False, capture_output=True, text=True)

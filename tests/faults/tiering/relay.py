@@ -3,17 +3,13 @@
 With OTHER=apache or OTHER=OLD_BINARY, a fourth broker of that kind has replicas of all partitions, and leads some.
 """
 import os
-import re
 import signal
-import subprocess
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 
-from cluster import BROKERS, Wrong, run
-from operations import Load, Nodes
+from cluster import BROKERS, ApacheNode, Cluster, Node, Wrong, node_settings
+from operations import Load
 from rig import main, three_nodes, until
 from store import SETTINGS, running_store
 
@@ -42,37 +38,18 @@ def await_store_traffic() -> None:
     until("records go through the store", lambda: metric(series) > before + 400_000 and not metric("bypassed"))
 
 
-@contextmanager
-def other_broker(home: Path) -> Iterator[None]:
-    folder = home / str(OTHER_ID)
-    voters = re.findall(r"controller.quorum.voters=(.*)", (home / "1.properties").read_text())[0]
-    if not OTHER:
-        yield
-    elif OTHER == "apache":
-        oracle = os.environ["OTTLA_ORACLE"]
-        run(oracle, "node", str(folder), str(OTHER_ID), str(OTHER_PORT), "broker", f"voters:{voters}", "authorizer.class.name=",
-            more={"KAFKA_VERSION": "4.4.0", "KAFKA_HEAP": "-Xmx400m -XX:TieredStopAtLevel=1"}, seconds=180)
-        try:
-            yield
-        finally:
-            run(oracle, "kill", str(folder))
-    else:
-        file = folder.with_suffix(".properties")
-        file.write_text("\n".join([
-            "process.roles=broker", f"node.id={OTHER_ID}", f"controller.quorum.voters={voters}", f"log.dirs={folder}/data",
-            f"listeners=PLAINTEXT://127.0.0.1:{OTHER_PORT}", "controller.listener.names=CONTROLLER", *own_settings(OTHER_ID)]))
-        run(OTHER, "storage", "format", "-t", "b3R0bGEtb3JhY2xlLTAwMQ", "-c", str(file))
-        with open(folder.with_suffix(".log"), "ab") as log:
-            process = subprocess.Popen([OTHER, "server", file], stdout=log, stderr=log)
-        try:
-            yield
-        finally:
-            process.kill()
+def start_other_broker(nodes: Cluster) -> None:
+    folder = nodes.home / str(OTHER_ID)
+    if OTHER == "apache":
+        ApacheNode(folder, OTHER_ID, OTHER_PORT, "broker", nodes.quorum, "authorizer.class.name=", KAFKA_VERSION="4.4.0").start()
+    elif OTHER:
+        settings = [*node_settings(OTHER_ID, folder, nodes.quorum, OTHER_PORT), *own_settings(OTHER_ID)]
+        Node(folder.with_suffix(".properties"), settings, os.path.abspath(OTHER)).format().start()
 
 
-def check_identical(nodes: Nodes, replicas: int) -> None:
+def check_identical(nodes: Cluster, replicas: int) -> None:
     for partition in range(PARTITIONS):
-        folders = list(nodes.home.glob(f"[0-9]/*/t-{partition}"))
+        folders = list(nodes.home.glob(f"[0-9]/**/t-{partition}"))
         logs = {b"".join(segment.read_bytes() for segment in sorted(folder.glob("*.log"))) for folder in folders}
         if len(folders) != replicas or len(logs) != 1:
             raise Wrong(f"the {len(folders)} replicas of t-{partition} have {len(logs)} contents")
@@ -82,7 +59,8 @@ def test(home: Path, pause_seconds: int = 60) -> str:
     replicas = len(BROKERS) + bool(OTHER)
     # The load is small, and must use the store all the same.
     settings = [*SETTINGS, "ottla.relay.min.bytes=0"]
-    with running_store(home) as store, three_nodes(home, settings, own_settings) as nodes, other_broker(home):
+    with running_store(home) as store, three_nodes(home, settings, own_settings) as nodes:
+        start_other_broker(nodes)
         create = f"kafka-topics --create --topic t --partitions {PARTITIONS} --replication-factor {replicas}"
         nodes.await_tool(f"{create} --config ottla.replication.mode=store", "Created")
         # While Apache Kafka becomes a leader, a new producer's second batch can overtake its first, which librdkafka then drops.
@@ -93,14 +71,14 @@ def test(home: Path, pause_seconds: int = 60) -> str:
         paused_at = time.time()
         nodes.await_tool("status", "replicates directly instead of through the store")
         time.sleep(pause_seconds / 3)
-        nodes.end(1)
+        nodes.kill(1)
         time.sleep(pause_seconds / 3)
         nodes.start(1)
         time.sleep(pause_seconds / 3)
-        store.process.send_signal(signal.SIGCONT)
+        count = len(load.acked)
+        until("writes continue while the store is paused", lambda: len(load.acked) > count + PARTITIONS)
         during = [at for at in list(load.acked.values()) if at > paused_at]
-        if not during or max(during) < time.time() - 5:
-            raise Wrong("writes stopped while the store was paused")
+        store.process.send_signal(signal.SIGCONT)
         nodes.await_healthy()
         await_store_traffic()
         load.verify()

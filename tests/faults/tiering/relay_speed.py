@@ -18,11 +18,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from cluster import BROKERS, COMPAT, Wrong, run
+from cluster import BROKERS, COMPAT, Cluster, Wrong, run
 from confluent_kafka import Producer
-from operations import Nodes
 from relay import metric, own_settings
-from rig import create, main, three_nodes, tool
+from rig import main, three_nodes, tool
 from store import PORT, SETTINGS, running_store
 
 PROXY_PORT, INTERNAL_PORT = PORT + 1, 19100
@@ -62,18 +61,18 @@ def bytes_between_brokers() -> int:
     return sum(map(int, re.findall(r"bytes (\d+)", run("nft", "list", "ruleset"))))
 
 
-def cpu_seconds(nodes: Nodes) -> float:
-    states = [Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split() for process in nodes.processes.values()]
+def cpu_seconds(nodes: Cluster) -> float:
+    states = [Path(f"/proc/{node.pid}/stat").read_text().rsplit(")", 1)[1].split() for node in nodes.nodes.values()]
     return sum(int(fields[11]) + int(fields[12]) for fields in states) / os.sysconf("SC_CLK_TCK")
 
 
-def set_mode(nodes: Nodes, mode: str) -> None:
+def set_mode(nodes: Cluster, mode: str) -> None:
     tool(nodes.servers, f"kafka-configs --alter --topic ladder --add-config ottla.replication.mode={mode}")
     time.sleep(2)
 
 
 @contextmanager
-def java_clients(nodes: Nodes) -> Iterator[subprocess.Popen[str]]:
+def java_clients(nodes: Cluster) -> Iterator[subprocess.Popen[str]]:
     file = nodes.home / "client.properties"
     file.write_text("\n".join([f"bootstrap.servers={nodes.servers}", *JAVA_SETTINGS, *os.environ.get("CLIENT", "").split()]))
     command = ["java", "-Xmx2g", COMPAT / "speed/ladder/Load.java", file, "100", str(1 << 30)]
@@ -89,7 +88,7 @@ def warm_page_cache(home: Path, megabytes: int) -> None:
         file.writelines([bytes(1 << 20)] * megabytes)
 
 
-def measure(name: str, nodes: Nodes, load: subprocess.Popen[str], megabytes_per_second: int, seconds: int) -> None:
+def measure(name: str, nodes: Cluster, load: subprocess.Popen[str], megabytes_per_second: int, seconds: int) -> None:
     warm_page_cache(nodes.home, 4 * megabytes_per_second * seconds)
     requests.clear()
     bytes_before, cpu_before = bytes_between_brokers(), cpu_seconds(nodes)
@@ -101,7 +100,7 @@ def measure(name: str, nodes: Nodes, load: subprocess.Popen[str], megabytes_per_
           f"{requests['PUT'] / broker_seconds:.2f} PUTs and {requests['GET'] / broker_seconds:.2f} GETs per broker and second", flush=True)
 
 
-def librdkafka_rate(nodes: Nodes, seconds: int, pause: float = 0) -> float:
+def librdkafka_rate(nodes: Cluster, seconds: int, pause: float = 0) -> float:
     """The MB/s of a producer with default settings."""
     errors = []
     producer = Producer({"bootstrap.servers": nodes.servers, "delivery.report.only.error": True,
@@ -120,7 +119,7 @@ def librdkafka_rate(nodes: Nodes, seconds: int, pause: float = 0) -> float:
     return count * 1024 / 1e6 / (time.time() - began)
 
 
-def measure_beside(name: str, nodes: Nodes, load: subprocess.Popen[str], megabytes_per_second: int, seconds: int) -> None:
+def measure_beside(name: str, nodes: Cluster, load: subprocess.Popen[str], megabytes_per_second: int, seconds: int) -> None:
     with ThreadPoolExecutor() as pool:
         beside = pool.submit(librdkafka_rate, nodes, seconds + 10, 0.05)
         measure(name, nodes, load, megabytes_per_second, seconds)
@@ -145,7 +144,7 @@ def test(home: Path, megabytes_per_second: int = 20, seconds: int = 10) -> str:
         requests.clear()
         time.sleep(5)
         print(f"idle: {requests['PUT'] + requests['GET']} uploads and downloads")
-        create(nodes, "single", 100, "--config ottla.replication.mode=store")
+        nodes.create("single", 100, "--config=ottla.replication.mode=store")
         print("one Java producer:", run(
             "java", "org.apache.kafka.tools.ProducerPerformance", "--bootstrap-server", nodes.servers, "--topic", "single",
             "--record-size", "1024", "--num-records", str(megabytes_per_second * seconds * 2000), "--throughput", "-1",

@@ -7,31 +7,17 @@ import re
 import statistics
 import subprocess
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from json import loads
 from pathlib import Path
 
-from cluster import Wrong, program, run
+from cluster import Node, Wrong, program, run
 from confluent_kafka import Producer
 from rig import main, tool, until
 from store import PORT, SETTINGS, curl, running_store
 
 SERVERS, RECORD_BYTES, ROUNDS = "127.0.0.1:9092", 1 << 16, 3
 BUCKET = f"http://127.0.0.1:{PORT}/tiers"
-
-
-@contextmanager
-def broker(home: Path) -> Iterator[None]:
-    properties = home / "server.properties"
-    properties.write_text("\n".join([*SETTINGS, f"log.dirs={home}/data", "remote.log.manager.task.interval.ms=200"]))
-    with open(home / "broker.log", "wb") as log:
-        process = subprocess.Popen([program(), "server", properties], stdout=log, stderr=log)
-    try:
-        yield
-    finally:
-        process.kill()
-        process.wait()
 
 
 def fill(topic: str, records: int, is_copied: bool) -> None:
@@ -76,7 +62,8 @@ def produce_p99(producer: Producer, is_done: Callable[[], bool]) -> float:
 
 def test(home: Path, mib: int = 1024) -> str:
     records = (mib << 20) // RECORD_BYTES
-    with running_store(home) as store, broker(home):
+    with running_store(home) as store:
+        Node(home / "server.properties", [*SETTINGS, f"log.dirs={home}/data", "remote.log.manager.task.interval.ms=200"]).start()
         fill("history", records, is_copied=True)
         until("the history is only remote", lambda: tool(SERVERS, "kafka-get-offsets --topic history --time earliest-local").strip().endswith(f":{records}"))
         remote, plain = read_rates(records)

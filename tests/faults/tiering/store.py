@@ -1,10 +1,11 @@
 """An S3 server on loopback, and the settings with which brokers use it."""
 import os
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+from cluster import end, kill, start, until
 
 PORT = 8333
 KEYS = {"AWS_ACCESS_KEY_ID": "tester", "AWS_SECRET_ACCESS_KEY": "testsecret"}
@@ -36,18 +37,16 @@ class Store:
                        "-volume.max=100", "-s3", f"-s3.port={PORT}"]
         variables = {**os.environ, **KEYS, "MINIO_ROOT_USER": "tester", "MINIO_ROOT_PASSWORD": "testsecret", "MINIO_UPDATE": "off",
                      "MINIO_BROWSER": "off", "AWS_EC2_METADATA_DISABLED": "true"}
-        with open(self.home.with_suffix(".log"), "ab") as log:
-            self.process = subprocess.Popen(command, env=variables, stdout=log, stderr=log)
-        for _ in range(300):
+        self.process = start(command, self.home.with_suffix(".log"), env=variables)
+
+        def has_bucket() -> bool:
             subprocess.run(curl("-X", "PUT", f"http://127.0.0.1:{PORT}/tiers"), check=False, capture_output=True)
-            if subprocess.run(curl(f"http://127.0.0.1:{PORT}/tiers?max-keys=1"), check=False, capture_output=True).returncode == 0:
-                return
-            time.sleep(0.3)
-        raise TimeoutError(f"the store does not start; see {self.home}.log")
+            return subprocess.run(curl(f"http://127.0.0.1:{PORT}/tiers?max-keys=1"), check=False, capture_output=True).returncode == 0
+
+        until("the store", has_bucket, pause=0.3)
 
     def stop(self) -> None:
-        self.process.terminate()
-        self.process.wait()
+        end(self.process)
 
 
 @contextmanager
@@ -56,4 +55,4 @@ def running_store(home: Path) -> Iterator[Store]:
     try:
         yield store
     finally:
-        store.process.kill()
+        kill(store.process)

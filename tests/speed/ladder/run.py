@@ -23,10 +23,8 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent.parent / "lib"))
-from local import end_all, free_port, jars, listens, program, start, until
+from cluster import Cluster, jars, listens, program, until
 
-NODES = (1, 2, 3)
-CLUSTER_ID = "bGFkZGVyLWJlbmNobWFyaw"
 WARM_UP_PASSES_MAX = 150
 IDLE_CORES, IDLE_CHECKS_MAX = 0.3, 120
 PERF_PASSES_MAX, PERF_RECORDS = 8, 200_000
@@ -57,28 +55,15 @@ def tls_settings(home: Path) -> list[str]:
 
 
 @contextmanager
-def cluster(server: list[str], storage: list[str], home: Path, tls: bool, settings: tuple[str, ...] = ()) -> Iterator[list[int]]:
+def cluster(server: str | list[str], home: Path, tls: bool, settings: tuple[str, ...] = ()) -> Iterator[list[int]]:
     """Gives the process ids of three combined nodes, and writes client.properties."""
     protocol, security = ("SSL", tls_settings(home)) if tls else ("PLAINTEXT", [])
-    ports = {node: (free_port(), free_port()) for node in NODES}
-    voters = ",".join(f"{node}@127.0.0.1:{ports[node][1]}" for node in NODES)
-    bootstrap = ",".join(f"127.0.0.1:{ports[node][0]}" for node in NODES)
-    (home / "client.properties").write_text("\n".join([f"bootstrap.servers={bootstrap}", f"security.protocol={protocol}", *security]))
-    pids = []
-    try:
-        for node, (port, controller_port) in ports.items():
-            file = home / f"{node}.properties"
-            file.write_text("\n".join([
-                "process.roles=broker,controller", f"node.id={node}", f"controller.quorum.voters={voters}", f"log.dirs={home}/{node}",
-                f"listeners={protocol}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}", "controller.listener.names=CONTROLLER",
-                f"inter.broker.listener.name={protocol}", f"listener.security.protocol.map={protocol}:{protocol},CONTROLLER:PLAINTEXT",
-                "offsets.topic.num.partitions=3", "ottla.http.address=127.0.0.1:0", *security, *settings]))
-            subprocess.run([*storage, "format", "-t", CLUSTER_ID, "-c", file], check=True, capture_output=True)
-            pids.append(start([*server, str(file)], home / f"{node}.log").pid)
-        until("the start of the nodes", lambda: all(listens(port) for port, _ in ports.values()))
-        yield pids
-    finally:
-        end_all()
+    # The listener keeps its name under TLS.
+    own = [f"listener.security.protocol.map=PLAINTEXT:{protocol},CONTROLLER:PLAINTEXT", "inter.broker.listener.name=PLAINTEXT"]
+    with Cluster(server, home, [*own, "offsets.topic.num.partitions=3", *security, *settings], combined=True) as nodes:
+        (home / "client.properties").write_text("\n".join([f"bootstrap.servers={nodes.servers}", f"security.protocol={protocol}", *security]))
+        until("the start of the nodes", lambda: all(map(listens, nodes.ports.values())))
+        yield [node.pid for node in nodes.nodes.values()]
 
 
 @contextmanager
@@ -234,12 +219,11 @@ def main() -> None:
     parser.add_argument("--only-ottla", action="store_true")
     parser.add_argument("--chart", type=Path, default=Path("ladder.svg"))
     options = parser.parse_args()
-    ottla, java = str(Path(program()).resolve()), ["java", "-Xmx1g", "-cp", jars()]
-    brokers = {"Ottla": ([ottla, "server"], [ottla, "storage"]), "Apache Kafka": ([*java, "kafka.Kafka"], [*java, "kafka.tools.StorageTool"])}
+    brokers = {"Ottla": program(), "Apache Kafka": ["java", "-Xmx1g", "-cp", jars()]}
     results: Results = {}
     costs: dict[str, dict[int, list[float]]] = {}
     for name in ["Ottla"] if options.only_ottla else brokers:
-        with tempfile.TemporaryDirectory() as folder, cluster(*brokers[name], Path(folder), options.tls) as pids:
+        with tempfile.TemporaryDirectory() as folder, cluster(brokers[name], Path(folder), options.tls) as pids:
             results[name] = climb(name, Path(folder), pids, options)
             costs[name] = cpu_per_gb(name, Path(folder), pids) if options.perf_test else {}
     print(table(results))

@@ -39,8 +39,7 @@ def main() -> None:
     parser.add_argument("--rate", type=int, default=20_000, help="records a second")
     parser.add_argument("--minutes", type=int, default=15)
     options = parser.parse_args()
-    ottla = str(Path(program()).resolve())
-    with tempfile.TemporaryDirectory() as folder, cluster([ottla, "server"], [ottla, "storage"], Path(folder), False, RETENTION):
+    with tempfile.TemporaryDirectory() as folder, cluster(program(), Path(folder), False, RETENTION):
         p99s = measure(Path(folder), options.rate, options.minutes)
         if any(Path(folder).glob(f"*/ladder-*/{0:020}.log")):
             sys.exit("some partitions have not expired a segment; run for longer")
