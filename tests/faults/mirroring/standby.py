@@ -141,7 +141,7 @@ def main(home, size):
         expect("an unused registry", lambda site=site: site.http("registry", "/subjects"), [])
         expect("an unused Connect", lambda site=site: site.http("connect", "/connectors"), [])
     east.ottla(f"kafka-topics --create --topic events --partitions 2 --replication-factor {size} "
-               "--config remote.storage.enable=true --config retention.ms=-1 --config retention.ms=1000")
+               "--config remote.storage.enable=true --config retention.ms=-1 --config local.retention.ms=1000")
     east.add_connector("in", {"connector.class": "FileStreamSource", "file": "in", "topic": "events"})
     east.add_connector("out", {"connector.class": "FileStreamSink", "file": "out", "topics": "events"})
     east.sql("""SET 'auto.offset.reset'='earliest';

@@ -70,7 +70,7 @@ def main(home):
     cluster = Released(home / "cluster", "ottla", 9200, settings=settings)
     source.ottla(f"topic create orders --partitions {PARTITIONS}")
     cluster.ottla(f"topic create events --partitions {PARTITIONS} -c remote.storage.enable=true -c retention.ms=-1 "
-                  "-c retention.ms=4000 -c segment.ms=4000")
+                  "-c local.retention.ms=4000 -c segment.ms=4000")
     cluster.ottla("topic create table --partitions 1 -c cleanup.policy=compact")
     cluster.ottla(f"mirror create m --source {source.bootstrap}")
     orders = Load(source, "orders", PARTITIONS)

@@ -22,9 +22,9 @@ RECORDS = int(os.environ.get("RECORDS", "6000"))
 WORKERS = ("a", "b")
 
 
-def read(cluster: Cluster, isolation: str) -> list[int]:
+def read(cluster: Cluster, isolation: str, *flags: str) -> list[int]:
     listed = cluster.tool("kafka-console-consumer", "--topic", "doubles", "--from-beginning", "--timeout-ms", "4000",
-                          "--isolation-level", isolation)
+                          "--isolation-level", isolation, *flags)
     return [int(line) for line in listed.splitlines()]
 
 
@@ -42,6 +42,7 @@ def play(name: str, ottla: str, kills: int, home: Path) -> None:
 
         for worker in WORKERS:
             start(worker)
+        until("the first commit", lambda: read(cluster, "read_committed", "--max-messages", "1"))
         chance = random.Random(int(os.environ.get("SEED", "1")))
         for number in range(kills):
             time.sleep(chance.uniform(*SPACING))
