@@ -12,6 +12,8 @@ from rig import CHANCE, JAVA, kill_node, main, three_nodes, tool, until
 from store import SETTINGS, running_store
 
 PARTITIONS, LOCAL_BYTES = 3, 1 << 20
+#: Records are stamped ahead of the clock. A lookup by timestamp also finds markers, and a marker can be written after the next transaction began.
+AHEAD_MS = 600_000
 #: Partition, offset, timestamp and key.
 Row = tuple[int, int, int, str]
 NODE_SETTINGS = [*SETTINGS, "remote.log.manager.task.interval.ms=1000", "ottla.backup.interval.ms=2000",
@@ -35,7 +37,7 @@ class Writer(threading.Thread):
                 return
             rows: list[Row] = []
 
-            timestamp = int(time.time() * 1000)
+            timestamp = int(time.time() * 1000) + AHEAD_MS
 
             # The report of a retried batch has its largest timestamp for every record, as with Apache Kafka.
             def note(error, message, rows=rows, timestamp=timestamp):
@@ -122,7 +124,7 @@ class Rereader(threading.Thread):
 
     def one_pass(self) -> None:
         # A marker may follow the commit's response, so the newest records are not due yet.
-        due = {row for row in self.writer.committed.copy() if row[2] < (time.time() - 30) * 1000 or not self.writer.is_alive()}
+        due = {row for row in self.writer.committed.copy() if row[2] - AHEAD_MS < (time.time() - 30) * 1000 or not self.writer.is_alive()}
         timestamp = CHANCE.choice(sorted(due))[2] if due and len(self.passes) % 2 else -1
         self.passes.append((timestamp, {row for row in due if row[2] >= timestamp}, self.read(self.servers, timestamp)))
 
@@ -138,7 +140,7 @@ def tiers(servers: str) -> list[dict]:
     return loads(tool(servers, "cluster tiers t -o json"))
 
 
-def test(home: Path, kills: int = 20) -> str:
+def test(home: Path, kills: int = 20, retentions: int = 21) -> str:
     with running_store(home) as store:
         with three_nodes(home, NODE_SETTINGS) as nodes:
             nodes.create("t", PARTITIONS, "--config=remote.storage.enable=true", f"--config=segment.bytes={LOCAL_BYTES}",
@@ -155,7 +157,7 @@ def test(home: Path, kills: int = 20) -> str:
                 until("all replicas are in sync", lambda: tool_says_in_sync(nodes))
                 if kill == min(kills // 2 + 2, kills - 1):
                     store.start()
-            until("the topic is large enough", lambda: writer.bytes > 21 * PARTITIONS * LOCAL_BYTES, 600)
+            until("the topic is large enough", lambda: writer.bytes > retentions * PARTITIONS * LOCAL_BYTES, 600)
             writer.stopping.set()
             for thread in (writer, *readers):
                 thread.join()
