@@ -75,7 +75,7 @@ class Workloads:
             site.tool(f"kafka-topics --create --topic {topic} {options}")
         site.tool("kafka-configs --alter --entity-type groups --entity-name workers --add-config share.auto.offset.reset=earliest,share.delivery.count.limit=10")
         # The standby keeps all segments, and their files open. With the source's short ones, its descriptors would grow to their budget.
-        run(site.nodes[0].program, "mirror", "create", "main", "-b", STANDBY, "--mirror-config", "keys/admin.properties", "--topics", "payments,history",
+        run(site.nodes[0].ottla, "mirror", "create", "main", "-b", STANDBY, "--mirror-config", "keys/admin.properties", "--topics", "payments,history",
             "-c", "acls.exclude=.*", "-c", "topic.properties.exclude=segment.ms,min.insync.replicas")
         self.write(self.insert)
         self.create_pipeline()
