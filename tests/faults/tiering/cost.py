@@ -14,7 +14,7 @@ from confluent_kafka import Producer
 from rig import main, three_nodes, tool, until
 from store import PORT, SETTINGS, curl, running_store
 
-TOPICS, PARTITIONS, RECORD_BYTES = 20, 50, 16 << 10
+PARTITIONS, RECORD_BYTES = 50, 16 << 10
 REQUESTS_MAX, MIB_MAX = 20_000, 1024
 #: These segments are too small to use up the scrub's budget, so all of it is added to the count.
 SCRUB_MIB = 144 * len(BROKERS)
@@ -51,25 +51,25 @@ def uploaded(suffix: str) -> list[str]:
     return [path for method, path, _ in requests if method == "PUT" and path.endswith(suffix)]
 
 
-def fill(nodes: Cluster) -> None:
+def fill(nodes: Cluster, topics: int) -> None:
     """Gives each partition a remote segment, and the backup a compacted topic and a group."""
     nodes.create("table", 1, "--config=cleanup.policy=compact")
     producer = Producer({"bootstrap.servers": nodes.servers})
     producer.produce("table", "value", "key")
-    for topic in range(TOPICS):
+    for topic in range(topics):
         nodes.create(f"t{topic}", PARTITIONS, "--config=remote.storage.enable=true", "--config=segment.ms=1000")
         for partition in range(PARTITIONS):
             producer.produce(f"t{topic}", bytes(RECORD_BYTES), partition=partition)
     producer.flush(300)
     tool(nodes.servers, "group reset billing --topic t0 --to latest --yes")
-    until("all is uploaded", lambda: len({Path(path).parent for path in uploaded(".rsm-manifest")}) == TOPICS * PARTITIONS, 600)
+    until("all is uploaded", lambda: len({Path(path).parent for path in uploaded(".rsm-manifest")}) == topics * PARTITIONS, 600)
     backups = len(uploaded("/cluster.json"))
     until("all is backed up", lambda: len(uploaded("/cluster.json")) > backups)
 
 
-def count(minutes: int) -> str:
-    first = len(requests)
-    time.sleep(60 * minutes)
+def count(minutes: int, first: int, past_minutes: int = 0) -> str:
+    """Some requests come every ten minutes, so a shorter count that is too high goes on for the whole period."""
+    time.sleep(60 * (minutes - past_minutes))
     counted = requests[first:]
     kinds = Counter(f"{method} {(re.findall('ottla-[a-z]+', path) or ['segments'])[0]}" for method, path, _ in counted)
     print(f"in {minutes} minutes: {dict(kinds.most_common())}", flush=True)
@@ -77,6 +77,8 @@ def count(minutes: int) -> str:
     daily_mib = sum(size for _, _, size in counted) * 1440 / minutes / (1 << 20)
     result = f"{daily_requests:.0f} requests and {daily_mib:.0f} MiB a day, and at most {SCRUB_MIB} MiB more with large segments"
     if daily_requests >= REQUESTS_MAX or daily_mib + SCRUB_MIB >= MIB_MAX:
+        if minutes < 10:
+            return count(10, first, minutes)
         raise Wrong(result)
     if minutes >= 10 and not kinds["GET segments"]:
         raise Wrong("the scrub has read nothing")
@@ -85,7 +87,7 @@ def count(minutes: int) -> str:
 
 def find_corruption(nodes: Cluster) -> None:
     """A pass takes days at the default interval, so this shortens it."""
-    path = uploaded(".log")[TOPICS * PARTITIONS // 2]
+    path = uploaded(".log")[len(uploaded(".log")) // 2]
     url = f"http://127.0.0.1:{PORT}{path}"
     content = bytearray(subprocess.check_output(curl(url)))
     content[len(content) // 2] ^= 4
@@ -95,14 +97,14 @@ def find_corruption(nodes: Cluster) -> None:
     until("the segment is uploaded again", lambda: Path(path).parent in [Path(new).parent for new in uploaded(".log")[before:]], 600)
 
 
-def test(home: Path, minutes: int = 10) -> str:
+def test(home: Path, minutes: int = 10, topics: int = 20) -> str:
     relay = ThreadingHTTPServer(("127.0.0.1", 0), Relay)
     relay.socket.listen(1024)
     threading.Thread(target=relay.serve_forever, daemon=True).start()
     settings = [line.replace(f":{PORT}", f":{relay.server_port}") for line in SETTINGS]
     with running_store(home), three_nodes(home, settings) as nodes:
-        fill(nodes)
-        result = count(minutes)
+        fill(nodes, topics)
+        result = count(minutes, len(requests))
         tool(nodes.servers, "status")
         find_corruption(nodes)
     return f"{result}; a flipped bit was found and repaired"
