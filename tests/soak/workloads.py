@@ -5,6 +5,7 @@ import threading
 import time
 from collections import Counter
 
+from cluster import Wrong
 from confluent_kafka import (
     AcknowledgeType,
     Consumer,
@@ -19,7 +20,6 @@ from hosts import (
     LAKE,
     PATIENCE,
     STANDBY,
-    Stall,
     aws,
     database,
     now,
@@ -75,7 +75,7 @@ class Workloads:
             site.tool(f"kafka-topics --create --topic {topic} {options}")
         site.tool("kafka-configs --alter --entity-type groups --entity-name workers --add-config share.auto.offset.reset=earliest,share.delivery.count.limit=10")
         # The standby keeps all segments, and their files open. With the source's short ones, its descriptors would grow to their budget.
-        run(site.nodes[0].program, "mirror", "create", "main", "-b", STANDBY, "--mirror-config", "keys/admin.properties", "--topics", "payments,history",
+        run(site.nodes[0].ottla, "mirror", "create", "main", "-b", STANDBY, "--mirror-config", "keys/admin.properties", "--topics", "payments,history",
             "-c", "acls.exclude=.*", "-c", "topic.properties.exclude=segment.ms,min.insync.replicas")
         self.write(self.insert)
         self.create_pipeline()
@@ -240,7 +240,7 @@ class Workloads:
         ended = set()
         while len(ended) < 3:
             if (message := consumer.poll(PATIENCE)) is None:
-                raise Stall(f"reading {topic} again")
+                raise Wrong(f"reading {topic} again")
             if not message.error():
                 yield number_in(message)
             elif message.error().code() == KafkaError._PARTITION_EOF:

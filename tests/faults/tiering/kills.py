@@ -6,13 +6,14 @@ import time
 from json import loads
 from pathlib import Path
 
-from cluster import BROKERS, Wrong, program
+from cluster import BROKERS, Cluster, Wrong, program
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from operations import Nodes
-from rig import CHANCE, JAVA, create, kill_node, main, three_nodes, tool, until
+from rig import CHANCE, JAVA, kill_node, main, three_nodes, tool, until
 from store import SETTINGS, running_store
 
 PARTITIONS, LOCAL_BYTES = 3, 1 << 20
+#: Records are stamped ahead of the clock. A lookup by timestamp also finds markers, and a marker can be written after the next transaction began.
+AHEAD_MS = 600_000
 #: Partition, offset, timestamp and key.
 Row = tuple[int, int, int, str]
 NODE_SETTINGS = [*SETTINGS, "remote.log.manager.task.interval.ms=1000", "ottla.backup.interval.ms=2000",
@@ -36,7 +37,7 @@ class Writer(threading.Thread):
                 return
             rows: list[Row] = []
 
-            timestamp = int(time.time() * 1000)
+            timestamp = int(time.time() * 1000) + AHEAD_MS
 
             # The report of a retried batch has its largest timestamp for every record, as with Apache Kafka.
             def note(error, message, rows=rows, timestamp=timestamp):
@@ -123,7 +124,7 @@ class Rereader(threading.Thread):
 
     def one_pass(self) -> None:
         # A marker may follow the commit's response, so the newest records are not due yet.
-        due = {row for row in self.writer.committed.copy() if row[2] < (time.time() - 30) * 1000 or not self.writer.is_alive()}
+        due = {row for row in self.writer.committed.copy() if row[2] - AHEAD_MS < (time.time() - 30) * 1000 or not self.writer.is_alive()}
         timestamp = CHANCE.choice(sorted(due))[2] if due and len(self.passes) % 2 else -1
         self.passes.append((timestamp, {row for row in due if row[2] >= timestamp}, self.read(self.servers, timestamp)))
 
@@ -139,21 +140,24 @@ def tiers(servers: str) -> list[dict]:
     return loads(tool(servers, "cluster tiers t -o json"))
 
 
-def test(home: Path, kills: int = 20) -> str:
+def test(home: Path, kills: int = 20, retentions: int = 21) -> str:
     with running_store(home) as store:
         with three_nodes(home, NODE_SETTINGS) as nodes:
-            create(nodes, "t", PARTITIONS, f"--config remote.storage.enable=true --config segment.bytes={LOCAL_BYTES} "
-                                           f"--config local.retention.bytes={LOCAL_BYTES} --config file.delete.delay.ms=1000")
+            nodes.create("t", PARTITIONS, "--config=remote.storage.enable=true", f"--config=segment.bytes={LOCAL_BYTES}",
+                         f"--config=local.retention.bytes={LOCAL_BYTES}", "--config=file.delete.delay.ms=1000")
             nodes.await_healthy()
             writer = Writer(nodes.servers)
             readers = [Rereader(read, nodes.servers, writer) for read in (read_java, read_librdkafka)]
+            until("the first upload", lambda: any(row.get("uploaded_end") for row in tiers(nodes.servers)))
             for kill in range(kills):
-                if kill in (kills // 2, kills // 2 + 3):
-                    (store.stop if kill == kills // 2 else store.start)()
+                if kill == kills // 2:
+                    store.stop()
                 time.sleep(CHANCE.uniform(1, 4))
                 kill_node(nodes, CHANCE.choice(list(BROKERS)))
                 until("all replicas are in sync", lambda: tool_says_in_sync(nodes))
-            until("the topic is large enough", lambda: writer.bytes > 21 * PARTITIONS * LOCAL_BYTES, 600)
+                if kill == min(kills // 2 + 2, kills - 1):
+                    store.start()
+            until("the topic is large enough", lambda: writer.bytes > retentions * PARTITIONS * LOCAL_BYTES, 600)
             writer.stopping.set()
             for thread in (writer, *readers):
                 thread.join()
@@ -171,6 +175,7 @@ def test(home: Path, kills: int = 20) -> str:
             uploaded = sorted(row for row in read_librdkafka(nodes.servers, -1, "read_uncommitted") if row[1] < ends[row[0]])
         for node in BROKERS:
             shutil.rmtree(home / str(node))
+            (home / f"{node}.properties").unlink()
         with three_nodes(home, NODE_SETTINGS) as nodes:
             nodes.await_healthy()
             command = [program(), "restore", f"{home}/1.properties", "--yes", "--bootstrap-server", nodes.servers]
@@ -184,7 +189,7 @@ def test(home: Path, kills: int = 20) -> str:
             f"records in {[len(reader.passes) for reader in readers]} passes of Java and librdkafka; {len(uploaded)} records restored")
 
 
-def tool_says_in_sync(nodes: Nodes) -> bool:
+def tool_says_in_sync(nodes: Cluster) -> bool:
     """A follower that needs the store cannot catch up during the outage, but none is that far behind."""
     command = [program(), "kafka-topics", "--describe", "--under-replicated-partitions", "--bootstrap-server", nodes.servers]
     ran = subprocess.run(command, check=False, capture_output=True, text=True)
