@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Checks MySQL and MariaDB CDC: its events against Debezium's, a copy through kills, and the speed of MySQL and PostgreSQL CDC.
 
-    [OTTLA=PROGRAM] OTTLA_ORACLE=SCRIPT [KILLS=10] [ROWS=300000] [SCHEMA_HEADERS=false] tests/connectors/capture.py [events] [mysql_kills] [mariadb_kills] [speed]
+    [OTTLA=PROGRAM] OTTLA_ORACLE=SCRIPT [KILLS=10] [ROWS=300000] [SCHEMA_HEADERS=false] tests/connectors/run capture [events] [mysql_kills] [mariadb_kills] [speed]
 
-Needs Maven, `mysqld`, `mariadbd`, PostgreSQL, their clients, and the default ports to be free.
+Needs Maven, `mysqld`, `mariadbd`, PostgreSQL and their clients.
 """
 import json
 import os
@@ -11,12 +11,11 @@ import sqlite3
 import subprocess
 from contextlib import closing, suppress
 
+from downloads import debezium_mysql, debezium_postgres
 from harness import (
     HOME,
     OTTLA,
-    Server,
     apache_worker,
-    artifact,
     consume,
     http,
     kill_rounds,
@@ -26,15 +25,11 @@ from harness import (
     ottla,
     postgres,
     put,
+    standalone_worker,
     until,
     usage,
-    with_dependencies,
 )
 
-DEBEZIUM = {
-    "mysql": artifact("io.debezium:debezium-connector-mysql:3.2.4.Final:tar.gz:plugin"),
-    "postgres": with_dependencies("io.debezium:debezium-connector-postgres:3.4.3.Final"),
-}
 JSON = "org.apache.kafka.connect.json.JsonConverter"
 ROWS = int(os.environ.get("ROWS", "300000"))
 TYPES = {
@@ -57,7 +52,7 @@ def capture(prefix, server_id, schemas):
 
 
 def debezium(kind):
-    return apache_worker(DEBEZIUM[kind], {"key.converter": JSON, "value.converter": JSON, "offset.flush.interval.ms": 1000})
+    return apache_worker(debezium_mysql() if kind == "mysql" else debezium_postgres(), {"key.converter": JSON, "value.converter": JSON, "offset.flush.interval.ms": 1000})
 
 
 def events():
@@ -123,14 +118,12 @@ def speed():
     """Each worker streams a warm-up round and a measured one, in transactions of 1,000 rows. Ottla's then streams ten times the rows."""
     mysql_server("mysqld")
     ottla()
-    settings = {"bootstrap.servers": "127.0.0.1:9092", "listeners": "http://127.0.0.1:8084", "key.converter": JSON, "value.converter": JSON, "offset.storage.file.filename": "own.offsets"}
-    settings["schema.headers.enable"] = os.environ.get("SCHEMA_HEADERS", "false")
-    (HOME / "own.properties").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    settings = {"key.converter": JSON, "value.converter": JSON, "schema.headers.enable": os.environ.get("SCHEMA_HEADERS", "false")}
     lines = []
     for kind, execute in [("mysql", mysql_sql), ("postgres", postgres())]:
         execute("CREATE TABLE shop.numbers (i INT); INSERT INTO shop.numbers VALUES " + ",".join(f"({i})" for i in range(1000)))
         for name in ("ottla", "debezium"):
-            worker = debezium(kind) if name == "debezium" else Server("worker", [OTTLA, "connect-standalone", "own.properties"], 8084)
+            worker = debezium(kind) if name == "debezium" else standalone_worker("worker", settings)
             execute(f"CREATE TABLE shop.{name} (id BIGINT PRIMARY KEY, customer VARCHAR(40), price DECIMAL(10, 2), day DATE, note TEXT); INSERT INTO shop.{name} (id) VALUES (-1)")
             config = capture(kind + name, 11, False) | {"table.include.list": f"shop.{name}"}
             if kind == "postgres":

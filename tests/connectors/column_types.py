@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Captures generated tables into JDBC, Parquet and Iceberg on plain `ottla`, with no converter named, and compares values and types.
 
-    [OTTLA=PROGRAM] [SEED=1] [TABLES=2] [ROWS=20] tests/connectors/column_types.py [postgresql] [mysql]
+    [OTTLA=PROGRAM] [SEED=1] [TABLES=2] [ROWS=20] tests/connectors/run column_types [postgresql] [mysql]
 
 Each table has every type, in a random order and with a random key, nullability and defaults. Half of its rows are in the snapshot. The
 node is killed before the others are inserted. At last, columns are widened at the source. The types are those of
-docs/reference/column-types.md. Needs PostgreSQL, `mysqld`, their clients, `duckdb` from PyPI, and what `lake.py` needs apart from Java and Spark.
+docs/reference/column-types.md. Needs PostgreSQL, `mysqld`, their clients, and `weed`.
 """
 import json
 import os
@@ -21,8 +21,11 @@ from typing import NamedTuple
 import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
+from pyiceberg.exceptions import NoSuchTableError
+
 from harness import (
     HOME,
+    Wrong,
     main,
     mysql_server,
     mysql_sql,
@@ -33,7 +36,6 @@ from harness import (
     until,
 )
 from lake import ACCESS, catalog, seaweed
-from pyiceberg.exceptions import NoSuchTableError
 
 SEED, TABLES, ROWS = (int(os.environ.get(name, default)) for name, default in [("SEED", 1), ("TABLES", 2), ("ROWS", 20)])
 chance = random.Random(SEED)
@@ -330,8 +332,8 @@ class Table:
             return not differences
 
         try:
-            until("equality", is_equal, 60, 2)
-        except SystemExit as error:
+            until("equality", is_equal, pause=2)
+        except Wrong as error:
             sys.exit(f"SEED={SEED}, {sink}: {error}: {differences[:20]}\n{status(f'{sink}_{self.name}')}")
 
 

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Kills a primary under load and promotes its replica, while CDC feeds Debezium's JDBC sink. The copy must equal the table, without a second snapshot.
 
-    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/failover.py [mysql] [mariadb]
+    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/run failover [mysql] [mariadb]
 
 Replication is asynchronous. If the connector has read a transaction that the replica never got, it fails, and so does this check.
-Needs `mysqld`, `mariadbd`, and `pymysql` from PyPI.
+Needs `mysqld` and `mariadbd`.
 """
 import random
 import shutil
@@ -14,6 +14,7 @@ import time
 from contextlib import closing, suppress
 
 import pymysql
+
 from harness import HOME, KILLS, Server, consume, main, ottla, put, run, until
 
 AVRO = {"key.converter": "AvroConverter", "value.converter": "AvroConverter"}
@@ -52,7 +53,7 @@ def promotions(program):
     capture = AVRO | {"connector.class": "MySqlConnector", "database.hostname": "127.0.0.1", "database.user": "root", "topic.prefix": "db", "database.include.list": "shop",
                       "topic.creation.default.partitions": 3, "topic.creation.default.replication.factor": 1}
     put("capture", capture | {"database.port": primary.port})
-    until("the snapshot", lambda: consume("db.shop.t"), 60, 0.5)
+    until("the snapshot", lambda: consume("db.shop.t"), pause=0.5)
     put("store", AVRO | {"connector.class": "io.debezium.connector.jdbc.JdbcSinkConnector", "connection.url": f"jdbc:sqlite:{program}.db", "topics": "db.shop.t",
                          "insert.mode": "upsert", "primary.key.mode": "record_key", "delete.enabled": True, "schema.evolution": "basic"})
 
@@ -65,18 +66,18 @@ def promotions(program):
         link = f"SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={primary.port}, SOURCE_USER='root'"
         sql(replica, f"CHANGE REPLICATION {link}, SOURCE_AUTO_POSITION=1" if is_mysql else f"CHANGE {link.replace('SOURCE', 'MASTER')}, MASTER_USE_GTID=slave_pos", "START REPLICA")
         sql(primary, f"ALTER TABLE shop.t ADD c{number} INT FIRST")
-        until("the replica", lambda pair=(primary, replica): sql(pair[0], executed) == sql(pair[1], executed), 120, 0.3)
+        until("the replica", lambda pair=(primary, replica): sql(pair[0], executed) == sql(pair[1], executed), pause=0.3)
         writer = threading.Thread(target=load, args=(primary, chance))
         writer.start()
         time.sleep(chance.uniform(0.5, 1.5))
         primary.kill()
         writer.join()
         drained = "SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE LIKE '%has read all relay log%'"
-        until("the relay log", lambda replica=replica, drained=drained: sql(replica, drained), 60, 0.3)
+        until("the relay log", lambda replica=replica, drained=drained: sql(replica, drained), pause=0.3)
         primary = replica
         sql(primary, "STOP REPLICA", "RESET REPLICA ALL", f"ALTER TABLE shop.t DROP c{number}", "DELETE FROM shop.t WHERE id % 7 = 0", "UPDATE shop.t SET n = n + 1 WHERE id = -1")
         put("capture", capture | {"database.port": primary.port})
-        until(f"an equal table after promotion {number}", is_equal, 60, 0.3)
+        until(f"an equal table after promotion {number}", is_equal, pause=0.3)
     operations = [record["value"]["op"] for record in consume("db.shop.t") if record["value"]]
     assert operations.count("r") == 1, "another snapshot was taken"
     return f"the tables are equal after each of {KILLS} promotions, with {len(operations)} changes"

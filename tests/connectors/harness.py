@@ -1,4 +1,4 @@
-"""What the connector checks share: plain `ottla` on its default ports, servers that can be killed, and artifacts from Maven Central."""
+"""What the connector checks share: plain `ottla` on its default ports, and servers that can be killed."""
 import json
 import os
 import random
@@ -12,11 +12,20 @@ import urllib.request
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-from local import end_all, jars, listens, program, start, until
+from cluster import (
+    Wrong,
+    end_all,
+    jars,
+    kill,
+    listens,
+    overrides,
+    program,
+    start,
+    until,
+)
 
-__all__ = ["HOME", "OTTLA", "Server", "apache_worker", "artifact", "consume", "http", "jars", "kill_rounds", "listens", "main", "mysql_server", "mysql_sql", "ottla", "postgres", "produce", "put", "run", "status", "until", "usage", "with_dependencies"]
-OTTLA = str(Path(program()).resolve())
-CACHE = Path(os.environ.get("COMPAT_HOME", Path.home() / ".cache/ottla-compat")) / "connectors"
+__all__ = ["HOME", "OTTLA", "Server", "Wrong", "apache_worker", "consume", "http", "jars", "kill_rounds", "listens", "main", "mysql_server", "mysql_sql", "ottla", "postgres", "produce", "put", "run", "seaweed_server", "standalone_worker", "status", "until", "usage"]
+OTTLA = program()
 HOME = Path(tempfile.mkdtemp())
 HOME.chmod(0o777)
 KILLS = int(os.environ.get("KILLS", "10"))
@@ -27,28 +36,6 @@ def run(*command, text=None):
     if result.returncode:
         sys.exit(f"{command[0]} failed: {result.stdout[-1000:]}{result.stderr[-2000:]}")
     return result.stdout
-
-
-def artifact(coordinates):
-    """Returns a directory with the JAR or the unpacked archive. The first call needs the network."""
-    folder = CACHE / coordinates.replace(":", "_")
-    if not any(folder.glob("*")):
-        run("mvn", "-q", "dependency:copy", f"-Dartifact={coordinates}", f"-DoutputDirectory={folder}")
-        for archive in [*folder.glob("*.zip"), *folder.glob("*.tar.gz")]:
-            shutil.unpack_archive(archive, folder)
-    return folder
-
-
-def with_dependencies(coordinates, *more):
-    """Returns a plugin path with JARs and those that they need at run time."""
-    folder = CACHE / coordinates.replace(":", "_")
-    if not any(folder.glob("*/*")):
-        dependency = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>".format
-        dependencies = "".join(f"<dependency>{dependency(*one.split(':'))}</dependency>" for one in (coordinates, *more))
-        project = f"<modelVersion>4.0.0</modelVersion>{dependency('a', 'a', 1)}<dependencies>{dependencies}</dependencies>"
-        (HOME / "pom.xml").write_text(f"<project>{project}</project>")
-        run("mvn", "-q", "dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={folder}/plugin")
-    return folder
 
 
 def http(method, url, body=None):
@@ -69,22 +56,20 @@ class Server:
 
     def start(self):
         def is_ready():
-            try:
-                return listens(self.port) and self.probe() is not False
-            except OSError:
-                return False
+            if self.process.poll() is not None:
+                raise Wrong(f"{self.name} has exited with status {self.process.returncode}")
+            return listens(self.port) and self.probe() is not False
 
         self.process = start(self.command, HOME / f"{self.name}.log", self.user)
-        until(f"the start of {self.name}", is_ready, pause=0.1)
+        until(f"the start of {self.name}", is_ready, pause=0.1, retry=(OSError,))
 
     def kill(self):
-        self.process.kill()
-        self.process.wait()
+        kill(self.process)
 
 
 def ottla(*settings):
-    overrides = [word for setting in settings for word in ("--override", f"ottla.connect.{setting}")]
-    return Server("ottla", [OTTLA, *overrides], 8083, lambda: http("GET", "http://127.0.0.1:8083/connectors"))
+    command = [OTTLA, *overrides(f"ottla.connect.{setting}" for setting in settings)]
+    return Server("ottla", command, 8083, lambda: http("GET", "http://127.0.0.1:8083/connectors"))
 
 
 def apache_worker(plugins, settings):
@@ -93,6 +78,23 @@ def apache_worker(plugins, settings):
     (HOME / "apache.properties").write_text("".join(f"{name}={value}\n" for name, value in (own | settings).items()))
     command = ["java", "-Xms256M", "-Xmx2G", "-XX:+UseG1GC", "-cp", jars(), "org.apache.kafka.connect.cli.ConnectStandalone", "apache.properties"]
     return Server("apache", command, 8084, lambda: http("GET", "http://127.0.0.1:8084/connectors"))
+
+
+def standalone_worker(name, settings):
+    """Starts a worker of Ottla on port 8084, without offsets."""
+    for stale in HOME.glob(f"{name}.offsets*"):
+        stale.unlink()
+    own = {"bootstrap.servers": "127.0.0.1:9092", "listeners": "http://127.0.0.1:8084", "offset.storage.file.filename": f"{name}.offsets"}
+    (HOME / f"{name}.properties").write_text("".join(f"{key}={value}\n" for key, value in (own | settings).items()))
+    return Server(name, [OTTLA, "connect-standalone", f"{name}.properties"], 8084, lambda: http("GET", "http://127.0.0.1:8084/connectors"))
+
+
+def seaweed_server():
+    """S3 is on port 8333, and the Iceberg catalog on 8181. SeaweedFS has sockets at fixed paths in /tmp, so its directory is mounted there."""
+    os.environ.update(AWS_ACCESS_KEY_ID="testuser", AWS_SECRET_ACCESS_KEY="testsecret", AWS_DEFAULT_REGION="us-east-1", AWS_EC2_METADATA_DISABLED="true")
+    options = "-dir /tmp -ip 127.0.0.1 -ip.bind 127.0.0.1 -master.volumeSizeLimitMB 64 -volume.max 100 -s3 -s3.port 8333 -s3.port.iceberg 8181"
+    script = f'mount --bind "$0" /tmp && TMPDIR=/tmp exec weed server {options}'
+    return Server("seaweed", ["unshare", "--mount", "sh", "-c", script, tempfile.mkdtemp(dir=HOME)], 8181, lambda: listens(8333))
 
 
 def usage(server):
@@ -162,7 +164,10 @@ def kill_rounds(servers, work, delay=1.5):
 
 def main(*checks):
     """Runs the checks that the arguments name, or all."""
+    unknown = set(sys.argv[1:]) - {check.__name__ for check in checks}
     try:
+        if unknown:
+            sys.exit(f"there is no check named {' or '.join(sorted(unknown))}")
         for check in checks:
             if check.__name__ in sys.argv[1:] or not sys.argv[1:]:
                 print(f"{check.__name__}: {check()}", flush=True)

@@ -1,27 +1,29 @@
 #!/usr/bin/env python3
 """Checks the sinks for data lakes with independent readers: Iceberg and Avro in SeaweedFS, and files in Hadoop's mini cluster.
 
-    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/lake.py [iceberg_types] [iceberg_kills] [iceberg_races] [avro] [hdfs] [webhdfs] [spark]
+    [OTTLA=PROGRAM] [KILLS=10] [BURSTS=40] tests/connectors/run lake [iceberg_types] [iceberg_kills] [iceberg_races] [avro] [hdfs] [webhdfs] [spark]
 
-Needs `weed`, Maven, a JDK, and from PyPI `pyiceberg[pyarrow,pyiceberg-core] boto3 chdb fastavro cramjam backports.zstd pyspark==4.0.1`. SeaweedFS opens
-many ports, so run it in a network namespace. It also has sockets at fixed paths in /tmp, so no other SeaweedFS may share that directory.
+Needs `weed`, Maven and a JDK.
 """
 import datetime
 import decimal
 import io
 import json
 import os
-import tempfile
 import time
 import urllib.parse
 from contextlib import suppress
 
 import boto3
+from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.exceptions import NoSuchTableError
+
+from downloads import mini_cluster, spark_packages
 from harness import (
     HOME,
+    KILLS,
     OTTLA,
     Server,
-    artifact,
     http,
     kill_rounds,
     main,
@@ -29,22 +31,20 @@ from harness import (
     produce,
     put,
     run,
+    seaweed_server,
+    standalone_worker,
     until,
 )
-from pyiceberg.catalog.rest import RestCatalog
-from pyiceberg.exceptions import NoSuchTableError
 
 S3, CATALOG, USER, SECRET = "http://127.0.0.1:8333", "http://127.0.0.1:8181", "testuser", "testsecret"
-os.environ.update(AWS_ACCESS_KEY_ID=USER, AWS_SECRET_ACCESS_KEY=SECRET, AWS_DEFAULT_REGION="us-east-1", AWS_EC2_METADATA_DISABLED="true")
 ACCESS = {"s3.endpoint": S3, "s3.access-key-id": USER, "s3.secret-access-key": SECRET, "warehouse": "s3://lake/", "prefix": "lake", "uri": CATALOG}
 ICEBERG = {f"iceberg.catalog.{name}": value for name, value in ACCESS.items()} | {
     "connector.class": "IcebergSinkConnector", "key.converter": "StringConverter", "iceberg.control.commit.interval-ms": 300,
     "iceberg.tables.auto-create-enabled": True, "iceberg.tables.evolve-schema-enabled": True,
 }
+BURSTS = int(os.environ.get("BURSTS", "40"))
 WITH_SCHEMAS = {"key.converter": "StringConverter", "value.converter": "JsonConverter", "value.converter.schemas.enable": True}
-JAXB = ["javax.xml.bind:jaxb-api:2.3.1", "javax.activation:javax.activation-api:1.2.0"]
-HADOOP = [f"org.apache.hadoop:hadoop-client-{part}:3.4.1" for part in ("api", "runtime", "minicluster")]
-MINI_CLUSTER = [*HADOOP, "org.slf4j:slf4j-api:1.7.36", "commons-logging:commons-logging:1.2", "junit:junit:4.13.2", "org.mockito:mockito-core:2.28.2", *JAXB]
+WITHOUT_SCHEMAS = WITH_SCHEMAS | {"value.converter.schemas.enable": "false"}
 
 
 def logical(kind, name, **parameters):
@@ -73,8 +73,7 @@ def aws(service):
 
 
 def seaweed():
-    options = f"-ip 127.0.0.1 -ip.bind 127.0.0.1 -master.volumeSizeLimitMB 64 -volume.max 100 -s3 -s3.port 8333 -s3.port.iceberg 8181 -dir {tempfile.mkdtemp(dir=HOME)}"
-    server = Server("seaweed", ["weed", "server", *options.split()], 8181)
+    server = seaweed_server()
     aws("s3tables").create_table_bucket(name="lake")
     return server
 
@@ -95,13 +94,13 @@ def iceberg_types():
     ottla()
     produce("typed", [("a", TYPED)])
     put("typed", ICEBERG | WITH_SCHEMAS | {"topics": "typed", "iceberg.tables": "db.typed", "iceberg.tables.default-partition-by": "hour(at),month(day),bucket(name,8),truncate(big,10),ok"})
-    until("the typed row", lambda: rows("db.typed") == [EXPECTED], 60, 0.5)
+    until("the typed row", lambda: rows("db.typed") == [EXPECTED], pause=0.5)
     # The reader prunes by the partition values and bounds that the sink has written.
     assert rows("db.typed", row_filter=f"name = 'Zoë' and big = {2**53 + 1} and day = '1969-12-31' and at = '2024-02-29T12:00:00.500+00:00' and small = -3") == [EXPECTED]
     table = catalog().load_table("db.typed")
     table.append(table.scan().to_arrow())
     produce("typed", [("b", TYPED)])
-    until("a row after another writer's", lambda: rows("db.typed", row_filter="name = 'Zoë'") == [EXPECTED] * 3, 60, 0.5)
+    until("a row after another writer's", lambda: rows("db.typed", row_filter="name = 'Zoë'") == [EXPECTED] * 3, pause=0.5)
     return f"{len(FIELDS)} types, 5 partition transforms and a commit of PyIceberg in between are read back"
 
 
@@ -113,7 +112,7 @@ def iceberg_kills():
     put("events", ICEBERG | {"topics": "events", "tasks.max": 2, "iceberg.tables": "db.events", "iceberg.tables.default-partition-by": "bucket(id,2)"})
 
     def write(number):
-        expected.extend({"id": number * 2000 + n, f"c{number // 6}": "x"} for n in range(2000))
+        expected.extend({"id": number * 2000 + n, f"c{number // max(1, KILLS * 6 // 10)}": "x"} for n in range(2000))
         produce("events", [(row["id"], row) for row in expected[-2000:]])
 
     def read():
@@ -131,18 +130,17 @@ def iceberg_races():
     """Three tasks of one worker, and two of another, commit to a table at the same moments."""
     seaweed()
     ottla()
-    (HOME / "second.properties").write_text("bootstrap.servers=127.0.0.1:9092\nlisteners=http://127.0.0.1:8084\nkey.converter=StringConverter\nvalue.converter=JsonConverter\nvalue.converter.schemas.enable=false\noffset.storage.file.filename=second.offsets\n")
-    Server("second", [OTTLA, "connect-standalone", "second.properties"], 8084)
+    standalone_worker("second", WITHOUT_SCHEMAS)
     run(OTTLA, "topic", "create", "racing", "--partitions", 3)
     sink = ICEBERG | {"topics": "racing", "iceberg.tables": "db.racing", "task.restart.delay.ms": 500, "task.restart.delay.max.ms": 2000}
     put("first", sink | {"tasks.max": 3})
     put("second", sink | {"tasks.max": 2}, 8084)
-    for burst in range(40):
+    for burst in range(BURSTS):
         produce("racing", [(n, {"id": n}) for n in range(burst * 150, (burst + 1) * 150)])
         time.sleep(0.8)
-    until("each row twice", lambda: sorted(row["id"] for row in rows("db.racing")) == sorted([*range(6000)] * 2), 60, 2)
+    until("each row twice", lambda: sorted(row["id"] for row in rows("db.racing")) == sorted([*range(BURSTS * 150)] * 2), pause=2)
     lost = sum(log.read_text().count("the catalog has lost") for log in HOME.glob("*.log"))
-    return f"two connectors write 6000 rows once each; the logs report {lost} lost commits"
+    return f"two connectors write {BURSTS * 150} rows once each; the logs report {lost} lost commits"
 
 
 def numbered(number):
@@ -165,7 +163,7 @@ def avro():
     produce("typed", [("a", TYPED)])
     for codec in ("null", "deflate", "snappy", "zstandard"):
         put(codec, sink | {"topics": "typed", "flush.size": 1, "avro.codec": codec, "topics.dir": codec})
-        until(f"the file with {codec}", lambda codec=codec: read(codec) == [EXPECTED], 60, 0.5)
+        until(f"the file with {codec}", lambda codec=codec: read(codec) == [EXPECTED], pause=0.5)
     put("numbers", sink | {"topics": "numbers", "flush.size": 250})
     result = kill_rounds(servers, lambda number: expected.append(numbered(number)))
     until("equal files", lambda: [row["n"] for row in read("topics")] == list(expected[-1]), pause=1)
@@ -184,7 +182,7 @@ def hadoop():
             Thread.currentThread().join();
           }
         }""")
-    return Server("hdfs", ["java", "-XX:TieredStopAtLevel=1", "-cp", ":".join(f"{artifact(name)}/*" for name in MINI_CLUSTER), "Cluster.java"], 9871)
+    return Server("hdfs", ["java", "-XX:TieredStopAtLevel=1", f"-Djava.io.tmpdir={HOME}", "-cp", mini_cluster(), "Cluster.java"], 9871)
 
 
 def hdfs(url="hdfs://127.0.0.1/lake"):
@@ -223,11 +221,11 @@ def spark():
     for name in ("Avro", "Parquet"):
         put(name, files | {"format.class": f"{name}Format", "topics.dir": name.lower()})
     put("typed", ICEBERG | WITH_SCHEMAS | {"topics": "typed", "iceberg.tables": "db.typed", "iceberg.tables.default-partition-by": "month(day)"})
-    until("the typed row", lambda: rows("db.typed"), 60, 0.5)
-    packages = ["org.apache.spark:spark-avro_2.13:4.0.1", "org.apache.iceberg:iceberg-spark-runtime-4.0_2.13:1.10.0", "org.apache.iceberg:iceberg-aws-bundle:1.10.0"]
+    until("the typed row", lambda: rows("db.typed"), pause=0.5)
     lake = ACCESS | {"type": "rest", "io-impl": "org.apache.iceberg.aws.s3.S3FileIO", "s3.path-style-access": "true", "client.region": "us-east-1"}
     session = SparkSession.builder.master("local[1]").config(map={f"spark.sql.catalog.lake.{name}": value for name, value in lake.items()} | {
-        "spark.sql.catalog.lake": "org.apache.iceberg.spark.SparkCatalog", "spark.driver.extraClassPath": ":".join(f"{artifact(name)}/*" for name in packages),
+        "spark.sql.catalog.lake": "org.apache.iceberg.spark.SparkCatalog", "spark.driver.extraClassPath": spark_packages(),
+        "spark.driver.extraJavaOptions": f"-XX:TieredStopAtLevel=1 -Djava.io.tmpdir={HOME}",
         "spark.ui.enabled": "false", "spark.driver.host": "127.0.0.1", "spark.sql.warehouse.dir": str(HOME / "warehouse"),
     }).getOrCreate()
     frames = {kind: session.read.format(kind).load(f"hdfs://127.0.0.1:8020/lake/{kind}/typed") for kind in ("avro", "parquet")} | {"iceberg": session.table("lake.db.typed")}

@@ -1,19 +1,21 @@
 #!/usr/bin/env python3
 """Checks PostgreSQL CDC into Iceberg, and Iceberg's Java connector as a plugin and as the peer for speed.
 
-    [OTTLA=PROGRAM] OTTLA_ORACLE=SCRIPT [KILLS=10] [ROWS=500000] [FLUSH_MS=60000] tests/connectors/lake_cdc.py [upserts] [plugin] [speed]
+    [OTTLA=PROGRAM] OTTLA_ORACLE=SCRIPT [KILLS=10] [ROWS=500000] [FLUSH_MS=60000] tests/connectors/run lake_cdc [upserts] [plugin] [speed]
 
-Needs PostgreSQL, and what `lake.py` needs apart from Spark.
+Needs PostgreSQL, `weed`, Maven and a JDK.
 """
 import os
 from contextlib import suppress
 from pathlib import Path
 
 import chdb
+from pyiceberg.exceptions import NoSuchTableError
+
+from downloads import iceberg_connector
 from harness import (
     HOME,
     OTTLA,
-    Server,
     apache_worker,
     http,
     jars,
@@ -24,16 +26,14 @@ from harness import (
     produce,
     put,
     run,
+    standalone_worker,
     status,
     until,
     usage,
-    with_dependencies,
 )
-from lake import HADOOP, ICEBERG, S3, SECRET, USER, catalog, seaweed
-from pyiceberg.exceptions import NoSuchTableError
+from lake import ICEBERG, S3, SECRET, USER, catalog, seaweed
 
-MODULES = [f"org.apache.iceberg:iceberg-{name}:1.9.2" for name in ("kafka-connect", "parquet", "orc", "aws", "aws-bundle")]
-PLUGINS = with_dependencies(*MODULES, *HADOOP[:2])
+PLUGINS = iceberg_connector()
 CLASS = "org.apache.iceberg.connect.IcebergSinkConnector"
 ROWS = int(os.environ.get("ROWS", "500000"))
 # Without new records, Iceberg's connector advances a commit only once in each of the worker's flush intervals.
@@ -56,7 +56,7 @@ def upserts():
     sql("CREATE TABLE shop.t (id int PRIMARY KEY, state int, price numeric(9, 2), note text, at timestamp DEFAULT now()); INSERT INTO shop.t VALUES (-1, 0, 0.25, 'first')")
     put("capture", avro | {"connector.class": "PostgresConnector", "database.hostname": "127.0.0.1", "database.user": "root", "database.dbname": "postgres", "topic.prefix": "db",
                            "topic.creation.default.partitions": 3, "topic.creation.default.replication.factor": 1})
-    until("the topic", lambda: "db.shop.t" in run(OTTLA, "topic", "list"), 60, 0.5)
+    until("the topic", lambda: "db.shop.t" in run(OTTLA, "topic", "list"), pause=0.5)
     put("lake", ICEBERG | avro | {
         "topics": "db.shop.t", "tasks.max": 2, "iceberg.tables": "db.plain,db.by_id,db.by_state", "iceberg.table.db.by_id.partition-by": "bucket(id, 2)",
         "iceberg.table.db.by_state.partition-by": "state", "iceberg.tables.cdc-field": "_cdc.op",
@@ -75,17 +75,17 @@ def upserts():
             location = catalog().load_table(name).location().replace("s3:/", S3)
             return sorted(str(chdb.query(f"SELECT id, state, price, note FROM icebergS3('{location}', '{USER}', '{SECRET}')", "TSV")).replace("\t", "|").splitlines())
 
-    until("the snapshot", lambda: clickhouse("db.plain") == expected(), 60, 1)
+    until("the snapshot", lambda: clickhouse("db.plain") == expected(), pause=1)
     result = kill_rounds([node], change, 6)
-    until("an equal table", lambda: clickhouse("db.plain") == expected(), 120, 2)
+    until("an equal table", lambda: clickhouse("db.plain") == expected(), pause=2)
     table = catalog().load_table("db.plain")
     table.manage_snapshots().rollback_to_snapshot(table.snapshots()[len(table.snapshots()) // 3].snapshot_id).commit()
     change(20)
-    until("the failure", lambda: "was rolled back" in status("lake"), 60, 0.2)
+    until("the failure", lambda: "was rolled back" in status("lake"), pause=0.2)
     for method, path in [("PUT", "stop"), ("DELETE", "offsets"), ("PUT", "resume")]:
-        until(path, lambda method=method, path=path: succeeds(method, f"lake/{path}"), 60, 0.5)
+        until(path, lambda method=method, path=path: succeeds(method, f"lake/{path}"), pause=0.5)
     for name in ("db.plain", "db.by_id", "db.by_state"):
-        until(f"{name} in Iceberg's reader", lambda name=name: java_rows(catalog().load_table(name).metadata_location, "id", "state", "price", "note") == expected(), 120, 5)
+        until(f"{name} in Iceberg's reader", lambda name=name: java_rows(catalog().load_table(name).metadata_location, "id", "state", "price", "note") == expected(), pause=5)
     assert clickhouse("db.plain") == clickhouse("db.by_id") == clickhouse("db.by_state") == expected()
     return f"after {result} and a rollback, Iceberg's reader and ClickHouse return the {len(expected())} rows of all three tables"
 
@@ -98,7 +98,7 @@ def plugin():
     hint = HOME / "lake/db/events/metadata/version-hint.text"
     for number in range(2):
         produce("events", [(n, {"id": n}) for n in range(number * 4, number * 4 + 4)])
-        until("a commit", lambda number=number: hint.exists() and int(hint.read_text() or 0) >= number + 2, 180, 1)
+        until("a commit", lambda number=number: hint.exists() and int(hint.read_text() or 0) >= number + 2, pause=1)
         assert java_rows(hint.with_name(f"v{hint.read_text()}.metadata.json"), "id") == [str(n) for n in range(number * 4 + 4)]
         node.kill()
         node.start()
@@ -110,8 +110,6 @@ def speed():
     seaweed()
     ottla()
     settings = {"key.converter": "org.apache.kafka.connect.storage.StringConverter", "value.converter": "org.apache.kafka.connect.json.JsonConverter", "value.converter.schemas.enable": "false"}
-    own = settings | {"bootstrap.servers": "127.0.0.1:9092", "listeners": "http://127.0.0.1:8084", "offset.storage.file.filename": "own.offsets"}
-    (HOME / "own.properties").write_text("".join(f"{name}={value}\n" for name, value in own.items()))
     access = {"type": "rest", "io-impl": "org.apache.iceberg.aws.s3.S3FileIO", "s3.path-style-access": "true", "client.region": "us-east-1"}
     rates = {"ottla": [], "ottla_without_upkeep": [], "apache": []}
 
@@ -120,7 +118,7 @@ def speed():
             return int(catalog().load_table(f"db.{name}").current_snapshot().summary["total-records"])
 
     for name, found in rates.items():
-        worker = apache_worker(PLUGINS, settings | {"plugin.discovery": "only_scan", "offset.flush.interval.ms": FLUSH_MS}) if name == "apache" else Server("worker", [OTTLA, "connect-standalone", "own.properties"], 8084)
+        worker = apache_worker(PLUGINS, settings | {"plugin.discovery": "only_scan", "offset.flush.interval.ms": FLUSH_MS}) if name == "apache" else standalone_worker("worker", settings)
         run(OTTLA, "topic", "create", name, "--partitions", 4)
         upkeep = {"iceberg.tables.upkeep-enabled": False} if name == "ottla_without_upkeep" else {}
         put(name, ICEBERG | settings | upkeep | {f"iceberg.catalog.{key}": value for key, value in access.items()} | {
@@ -131,8 +129,6 @@ def speed():
             until("all rows", lambda name=name, number=number: count(name) == number * ROWS, pause=1)
             found.append(round(ROWS / (usage(worker)[0] - before)))
         worker.kill()
-        for stale in HOME.glob("own.offsets*"):
-            stale.unlink()
     return f"rows per CPU-second: { {name: found[2:] for name, found in rates.items()} }"
 
 

@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
 """Checks the upkeep of an Iceberg table under upserts, kills and a second writer, and the memory that a long history takes.
 
-    [OTTLA=PROGRAM] [KILLS=10] [SNAPSHOTS=100] tests/connectors/lake_upkeep.py [COMMITS] [upserts] [large] [types] [history]
+    [OTTLA=PROGRAM] [KILLS=10] [SNAPSHOTS=100] tests/connectors/run lake_upkeep [COMMITS] [upserts] [large] [types] [history]
 
 COMMITS is 400 by default, and the full check takes 5000. A table that keeps fewer SNAPSHOTS costs the catalog less time.
-Needs `weed`, and from PyPI `pyiceberg[pyarrow,pyiceberg-core] boto3 confluent-kafka duckdb duckdb-extensions
-duckdb-extension-{avro,httpfs,iceberg} fastavro`. Run it in a network namespace, like `lake.py`.
+Needs `weed`.
 """
 import collections
 import io
@@ -27,7 +26,20 @@ import pyarrow
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 from duckdb_extensions import import_extension
-from harness import HOME, KILLS, OTTLA, Server, http, main, ottla, put, run, until
+from pyiceberg.catalog.rest import RestCatalog
+
+from harness import (
+    KILLS,
+    OTTLA,
+    Wrong,
+    http,
+    main,
+    ottla,
+    put,
+    run,
+    standalone_worker,
+    until,
+)
 from lake import (
     ACCESS,
     CATALOG,
@@ -37,12 +49,12 @@ from lake import (
     TYPED,
     USER,
     WITH_SCHEMAS,
+    WITHOUT_SCHEMAS,
     aws,
     catalog,
     rows,
     seaweed,
 )
-from pyiceberg.catalog.rest import RestCatalog
 
 COMMITS = int(sys.argv.pop(1)) if sys.argv[1:] and sys.argv[1].isdigit() else 400
 SNAPSHOTS = int(os.environ.get("SNAPSHOTS", "100"))
@@ -132,14 +144,9 @@ class Pipeline:
         seaweed()
         ottla()
         run(OTTLA, "topic", "create", "t", "--partitions", partitions)
-        (HOME / "worker.properties").write_text(
-            "bootstrap.servers=127.0.0.1:9092\nlisteners=http://127.0.0.1:8084\nkey.converter=StringConverter\nvalue.converter=JsonConverter\n"
-            "value.converter.schemas.enable=false\noffset.storage.file.filename=worker.offsets\nconsumer.session.timeout.ms=6000\nconsumer.heartbeat.interval.ms=500\n")
-        for stale in HOME.glob("worker.offsets*"):
-            stale.unlink()
         Proxy.commits.clear()
         Proxy.table = None
-        Proxy.worker = Server("worker", [OTTLA, "connect-standalone", "worker.properties"], 8084, lambda: http("GET", "http://127.0.0.1:8084/connectors"))
+        Proxy.worker = standalone_worker("worker", WITHOUT_SCHEMAS | {"consumer.session.timeout.ms": 6000, "consumer.heartbeat.interval.ms": 500})
         self.settings = SINK | settings
         self.producer = Producer({"bootstrap.servers": "127.0.0.1:9092", "log_level": 0, "linger.ms": 1})
         self.kills = 0
@@ -232,7 +239,7 @@ def holds(condition, seconds=120, pause=2):
     """Returns whether the condition comes true."""
     try:
         until("the condition", condition, seconds, pause)
-    except (SystemExit, OSError, ValueError, duckdb.Error) as error:
+    except (Wrong, OSError, ValueError, duckdb.Error) as error:
         print(error)
         return False
     return True
@@ -271,7 +278,7 @@ def checkpoint(pipeline, source):
     checks = {"DuckDB returns the source's rows": holds(lambda: by_id(duckdb_rows(pipeline.settle())) == expected())}
     buckets = []
     # An idle task looks at the metadata log every 30 s.
-    checks["no file leaks"] = holds(measure, 60, 15)
+    checks["no file leaks"] = holds(measure, pause=5)
     checks["PyIceberg returns the source's rows"] = holds(lambda: by_id(rows("db.t")) == expected(), 0)
     files = max(collections.Counter(task.file.partition[0] for task in pipeline.settle().scan().plan_files()).values())
     checks["at most 10 data files per partition"] = files <= 10
@@ -343,7 +350,7 @@ def large():
         changes = {key: {"id": key, "text": chance.randbytes(1000).hex()} for key in keys}
         pipeline.commit(changes.items())
         source |= changes
-    until("the source's rows in DuckDB", lambda: by_id(duckdb_rows(pipeline.settle())) == by_id(source.values()), 60)
+    until("the source's rows in DuckDB", lambda: by_id(duckdb_rows(pipeline.settle())) == by_id(source.values()))
     assert by_id(rows("db.t")) == by_id(source.values())
     largest = max(pipeline.settle().scan().plan_files(), key=lambda task: task.file.file_size_in_bytes)
     result = f"a file of {largest.file.file_size_in_bytes >> 20} MiB has {len(largest.delete_files)} file of position deletes; {pipeline.peak_mib} MiB"
@@ -355,7 +362,7 @@ def types():
     pipeline = Pipeline(1, WITH_SCHEMAS | {"iceberg.tables.default-partition-by": "day(at),ok,name"})
     for _ in range(8):
         pipeline.commit([("a", TYPED)])
-    until("a merge", lambda: Proxy.commits["rewrite"], 60)
+    until("a merge", lambda: Proxy.commits["rewrite"])
     assert rows("db.t", row_filter="name = 'Zoë' and at = '2024-02-29T12:00:00.500+00:00'") == [EXPECTED] * 8
     return f"{len(EXPECTED)} types survive a merge"
 

@@ -1,18 +1,16 @@
 #!/usr/bin/env python3
 """Mirrors between Ottla and Apache Kafka in both directions, with `connect-mirror-maker`, through kills of all three.
 
-    [OTTLA=PROGRAM] OTTLA_ORACLE=SCRIPT [KILLS=10] tests/connectors/mirror.py
+    [OTTLA=PROGRAM] OTTLA_ORACLE=SCRIPT [KILLS=10] tests/connectors/run mirror
 
-Apache's `MirrorClient` reads the heartbeats and checkpoints on both clusters. Needs a JDK, and the default ports to be free.
+Apache's `MirrorClient` reads the heartbeats and checkpoints on both clusters. Needs a JDK.
 """
-import os
 import subprocess
 import time
 
-from harness import HOME, OTTLA, Server, kill_rounds, main, ottla, run, until
+from harness import HOME, OTTLA, Server, jars, kill_rounds, main, ottla, run, until
 
-ORACLE = os.environ["OTTLA_ORACLE"]
-JARS = run(ORACLE, "jars").strip() + "/*"
+JARS = jars()
 CLUSTERS = {"ottla": "127.0.0.1:9092", "apache": "127.0.0.1:19092"}
 READER = """
     import java.util.*;
@@ -41,7 +39,7 @@ def apache():
         "broker.session.timeout.ms": 2000, "broker.heartbeat.interval.ms": 300,
     }
     (HOME / "server.properties").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-    run(ORACLE, "tool", "kafka-storage", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qk", "-c", "server.properties")
+    run("java", "-XX:TieredStopAtLevel=1", "-cp", JARS, "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qk", "-c", "server.properties")
     return Server("apache", ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-cp", JARS, "kafka.Kafka", "server.properties"], 19092)
 
 
@@ -71,7 +69,7 @@ def both_ways():
         run(OTTLA, "kafka-consumer-groups", "--bootstrap-server", CLUSTERS[source], "--group", "reader", "--topic", "orders", "--reset-offsets", "--to-latest", "--execute")
 
         def read(address=address, source=source):
-            return run("java", "-cp", JARS, "Reader.java", address, source).splitlines()[-2:]
+            return run("java", "-XX:TieredStopAtLevel=1", "-cp", JARS, "Reader.java", address, source).splitlines()[-2:]
 
         until(f"the checkpoints on {target}", lambda read=read: int(read()[0]) >= len(expected), pause=1)
         *found, timestamp = read()[1].split()

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Checks the S3 source, the S3 sink with Aiven's settings, and the spooldir sources for Avro and extended logs, each through kills.
 
-    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/objects.py [template_sink] [restore] [generic] [spooled]
+    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/run objects [template_sink] [restore] [generic] [spooled]
 
-Needs `minio`, from PyPI `boto3 fastavro`, and the default ports to be free.
+Needs `minio`.
 """
 import gzip
 import io
@@ -14,6 +14,7 @@ from typing import Any
 
 import boto3
 import fastavro
+
 from harness import (
     HOME,
     OTTLA,

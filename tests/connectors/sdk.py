@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Generates plugins as the manual says, and runs a Python source, a Rust source and a Rust sink through kills of the worker and of the plugins.
 
-    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/sdk.py
+    [OTTLA=PROGRAM] [KILLS=10] [COUNT=50000] tests/connectors/run sdk
 
-Needs Cargo, and the default ports to be free.
+Needs Cargo.
 """
 import json
 import os
@@ -12,10 +12,14 @@ from contextlib import suppress
 
 from harness import HOME, OTTLA, consume, kill_rounds, main, ottla, put, run, until
 
-COUNT = 50_000
+COUNT = int(os.environ.get("COUNT", "50000"))
 
 
 def plugins():
+    # Each program must be in its own project, but they can share the compiled dependencies.
+    for name in ("CARGO_TARGET_DIR", "RUSTC_WORKSPACE_WRAPPER"):
+        os.environ.pop(name, None)
+    os.environ["CARGO_BUILD_BUILD_DIR"] = str(HOME / "build")
     run(OTTLA, "connect", "new", "source", "plugins/counter")
     for kind, name in [("source", "numbers"), ("sink", "lines")]:
         run(OTTLA, "connect", "new", kind, f"plugins/{name}", "--rust")

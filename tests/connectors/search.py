@@ -1,20 +1,20 @@
 #!/usr/bin/env python3
 """Checks the Elasticsearch sink against OpenSearch from Maven Central: mappings, rejected documents, and an index through kills.
 
-    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/search.py [documents] [kills]
+    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/run search [documents] [kills]
 
-Needs Maven, a JDK, and the default ports to be free.
+Needs Maven and a JDK.
 """
 import json
 import os
 import shutil
 from contextlib import suppress
 
+import downloads
 from harness import (
     HOME,
     OTTLA,
     Server,
-    artifact,
     consume,
     http,
     kill_rounds,
@@ -26,7 +26,6 @@ from harness import (
     until,
 )
 
-DISTRIBUTION = artifact("org.opensearch.distribution.integ-test-zip:opensearch:2.19.1:zip") / "opensearch-2.19.1"
 URL = "http://127.0.0.1:9200"
 SINK = {"connector.class": "ElasticsearchSinkConnector", "connection.url": f"http://127.0.0.1:9299,{URL}", "key.converter": "StringConverter"}
 
@@ -34,7 +33,7 @@ SINK = {"connector.class": "ElasticsearchSinkConnector", "connection.url": f"htt
 def opensearch():
     home, user = HOME / "opensearch", "nobody" if os.getuid() == 0 else None
     shutil.rmtree(home, ignore_errors=True)
-    shutil.copytree(DISTRIBUTION, home)
+    shutil.copytree(downloads.opensearch(), home)
     run("chmod", "-R", "a+rwx", home)
     os.environ["OPENSEARCH_JAVA_OPTS"] = "-Xms512m -Xmx512m -XX:TieredStopAtLevel=1"
     os.environ["OPENSEARCH_JAVA_HOME"] = os.path.realpath(shutil.which("java")).removesuffix("/bin/java")
@@ -58,17 +57,17 @@ def documents():
     ]
     produce("Typed", [("a", {"schema": {"type": "struct", "fields": fields}, "payload": {"n": 2**53 + 1, "day": 20000, "at": 5, "price": "APo=", "tags": {"é": "x"}}})])
     put("typed", SINK | {"topics": "Typed", "value.converter": "JsonConverter", "value.converter.schemas.enable": True, "connection.compression": True})
-    until("the typed document", lambda: indexed("typed") == {"a": {"n": 2**53 + 1, "day": "2024-10-04", "at": 5, "price": 2.5, "tags": {"é": "x"}}}, 60, 0.5)
+    until("the typed document", lambda: indexed("typed") == {"a": {"n": 2**53 + 1, "day": "2024-10-04", "at": 5, "price": 2.5, "tags": {"é": "x"}}}, pause=0.5)
     assert json.loads(http("GET", f"{URL}/typed/_mapping"))["typed"]["mappings"]["properties"]["at"] == {"type": "date"}
 
     produce("merged", [("a", {"n": 1}), ("b", {"n": "text"}), ("a", {"m": 2})])
     put("merged", SINK | {"topics": "merged", "write.method": "upsert", "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "bad", "errors.deadletterqueue.topic.replication.factor": 1})
-    until("the merged document", lambda: indexed("merged") == {"a": {"n": 1, "m": 2}} and [record["key"] for record in consume("bad")] == ["b"], 60, 0.5)
+    until("the merged document", lambda: indexed("merged") == {"a": {"n": 1, "m": 2}} and [record["key"] for record in consume("bad")] == ["b"], pause=0.5)
 
     http("PUT", f"{URL}/_index_template/logs", {"index_patterns": ["logs-*"], "data_stream": {}})
     produce("app", [("a", {"time": "2026-01-01T00:00:00Z"})])
     put("stream", SINK | {"topics": "app", "key.ignore": True, "data.stream.type": "logs", "data.stream.dataset": "web", "data.stream.timestamp.field": "time"})
-    until("the data stream", lambda: indexed("logs-web-app") == {"app+0+0": {"@timestamp": "2026-01-01T00:00:00Z", "time": "2026-01-01T00:00:00Z"}}, 60, 0.5)
+    until("the data stream", lambda: indexed("logs-web-app") == {"app+0+0": {"@timestamp": "2026-01-01T00:00:00Z", "time": "2026-01-01T00:00:00Z"}}, pause=0.5)
     return "a mapping, an upsert with a dead letter, and a data stream are right"
 
 

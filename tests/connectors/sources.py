@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Checks the spooldir, MQTT, syslog and Prometheus sources and the MQTT sink, each through kills.
 
-    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/sources.py [spooldir] [mqtt] [mqtt_sink] [syslog] [syslog_kills] [prometheus] [prometheus_kills]
+    [OTTLA=PROGRAM] [KILLS=10] tests/connectors/run sources [spooldir] [mqtt] [mqtt_sink] [syslog] [syslog_kills] [prometheus] [prometheus_kills]
 
-Needs `mosquitto`, `mosquitto_pub`, `logger`, `openssl`, and the default ports to be free.
+Needs `mosquitto`, `mosquitto_pub`, `logger` and `openssl`.
 """
 import socket
 import sys
@@ -84,7 +84,7 @@ def mqtt_sink():
 
     result, log = kill_rounds(servers, write), HOME / "subscriber.log"
     Server("subscriber", subscriber, 1883)
-    until("all messages", lambda: set(log.read_text().split()) == expected, 60, 1)
+    until("all messages", lambda: set(log.read_text().split()) == expected, pause=1)
     return f"{len(expected)} records arrive, in {len(log.read_text().split())} messages, after {result}"
 
 
@@ -96,7 +96,7 @@ def syslog():
     forms = [[transport, form] for transport in ("--udp", "--tcp") for form in ("--rfc3164", "--rfc5424")] + [["--tcp", "--octet-count"]]
     for options in forms:
         run("logger", "-n", "127.0.0.1", "-P", 5454, "-t", "app", "--id=7", "-p", "local0.err", *options, text="Zoë: a [b]\n" * 20)
-    until("all messages", lambda: len(consume("syslog")) == 20 * len(forms), 60, 0.5)
+    until("all messages", lambda: len(consume("syslog")) == 20 * len(forms), pause=0.5)
     found = {tuple(record["value"][name] for name in ("appName", "processId", "facility", "severity", "message")) for record in consume("syslog")}
     assert found == {("app", "7", 16, 3, "Zoë: a [b]")}, found
     return f"{len(forms)} forms of logger are parsed alike"
@@ -111,7 +111,7 @@ def syslog_kills():
         return [int(record["value"]["message"]) for record in consume("syslog")]
 
     def send(batch):
-        until("the listener", lambda: listens(5454), 60, 0.1)
+        until("the listener", lambda: listens(5454), pause=0.1)
         with socket.create_connection(("127.0.0.1", 5454)) as sender:
             sender.sendall("".join(f"<13>app: {n}\n" for n in batch).encode())
 
@@ -119,7 +119,7 @@ def syslog_kills():
         settled = range(number * 6000, number * 6000 + 1000)
         send(settled)
         seen.update(settled)
-        until("the messages", lambda: seen <= set(numbers()), 60, 0.2)
+        until("the messages", lambda: seen <= set(numbers()), pause=0.2)
         send(range(settled.stop, settled.stop + 5000))
 
     result, found = kill_rounds([node], write, 0.05), numbers()
@@ -130,12 +130,12 @@ def syslog_kills():
 def prometheus():
     ottla()
     put("scrape", {"connector.class": "PrometheusSourceConnector", "urls": "http://127.0.0.1:9644/metrics", "scrape.interval.ms": 500})
-    until("a scrape", lambda: consume("metrics"), 60, 0.5)
+    until("a scrape", lambda: consume("metrics"), pause=0.5)
 
     def exposed():
         return {line.split("{")[0].split()[0] for line in http("GET", "http://127.0.0.1:9644/metrics").decode().splitlines() if not line.startswith("#")}
 
-    until("all metrics", lambda: {record["value"]["name"] for record in consume("metrics")} >= exposed(), 60, 0.5)
+    until("all metrics", lambda: {record["value"]["name"] for record in consume("metrics")} >= exposed(), pause=0.5)
     return f"all {len(exposed())} metrics of the node arrive"
 
 
@@ -147,7 +147,7 @@ def prometheus_kills():
 
     def wait_for_a_scrape(_):
         since = time.time() * 1000
-        until("a scrape", lambda: any(record["timestamp"] > since and record["value"]["name"] == "load" for record in consume("metrics")[-300:]), 60, 0.2)
+        until("a scrape", lambda: any(record["timestamp"] > since and record["value"]["name"] == "load" for record in consume("metrics")[-300:]), pause=0.2)
 
     result, scrapes = kill_rounds(servers, wait_for_a_scrape), {}
     wait_for_a_scrape(None)

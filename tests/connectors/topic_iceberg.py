@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Reads with DuckDB what `ottla topic iceberg` makes of plain, compacted, Avro and captured topics, and checks SQL's Parquet export.
 
-    [OTTLA=PROGRAM] tests/connectors/topic_iceberg.py [tables] [export]
+    [OTTLA=PROGRAM] tests/connectors/run topic_iceberg [tables] [export]
 
-Needs PostgreSQL, what `lake.py` needs apart from Java and Spark, and from PyPI `duckdb-extensions duckdb-extension-{avro,httpfs,iceberg}`.
+Needs PostgreSQL and `weed`.
 """
 import io
 import json
@@ -14,6 +14,7 @@ from decimal import Decimal
 import duckdb
 import pyarrow.parquet as pq
 from duckdb_extensions import import_extension
+
 from harness import (
     OTTLA,
     consume,
@@ -47,7 +48,7 @@ def await_rows(database, query, expected):
         print(f"{query}: {found}")
         return found == expected
 
-    until(query, has_them, 90, 5)
+    until(query, has_them, pause=2)
 
 
 def tables():

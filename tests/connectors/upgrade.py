@@ -1,23 +1,19 @@
 #!/usr/bin/env python3
 """Starts a pipeline on a released binary, and continues it with this one: PostgreSQL CDC into JDBC, Parquet and Iceberg, with no converter named.
 
-    RELEASED=$(tests/releases/binary 81e394ad) tests/connectors/upgrade.py
+    RELEASED=$(tests/releases/binary 81e394ad) tests/connectors/run upgrade
 
-It needs PostgreSQL, SeaweedFS (`weed`), boto3 and pyiceberg[pyarrow].
+Needs PostgreSQL and `weed`.
 """
 import os
 from contextlib import suppress
 
-import boto3
-from harness import HOME, Server, consume, main, ottla, postgres, put, status, until
 from pyarrow import parquet
-from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.exceptions import NoSuchNamespaceError, NoSuchTableError
 
-CATALOG = {
-    "uri": "http://127.0.0.1:8181", "warehouse": "s3://lake/", "prefix": "lake",
-    "s3.endpoint": "http://127.0.0.1:8333", "s3.access-key-id": "testuser", "s3.secret-access-key": "testsecret",
-}
+from harness import HOME, Server, consume, main, ottla, postgres, put, status, until
+from lake import ACCESS, catalog, seaweed
+
 TOPIC = "db.shop.items"
 CONNECTORS = {
     "capture": {
@@ -33,18 +29,11 @@ CONNECTORS = {
         "connector.class": "S3SinkConnector", "topics": TOPIC, "store.url": f"file://{HOME}/objects", "flush.size": 1,
         "format.class": "io.confluent.connect.s3.format.parquet.ParquetFormat",
     },
-    "iceberg": {f"iceberg.catalog.{name}": value for name, value in CATALOG.items()} | {
+    "iceberg": {f"iceberg.catalog.{name}": value for name, value in ACCESS.items()} | {
         "connector.class": "IcebergSinkConnector", "topics": TOPIC, "iceberg.tables": "db.items", "iceberg.control.commit.interval-ms": 300,
         "iceberg.tables.auto-create-enabled": True, "iceberg.tables.evolve-schema-enabled": True,
     },
 }
-
-
-def start_catalog():
-    os.environ.update(AWS_ACCESS_KEY_ID="testuser", AWS_SECRET_ACCESS_KEY="testsecret", AWS_DEFAULT_REGION="us-east-1", AWS_EC2_METADATA_DISABLED="true")
-    options = "-ip 127.0.0.1 -ip.bind 127.0.0.1 -master.volumeSizeLimitMB 64 -volume.max 100 -s3 -s3.port.iceberg 8181"
-    Server("seaweed", ["weed", "server", "-dir", HOME, *options.split()], 8181)
-    boto3.client("s3tables", endpoint_url=CATALOG["s3.endpoint"]).create_table_bucket(name="lake")
 
 
 # Each reader returns the id of every row, with everything else that must stay as it was.
@@ -58,7 +47,7 @@ def parquet_rows():
 
 def iceberg_rows():
     with suppress(NoSuchTableError, NoSuchNamespaceError):
-        return arrow_rows(RestCatalog("lake", **CATALOG, **{"s3.region": "us-east-1"}).load_table("db.items").scan().to_arrow())
+        return arrow_rows(catalog().load_table("db.items").scan().to_arrow())
     return []
 
 
@@ -68,7 +57,7 @@ def topic_rows():
 
 def upgrade():
     sql = postgres()
-    start_catalog()
+    seaweed()
     sql("CREATE TABLE shop.items (id serial PRIMARY KEY, price numeric(10, 2), day date, at timestamp, zoned timestamptz, raw bytea, ok boolean)")
     first_rows = {}
 

@@ -1,0 +1,81 @@
+"""What the checks need from Maven Central. `downloads.py NAME…` calls these functions, so that a check can then run without a network."""
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
+from cluster import COMPAT_HOME
+
+CACHE = COMPAT_HOME / "connectors"
+HADOOP = [f"org.apache.hadoop:hadoop-client-{part}:3.4.1" for part in ("api", "runtime", "minicluster")]
+
+
+def cached(coordinates, download):
+    """The directory appears only when it is complete."""
+    folder = CACHE / coordinates.replace(":", "_")
+    if not folder.exists():
+        CACHE.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=CACHE) as work:
+            download(Path(work))
+            Path(work, "output").rename(folder)
+    return folder
+
+
+def artifact(coordinates):
+    """Returns a directory with the JAR or the unpacked archive."""
+    def download(work):
+        subprocess.run(["mvn", "-q", "dependency:copy", f"-Dartifact={coordinates}", f"-DoutputDirectory={work}/output"], check=True, cwd=work)
+        for archive in [*work.glob("output/*.zip"), *work.glob("output/*.tar.gz")]:
+            shutil.unpack_archive(archive, archive.parent)
+            archive.unlink()
+
+    return cached(coordinates, download)
+
+
+def with_dependencies(coordinates, *more):
+    """Returns a plugin path with JARs and those that they need at run time."""
+    def download(work):
+        dependency = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>".format
+        dependencies = "".join(f"<dependency>{dependency(*one.split(':'))}</dependency>" for one in (coordinates, *more))
+        project = f"<modelVersion>4.0.0</modelVersion>{dependency('a', 'a', 1)}<dependencies>{dependencies}</dependencies>"
+        (work / "pom.xml").write_text(f"<project>{project}</project>")
+        subprocess.run(["mvn", "-q", "dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={work}/output/plugin"], check=True, cwd=work)
+
+    return cached(coordinates, download)
+
+
+def class_path(*artifacts):
+    return ":".join(f"{artifact(coordinates)}/*" for coordinates in artifacts)
+
+
+def debezium_mysql():
+    return artifact("io.debezium:debezium-connector-mysql:3.2.4.Final:tar.gz:plugin")
+
+
+def debezium_postgres():
+    return with_dependencies("io.debezium:debezium-connector-postgres:3.4.3.Final")
+
+
+def iceberg_connector():
+    modules = [f"org.apache.iceberg:iceberg-{name}:1.9.2" for name in ("kafka-connect", "parquet", "orc", "aws", "aws-bundle")]
+    return with_dependencies(*modules, *HADOOP[:2])
+
+
+def mini_cluster():
+    jaxb = ["javax.xml.bind:jaxb-api:2.3.1", "javax.activation:javax.activation-api:1.2.0"]
+    return class_path(*HADOOP, "org.slf4j:slf4j-api:1.7.36", "commons-logging:commons-logging:1.2", "junit:junit:4.13.2", "org.mockito:mockito-core:2.28.2", *jaxb)
+
+
+def opensearch():
+    return artifact("org.opensearch.distribution.integ-test-zip:opensearch:2.19.1:zip") / "opensearch-2.19.1"
+
+
+def spark_packages():
+    return class_path("org.apache.spark:spark-avro_2.13:4.0.1", "org.apache.iceberg:iceberg-spark-runtime-4.0_2.13:1.10.0", "org.apache.iceberg:iceberg-aws-bundle:1.10.0")
+
+
+if __name__ == "__main__":
+    for name in sys.argv[1:]:
+        globals()[name]()
