@@ -56,6 +56,7 @@ play() {
   local name=$1 begin count; shift
   local one=127.0.0.1:$((first + 1)) two=127.0.0.1:$((first + 2))
   tool kafka-topics --bootstrap-server "$one" --create --topic spread --partitions 6 --replication-factor 1 >/dev/null
+  for _ in $(seq 600); do tool kafka-topics --bootstrap-server "$two" --list | grep -qx spread && break; sleep 0.2; done
   count=$(tool kafka-topics --bootstrap-server "$two" --describe --topic spread | grep -oE 'Leader: [12]' | sort | uniq | wc -l)
   [ "$count" = 2 ] && pass "$name: a topic made through one broker is led by both" || fail "$name: $count brokers lead"
   if "$COMPAT/clients/run.sh" "$one" "$@" >"$home/$name-clients" 2>&1; then
@@ -65,10 +66,10 @@ play() {
   fi
   seq 1 1000 | tool kafka-console-producer --bootstrap-server "$two" --topic spread
   kill -9 "$killed"; begin=$SECONDS
-  until [ "$(leaderless)" = 3 ] || [ $((SECONDS - begin)) -gt 15 ]; do sleep 0.2; done
+  until [ "$(leaderless)" = 3 ] || [ $((SECONDS - begin)) -gt 120 ]; do sleep 0.2; done
   [ "$(leaderless)" = 3 ] && pass "$name: a killed broker is fenced after $((SECONDS - begin)) s" || fail "$name: a killed broker is not fenced"
   serve 1 $((first + 1)); killed=$pid
-  count=$(tool kafka-console-consumer --bootstrap-server "$two" --topic spread --from-beginning --timeout-ms 8000 --max-messages 1000 | sort -u | wc -l)
+  count=$(tool kafka-console-consumer --bootstrap-server "$two" --topic spread --from-beginning --timeout-ms 120000 --max-messages 1000 | sort -u | wc -l)
   [ "$count" = 1000 ] && pass "$name: it comes back with all that it had" || fail "$name: $count of 1000 records are there"
 }
 

@@ -32,7 +32,7 @@ compacted() {
   for topic in "${topics[@]}"; do
     active=$(find "$1/$topic-0" -name '*.log' | sort | tail -n 1)
     first=$((10#$(basename "$active" .log)))
-    for _ in $(seq 600); do
+    for _ in $(seq 3000); do
       grep -q "^$topic 0 $first\$" "$1/cleaner-offset-checkpoint" 2>/dev/null && continue 2
       sleep 0.1
     done

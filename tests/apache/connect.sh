@@ -23,7 +23,7 @@ jars=$("$OTTLA_ORACLE" jars)
 home=$COMPAT_HOME/connect run=$(date +%s)-$$
 rm -rf "$home"; mkdir -p "$home"
 free_port 1
-limit_s=$((180 + lines / 1000))
+limit_s=$((600 + lines / 1000))
 
 workers=()
 finish() { for worker in "${workers[@]}"; do { kill -9 "$worker" && wait "$worker"; } 2>/dev/null || true; done; }

@@ -7,9 +7,12 @@
 # shellcheck source=../lib/lib.sh
 . "$(dirname "$0")/../lib/lib.sh"
 
-beside_oracle swaps
-ottla_pid=
-trap stop_both EXIT
+[ -n "${OTTLA_ORACLE:-}" ] || absent "OTTLA_ORACLE does not name the script that runs Apache Kafka"
+need_ottla
+home=$(mktemp -d) ottla_pid=''
+node=$home/node data=$home/node/data logs=$home
+trap 'stop_both; rm -rf "$home"' EXIT
+free_port 1000
 on_node() { "$ottla" "$@" --bootstrap-server "127.0.0.1:$port"; }
 expect() { [ "$2" = "$3" ] || { echo "$1: $2, and not $3" >&2; exit 1; }; }
 segment=$data/t-0/00000000000000000000.log

@@ -10,88 +10,79 @@ Each node must lead once. Before it does, one of the others misses a topic, so t
 leader is killed. At the end all topics are there, the three logs are equal, and kafka-metadata-shell reads Ottla's log and snapshot.
 The status is 0 when nothing is wrong, 77 when it cannot run here.
 """
+import json
 import os
 import re
-import shutil
 import signal
 import struct
-import subprocess
 import sys
 import time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-from cluster import Wrong, program, run, two_ports
+from cluster import (
+    ORACLE,
+    ApacheNode,
+    Node,
+    Wrong,
+    jars,
+    node_settings,
+    program,
+    run,
+    two_ports,
+    until,
+    voters,
+    workspace,
+)
 
-HOME = Path(os.environ.get("COMPAT_HOME", Path.home() / ".cache/ottla-compat")) / "quorum"
 NODES = (1, 2, 3)
 LOG = "__cluster_metadata-0"
+FEATURES = "--feature share.version=0 --feature streams.version=0"
 
 
 class Quorum:
     """Three voters on loopback. Only those of Ottla are brokers as well."""
 
-    def __init__(self, ottla: str, oracle: str, apache: set[int]) -> None:
-        self.ottla, self.oracle, self.apache = ottla, oracle, apache
-        self.home = HOME / "-".join("apache" if node in apache else "ottla" for node in NODES)
-        shutil.rmtree(self.home, ignore_errors=True)
-        self.home.mkdir(parents=True)
+    def __init__(self, home: Path, apache: set[int]) -> None:
+        self.ottla, self.home, self.apache = program(), home, apache
         self.ports = {node: two_ports() for node in NODES}
-        self.pids: dict[int, int] = {}
-        self.voters = ",".join(f"{node}@127.0.0.1:{self.ports[node] + 1000}" for node in NODES)
-        self.cluster_id = ""
+        self.voters = voters({node: port + 1000 for node, port in self.ports.items()})
+        self.servers = ",".join(f"127.0.0.1:{self.ports[node]}" for node in NODES if node not in apache)
+        self.nodes = {node: self.configure(node) for node in NODES}
+        self.running: set[int] = set()
         for node in sorted(NODES, key=lambda node: node not in apache):
             self.start(node)
-        self.servers = ",".join(f"127.0.0.1:{self.ports[node]}" for node in NODES if node not in apache)
 
     def data(self, node: int) -> Path:
         return self.home / str(node) / "data"
 
-    def start(self, node: int) -> None:
-        home = self.home / str(node)
+    def configure(self, node: int) -> Node | ApacheNode:
+        port = self.ports[node]
         if node in self.apache:
-            features = "--feature share.version=0 --feature streams.version=0"
-            run(self.oracle, "node", str(home), str(node), str(self.ports[node]), "controller", f"voters:{self.voters}", seconds=120,
-                more={"FORMAT_ARGS": features, "KAFKA_HEAP": "-Xmx400m"})
-            self.pids[node] = int((home / "pid").read_text())
-            formatted = (self.data(node) / "meta.properties").read_text()
-            self.cluster_id = next(line[11:] for line in formatted.splitlines() if line.startswith("cluster.id="))
-            return
-        file = home / "server.properties"
-        if not file.exists():
-            home.mkdir()
-            file.write_text("\n".join([
-                "process.roles=broker,controller", f"node.id={node}", f"controller.quorum.voters={self.voters}",
-                f"listeners=PLAINTEXT://127.0.0.1:{self.ports[node]},CONTROLLER://127.0.0.1:{self.ports[node] + 1000}",
-                "controller.listener.names=CONTROLLER", f"log.dirs={self.data(node)}", "offsets.topic.replication.factor=1",
-                "metadata.log.max.record.bytes.between.snapshots=4000", "ottla.http.address=127.0.0.1:0"]))
-            run(self.ottla, "storage", "format", "--cluster-id", self.cluster_id, "--config", str(file), "--release-version", os.environ.get("KAFKA_VERSION", "4.3"),
-                "--feature", "share.version=0", "--feature", "streams.version=0")
-        with open(home / "log", "ab") as log:
-            self.pids[node] = subprocess.Popen([self.ottla, "server", str(file)], stdout=log, stderr=log).pid
+            return ApacheNode(self.home / str(node), node, port, "controller", self.voters, FORMAT_ARGS=FEATURES)
+        settings = [*node_settings(node, self.data(node), self.voters, port, port + 1000), "offsets.topic.replication.factor=1",
+                    "metadata.log.max.record.bytes.between.snapshots=4000"]
+        return Node(self.home / f"{node}.properties", settings).format("--release-version", os.environ.get("KAFKA_VERSION", "4.3"), *FEATURES.split())
+
+    def start(self, node: int) -> None:
+        self.nodes[node].start()
+        self.running.add(node)
 
     def end(self, node: int, how: signal.Signals = signal.SIGKILL) -> None:
-        pid = self.pids.pop(node)
-        os.kill(pid, how)
-        if node in self.apache:
-            while Path(f"/proc/{pid}").exists():
-                time.sleep(0.05)
-        else:
-            os.waitpid(pid, 0)
+        self.running.remove(node)
+        self.nodes[node].end(how)
 
     def leader(self) -> int:
         """Who leads, once somebody does."""
-        until = time.time() + 60
-        while time.time() < until:
-            try:
-                said = run(self.ottla, "kafka-metadata-quorum", "--bootstrap-server", self.servers, "describe", "--status")
-            except Wrong:
-                continue
+        def running_leader() -> int | None:
+            said = run(self.ottla, "kafka-metadata-quorum", "--bootstrap-server", self.servers, "describe", "--status")
             found = re.search(r"LeaderId:\s+(\d+)", said)
-            if found and int(found[1]) in self.pids:
-                return int(found[1])
-            time.sleep(0.1)
-        raise Wrong("nobody leads after 60 s")
+            return int(found[1]) if found and int(found[1]) in self.running else None
+
+        return until("a leader", running_leader, pause=0.1, retry=(Wrong,))
+
+    def stored_leader(self, node: int) -> int:
+        return json.loads((self.data(node) / LOG / "quorum-state").read_text())["leaderId"]
 
     def create(self, topic: str) -> None:
         run(self.ottla, "kafka-topics", "--bootstrap-server", self.servers, "--create", "--topic", topic, "--partitions", "2")
@@ -103,9 +94,9 @@ class Quorum:
             return
         third = next(node for node in NODES if node not in (leader, to))
         self.end(third)
-        if set(self.pids) <= self.apache:
+        if self.running <= self.apache:
             # No broker is left to ask; the log goes on by itself.
-            time.sleep(2)
+            until(f"more log on {to}", lambda: max(self.batches(to)) > max(self.batches(third)), pause=0.2)
         else:
             self.create(f"before-{to}")
             topics.append(f"before-{to}")
@@ -113,9 +104,9 @@ class Quorum:
         killed = time.time()
         self.start(third)
         started = time.time()
-        if set(self.pids) <= self.apache:
+        if self.running <= self.apache:
             # The only broker was the leader: nobody can be asked without it.
-            time.sleep(5)
+            until("an election", lambda: self.stored_leader(to) in self.running, pause=0.2, retry=(OSError, ValueError))
             self.start(leader)
         now = self.leader()
         if now != to:
@@ -124,7 +115,7 @@ class Quorum:
         topics.append(f"under-{to}")
         print(f"  {to} ({'Apache Kafka' if to in self.apache else 'Ottla'}) leads; {time.time() - started:.1f} s after a majority is "
               f"there, {time.time() - killed:.1f} s after the kill, a topic is made", flush=True)
-        if leader not in self.pids:
+        if leader not in self.running:
             self.start(leader)
 
     def batches(self, node: int) -> dict[int, bytes]:
@@ -141,7 +132,7 @@ class Quorum:
         if missing := set(topics) - set(listed):
             raise Wrong(f"topics are missing: {missing}")
         time.sleep(1)
-        for node in sorted(self.pids, key=lambda node: node not in self.apache):
+        for node in sorted(self.running, key=lambda node: node not in self.apache):
             self.end(node, signal.SIGTERM)
         logs = [self.batches(node) for node in NODES]
         common = set.intersection(*map(set, logs))
@@ -150,36 +141,30 @@ class Quorum:
         size = sum(len(logs[0][offset]) for offset in common)
         ours = self.data(next(node for node in NODES if node not in self.apache)) / LOG
         for file in [min(ours.glob("*.log")), max(ours.glob("*.checkpoint"))]:
-            image = run(self.oracle, "tool", "kafka-metadata-shell", "--snapshot", str(file), "ls", "/image/topics/byName")
+            image = run(ORACLE, "tool", "kafka-metadata-shell", "--snapshot", str(file), "ls", "/image/topics/byName")
             if missing := set(topics[:1]) - set(image.split()):
                 raise Wrong(f"kafka-metadata-shell does not find {missing} in {file.name}")
         print(f"  {len(topics)} topics, {size} equal bytes of log, {len(list(ours.glob('*.checkpoint')))} snapshots")
 
 
 def main() -> int:
-    oracle = os.environ.get("OTTLA_ORACLE")
-    if not oracle:
-        print("OTTLA_ORACLE does not name the script that runs Apache Kafka", file=sys.stderr)
-        return 77
+    jars()
     failed = 0
     for apache in ({1, 2}, {1}):
-        quorum = None
         print(f"{len(apache)} of Apache Kafka, {len(NODES) - len(apache)} of Ottla", flush=True)
         try:
-            quorum = Quorum(program(), oracle, apache)
-            topics = ["first"]
-            quorum.create("first")
-            first = quorum.leader()
-            for node in [node for node in NODES if node != first] + [first]:
-                quorum.hand_over(node, topics)
-            quorum.check(topics)
+            with workspace() as home:
+                quorum = Quorum(home, apache)
+                topics = ["first"]
+                quorum.create("first")
+                first = quorum.leader()
+                for node in [node for node in NODES if node != first] + [first]:
+                    quorum.hand_over(node, topics)
+                quorum.check(topics)
             print("PASS", flush=True)
         except Wrong as wrong:
             print(f"FAIL {wrong}", flush=True)
             failed = 1
-        finally:
-            for pid in quorum.pids.values() if quorum else []:
-                os.kill(pid, signal.SIGKILL)
     return failed
 
 

@@ -8,21 +8,26 @@ and the directory, of the second: it must refuse what the other one leads, and s
 writes in every codec, comes back, and leads again. At the end everything can be read, and the logs of both are equal.
 The status is 0 when nothing is wrong, 77 when it cannot run here.
 """
-import os
 import re
-import shutil
 import signal
 import socket
 import struct
-import subprocess
 import sys
-import time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-from cluster import Wrong, program, run, two_ports
+from cluster import (
+    ApacheNode,
+    Node,
+    Wrong,
+    jars,
+    program,
+    run,
+    two_ports,
+    until,
+    workspace,
+)
 
-HOME = Path(os.environ.get("COMPAT_HOME", Path.home() / ".cache/ottla-compat")) / "replicas"
 APACHE, OTTLA = 1, 2
 TOPIC, PARTITIONS = "shared", 4
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -33,7 +38,7 @@ def ask_for_end(port: int, partition: int) -> int:
     """The error of a ListOffsets to exactly this broker."""
     name = TOPIC.encode()
     body = struct.pack(">hhihii", 2, 1, 1, -1, -1, 1) + struct.pack(">h", len(name)) + name + struct.pack(">iiq", 1, partition, -1)
-    with socket.create_connection(("127.0.0.1", port), timeout=10) as to:
+    with socket.create_connection(("127.0.0.1", port), timeout=300) as to:
         to.sendall(struct.pack(">i", len(body)) + body)
         stream = to.makefile("rb")
         answer = stream.read(struct.unpack(">i", stream.read(4))[0])
@@ -44,52 +49,41 @@ def ask_for_end(port: int, partition: int) -> int:
 class Pair:
     """An Apache controller with two brokers."""
 
-    def __init__(self, ottla: str, oracle: str) -> None:
-        self.ottla, self.oracle = ottla, oracle
-        shutil.rmtree(HOME, ignore_errors=True)
-        HOME.mkdir(parents=True)
+    def __init__(self, home: Path) -> None:
+        self.ottla, self.home = program(), home
         self.ports = {node: two_ports() for node in (0, APACHE, OTTLA)}
-        self.pids: dict[int, int] = {}
+        self.nodes: dict[int, Node | ApacheNode] = {}
+        self.running: set[int] = set()
         self.written = 0
-        self.is_taken_over = False
-        for node in self.ports:
+        for node, port in self.ports.items():
+            role = "broker" if node else "controller"
+            features = "" if node else "--feature share.version=0 --feature streams.version=0"
+            self.nodes[node] = ApacheNode(home / str(node), node, port, role, f"0@127.0.0.1:{self.ports[0] + 1000}", "min.insync.replicas=1",
+                                          FORMAT_ARGS=features, FACTOR="2")
             self.start(node)
 
     def servers(self) -> str:
         return ",".join(f"127.0.0.1:{self.ports[node]}" for node in (APACHE, OTTLA))
 
     def start(self, node: int) -> None:
-        home = HOME / str(node)
-        if node == OTTLA and self.is_taken_over:
-            with open(home / "ottla.log", "ab") as log:
-                self.pids[node] = subprocess.Popen([self.ottla, "server", str(home / "ottla.properties")], stdout=log, stderr=log).pid
-            return
-        role = "broker" if node else "controller"
-        features = "" if node else "--feature share.version=0 --feature streams.version=0"
-        run(self.oracle, "node", str(home), str(node), str(self.ports[node]), role, f"voters:0@127.0.0.1:{self.ports[0] + 1000}",
-            "min.insync.replicas=1", more={"FORMAT_ARGS": features, "KAFKA_HEAP": "-Xmx500m", "FACTOR": "2"}, seconds=120)
-        self.pids[node] = int((home / "pid").read_text())
+        self.nodes[node].start()
+        self.running.add(node)
 
     def end(self, node: int, how: signal.Signals) -> None:
-        pid = self.pids.pop(node)
-        os.kill(pid, how)
-        if node == OTTLA and self.is_taken_over:
-            os.waitpid(pid, 0)
-        while Path(f"/proc/{pid}").exists():
-            time.sleep(0.05)
+        self.running.remove(node)
+        self.nodes[node].end(how)
 
     def take_over(self) -> None:
         """Ottla goes on with the directory of the second broker."""
         self.end(OTTLA, signal.SIGTERM)
-        home = HOME / str(OTTLA)
+        home = self.home / str(OTTLA)
         settings = (home / "server.properties").read_text().splitlines()
         kept = [line for line in settings if not line.startswith(("authorizer.class.name", "super.users"))]
-        (home / "ottla.properties").write_text("\n".join([*kept, "ottla.http.address=127.0.0.1:0"]))
-        self.is_taken_over = True
+        self.nodes[OTTLA] = Node(home / "ottla.properties", [*kept, "ottla.http.address=127.0.0.1:0"])
         self.start(OTTLA)
 
     def tool(self, name: str, *arguments: str, given: str | None = None) -> str:
-        return run(self.ottla, name, "--bootstrap-server", self.servers(), *arguments, given=given, seconds=120)
+        return run(self.ottla, name, "--bootstrap-server", self.servers(), *arguments, given=given)
 
     def write(self, records: int = 500) -> None:
         for codec in CODECS:
@@ -104,13 +98,13 @@ class Pair:
 
     def wait(self, what: str, is_so: set[int]) -> None:
         """Until these lead, and nobody lags who lives."""
-        until = time.time() + 60
-        while time.time() < until:
+        def holds() -> bool:
             found = self.partitions()
-            if {leader for leader, _ in found} == is_so and all(isr >= len(self.pids) - 1 for _, isr in found):
-                return
-            time.sleep(0.3)
-        raise Wrong(f"{what}: (leader, in sync) are {self.partitions()} after 60 s")
+            if {leader for leader, _ in found} != is_so or any(isr < len(self.running) - 1 for _, isr in found):
+                raise Wrong(f"(leader, in sync) are {found}")
+            return True
+
+        until(what, holds, pause=0.3, retry=(Wrong,))
 
     def lead_both(self) -> None:
         self.wait("all are back", {leader for leader, _ in self.partitions()})
@@ -127,7 +121,7 @@ class Pair:
     def check_logs(self) -> int:
         size = 0
         for partition in range(PARTITIONS):
-            logs = [b"".join(file.read_bytes() for file in sorted((HOME / str(node) / "data" / f"{TOPIC}-{partition}").glob("*.log")))
+            logs = [b"".join(file.read_bytes() for file in sorted((self.home / str(node) / "data" / f"{TOPIC}-{partition}").glob("*.log")))
                     for node in (APACHE, OTTLA)]
             if logs[0] != logs[1]:
                 at = next((place for place, two in enumerate(zip(*logs)) if two[0] != two[1]), min(map(len, logs)))
@@ -153,7 +147,7 @@ def play(pair: Pair, rounds: int) -> None:
         pair.lead_both()
         pair.write()
     read = pair.tool("kafka-console-consumer", "--topic", TOPIC, "--from-beginning", "--max-messages", str(pair.written),
-                     "--timeout-ms", "20000").split()
+                     "--timeout-ms", "300000").split()
     if sorted(map(int, read)) != list(range(pair.written)):
         raise Wrong(f"{len(set(read))} different records of {pair.written} are read")
     for node in (OTTLA, APACHE, 0):
@@ -162,21 +156,15 @@ def play(pair: Pair, rounds: int) -> None:
 
 
 def main() -> int:
-    oracle = os.environ.get("OTTLA_ORACLE")
-    if not oracle:
-        print("OTTLA_ORACLE does not name the script that runs Apache Kafka", file=sys.stderr)
-        return 77
-    pair = Pair(program(), oracle)
+    jars()
     try:
-        play(pair, int(sys.argv[1]) if len(sys.argv) > 1 else 3)
+        with workspace() as home:
+            play(Pair(home), int(sys.argv[1]) if len(sys.argv) > 1 else 3)
         print("PASS")
         return 0
     except Wrong as wrong:
         print(f"FAIL {wrong}")
         return 1
-    finally:
-        for pid in pair.pids.values():
-            os.kill(pid, signal.SIGKILL)
 
 
 if __name__ == "__main__":

@@ -1,17 +1,19 @@
 #!/bin/bash
 # Apache Kafka's own command-line tools, run against a broker and on the files that it wrote.
 #
-#   APACHE_KAFKA=SCRIPT tests/apache/tools.sh BOOTSTRAP [DATA_DIR]
+#   OTTLA_ORACLE=SCRIPT tests/apache/tools.sh [BOOTSTRAP [DATA_DIR]]     without BOOTSTRAP, a node is started for the run
 #
-#   APACHE_KAFKA  a script of which `SCRIPT tool NAME args…` runs the tool NAME (kafka-topics, …) of Apache Kafka 4.3
+#   OTTLA_ORACLE  as in swaps.sh; APACHE_KAFKA names another script for the tools
 #   DATA_DIR      the broker's log directory; without it nothing is dumped
 # Prints `PASS|FAIL STEP SECONDS` lines, `SKIP STEP REASON` lines, and last `N passed, N failed, N skipped`; the status is 0 when
 # nothing failed. What each step said is in $COMPAT_HOME/logs/apache-STEP.
 . "$(dirname "$0")/../lib/lib.sh"
 
-[ $# = 1 ] || [ $# = 2 ] || { sed -n '2,9s/^# \{0,1\}//p' "$0" >&2; exit 2; }
+[ $# -le 2 ] || { sed -n '2,9s/^# \{0,1\}//p' "$0" >&2; exit 2; }
+APACHE_KAFKA=${APACHE_KAFKA:-${OTTLA_ORACLE:-}}
+[ -n "$APACHE_KAFKA" ] || absent "OTTLA_ORACLE does not name the script that runs Apache Kafka"
+[ $# != 0 ] || exec "$COMPAT/lib/on-a-node.sh" "$0" BOOTSTRAP DATA_DIR
 bootstrap=$1 data_dir=${2:-}
-if [ -z "${APACHE_KAFKA:-}" ]; then echo "SKIP all APACHE_KAFKA is not set"; echo "0 passed, 0 failed, 1 skipped"; exit 0; fi
 logs=$COMPAT_HOME/logs; mkdir -p "$logs"
 topic=apache-tools-$$-$(date +%s)
 perf_records=20000

@@ -21,8 +21,6 @@ from typing import NamedTuple
 import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
-from pyiceberg.exceptions import NoSuchTableError
-
 from harness import (
     HOME,
     Wrong,
@@ -36,6 +34,7 @@ from harness import (
     until,
 )
 from lake import ACCESS, catalog, seaweed
+from pyiceberg.exceptions import NoSuchTableError
 
 SEED, TABLES, ROWS = (int(os.environ.get(name, default)) for name, default in [("SEED", 1), ("TABLES", 2), ("ROWS", 20)])
 chance = random.Random(SEED)

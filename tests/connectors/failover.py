@@ -14,7 +14,6 @@ import time
 from contextlib import closing, suppress
 
 import pymysql
-
 from harness import HOME, KILLS, Server, consume, main, ottla, put, run, until
 
 AVRO = {"key.converter": "AvroConverter", "value.converter": "AvroConverter"}

@@ -15,9 +15,6 @@ import urllib.parse
 from contextlib import suppress
 
 import boto3
-from pyiceberg.catalog.rest import RestCatalog
-from pyiceberg.exceptions import NoSuchTableError
-
 from downloads import mini_cluster, spark_packages
 from harness import (
     HOME,
@@ -35,6 +32,8 @@ from harness import (
     standalone_worker,
     until,
 )
+from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.exceptions import NoSuchTableError
 
 S3, CATALOG, USER, SECRET = "http://127.0.0.1:8333", "http://127.0.0.1:8181", "testuser", "testsecret"
 ACCESS = {"s3.endpoint": S3, "s3.access-key-id": USER, "s3.secret-access-key": SECRET, "warehouse": "s3://lake/", "prefix": "lake", "uri": CATALOG}

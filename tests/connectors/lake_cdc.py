@@ -10,8 +10,6 @@ from contextlib import suppress
 from pathlib import Path
 
 import chdb
-from pyiceberg.exceptions import NoSuchTableError
-
 from downloads import iceberg_connector
 from harness import (
     HOME,
@@ -32,6 +30,7 @@ from harness import (
     usage,
 )
 from lake import ICEBERG, S3, SECRET, USER, catalog, seaweed
+from pyiceberg.exceptions import NoSuchTableError
 
 PLUGINS = iceberg_connector()
 CLASS = "org.apache.iceberg.connect.IcebergSinkConnector"

@@ -26,8 +26,6 @@ import pyarrow
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 from duckdb_extensions import import_extension
-from pyiceberg.catalog.rest import RestCatalog
-
 from harness import (
     KILLS,
     OTTLA,
@@ -55,6 +53,7 @@ from lake import (
     rows,
     seaweed,
 )
+from pyiceberg.catalog.rest import RestCatalog
 
 COMMITS = int(sys.argv.pop(1)) if sys.argv[1:] and sys.argv[1].isdigit() else 400
 SNAPSHOTS = int(os.environ.get("SNAPSHOTS", "100"))

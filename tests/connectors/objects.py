@@ -14,7 +14,6 @@ from typing import Any
 
 import boto3
 import fastavro
-
 from harness import (
     HOME,
     OTTLA,

@@ -14,7 +14,6 @@ from decimal import Decimal
 import duckdb
 import pyarrow.parquet as pq
 from duckdb_extensions import import_extension
-
 from harness import (
     OTTLA,
     consume,

@@ -8,11 +8,10 @@ Needs PostgreSQL and `weed`.
 import os
 from contextlib import suppress
 
-from pyarrow import parquet
-from pyiceberg.exceptions import NoSuchNamespaceError, NoSuchTableError
-
 from harness import HOME, Server, consume, main, ottla, postgres, put, status, until
 from lake import ACCESS, catalog, seaweed
+from pyarrow import parquet
+from pyiceberg.exceptions import NoSuchNamespaceError, NoSuchTableError
 
 TOPIC = "db.shop.items"
 CONNECTORS = {

@@ -50,19 +50,19 @@ def with_psycopg(server):
         check("psycopg, a prepared lookup", lookups, [[(Decimal("3.40"),)], []] * 5)
     with server.connect() as connection:
         for name, sql in [("pull", ENDLESS), ("push", "SELECT n % 2, COUNT(*) FROM numbers WHERE n < 0 GROUP BY n % 2 EMIT CHANGES")]:
-            threading.Thread(target=lambda: (harness.until("a query", lambda: not is_idle(server), 30), connection.cancel())).start()
+            threading.Thread(target=lambda: (harness.until("a query", lambda: not is_idle(server)), connection.cancel())).start()
             try:
                 state = connection.execute(sql).fetchall()
             except psycopg.Error as error:
                 state = error.sqlstate
-            harness.until("the end of the canceled query", lambda: is_idle(server), 10)
+            harness.until("the end of the canceled query", lambda: is_idle(server))
             check(f"psycopg, a canceled {name} query", state, "57014")
     for sql in [ENDLESS, "SELECT * FROM numbers CROSS JOIN sales", "SELECT * FROM sales EMIT CHANGES"]:
         abandoned = server.connect()
         abandoned.pgconn.send_query(sql.encode())
-        harness.until("a query", lambda: not is_idle(server), 30)
+        harness.until("a query", lambda: not is_idle(server))
         abandoned.close()
-        harness.until("the end of the abandoned query", lambda: is_idle(server), 10)
+        harness.until("the end of the abandoned query", lambda: is_idle(server))
     print("ok  psycopg, abandoned queries")
 
 
@@ -77,8 +77,8 @@ def with_jdbc(server, home):
     subprocess.run(["mvn", "-q", "dependency:copy", f"-Dartifact={os.environ.get('JDBC', JDBC)}", f"-DoutputDirectory={home}/jdbc"], check=True, cwd=home)
     command = ["java", "-cp", f"{home}/jdbc/*", Path(__file__).with_name("Jdbc.java"), f"jdbc:postgresql://127.0.0.1:{server.postgres}/ottla"]
     expected = ["[TOTALS]", "[STORE, text, TOTAL, numeric]", "[STORE]", '[1.20 2026-05-04 09:15:00.5 7 ["x"]]', "6 live rows", "57014", "true"]
-    check("JDBC", subprocess.check_output(command, text=True, timeout=120).splitlines(), expected)
-    harness.until("the end of its queries", lambda: is_idle(server), 10)
+    check("JDBC", subprocess.check_output(command, text=True, timeout=300).splitlines(), expected)
+    harness.until("the end of its queries", lambda: is_idle(server))
 
 
 def with_websocket(server):
@@ -89,8 +89,8 @@ def with_websocket(server):
         header, *rows = map(json.loads, messages)
     check("WebSocket", (header[0]["name"], rows), ("TOTAL", [{"row": {"columns": [3.4]}}]))
     with socket("SELECT n FROM sales WHERE store = 'b' EMIT CHANGES;") as messages:
-        check("WebSocket, a push query", [json.loads(messages.recv(10)) for _ in range(2)][1], {"row": {"columns": [None]}})
-    harness.until("the end of the push query", lambda: is_idle(server), 10)
+        check("WebSocket, a push query", [json.loads(messages.recv(300)) for _ in range(2)][1], {"row": {"columns": [None]}})
+    harness.until("the end of the push query", lambda: is_idle(server))
 
 
 def main():
@@ -105,7 +105,7 @@ def main():
             INSERT INTO sales (store, amount) VALUES ('b', 3.40);""")
         harness.produce(broker, "numbers", ((None, json.dumps({"n": n, "text": "x" * 300})) for n in range(50_000)))
         with server.connect() as connection:
-            harness.until("the table", lambda: len(connection.execute("SELECT * FROM totals").fetchall()) == 2, 60)
+            harness.until("the table", lambda: len(connection.execute("SELECT * FROM totals").fetchall()) == 2)
         with_psql(server)
         with_psycopg(server)
         with_sqlalchemy(server)

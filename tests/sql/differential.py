@@ -7,6 +7,7 @@ import random
 import sys
 import time
 from collections import Counter
+from contextlib import suppress
 from decimal import Decimal
 
 import duckdb
@@ -223,7 +224,7 @@ def load(server, duck, seed):
         duck.executemany(f"INSERT INTO {name} VALUES ({', '.join('?' * (len(columns) + 1))})", [row for row in rows.values() if row])
     expected = duck.execute("SELECT id, s, m FROM t ORDER BY id").fetchall()
     with server.connect() as connection:
-        harness.until("the table", lambda: connection.execute("SELECT id, s, m FROM t ORDER BY id").fetchall() == expected, 60)
+        harness.until("the table", lambda: connection.execute("SELECT id, s, m FROM t ORDER BY id").fetchall() == expected)
 
 
 def normal(rows, is_ordered):
@@ -268,11 +269,16 @@ def compare_with_persistent(server, count, seed):
         rest = f"{aggregates} FROM a x{window} WHERE {group} IS NOT NULL AND {generator.condition(scope)[0]} GROUP BY {group}"
         server.execute(f"CREATE TABLE p{number} WITH (FORMAT='JSON') AS SELECT {group} AS g, {rest};")
         queries.append((f"SELECT * FROM p{number}", f"SELECT {group} AS g, {'WINDOWSTART, WINDOWEND, ' if window else ''}{rest}"))
-    deadline, different = time.monotonic() + 90, 0
+    different = 0
     for table, batch in queries:
         expected = normal(connection.execute(batch).fetchall(), False)
-        while (found := normal(connection.execute(table).fetchall(), False)) != expected and time.monotonic() < deadline:
-            time.sleep(0.2)
+
+        def read(table=table):
+            return normal(connection.execute(table).fetchall(), False)
+
+        with suppress(harness.cluster.Wrong):
+            harness.until(table, lambda read=read, expected=expected: read() == expected, 0 if different else 300, 0.2)
+        found = read()
         if found != expected:
             different += 1
             print(f"{batch}\n  only in the batch {str(expected - found)[:300]}\n  only in the table {str(found - expected)[:300]}")

@@ -3,7 +3,6 @@ import contextlib
 import json
 import os
 import sys
-import tempfile
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -12,23 +11,23 @@ import psycopg
 from confluent_kafka import Producer
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
-import local
+import cluster
 
-until = local.until
+until = cluster.until
 
 
 class Server:
     def __init__(self, home, name, broker, settings=()):
         self.home, self.broker, self.settings = home / name, broker, settings
-        self.port, self.postgres, self.standard = local.free_port(), local.free_port(), local.free_port()
+        self.port, self.postgres, self.standard = cluster.free_port(), cluster.free_port(), cluster.free_port()
         self.home.mkdir()
         self.start()
 
     def start(self):
         settings = [f"ksql.postgres.listener=127.0.0.1:{self.postgres}", f"postgres.listener=127.0.0.1:{self.standard}", *self.settings]
-        command = [local.program(), "sql", "server", self.broker, "--listen", f"127.0.0.1:{self.port}", "--registry", "127.0.0.1:0"]
-        self.process = local.start(command + [part for one in settings for part in ("--set", one)], self.home / "log")
-        until("a SQL server", lambda: local.listens(self.postgres), 60)
+        command = [cluster.program(), "sql", "server", self.broker, "--listen", f"127.0.0.1:{self.port}", "--registry", "127.0.0.1:0"]
+        self.process = cluster.start(command + [part for one in settings for part in ("--set", one)], self.home / "log")
+        until("a SQL server", lambda: cluster.listens(self.postgres))
 
     def execute(self, sql, **properties):
         body = json.dumps({"ksql": sql, "streamsProperties": properties}).encode()
@@ -73,9 +72,6 @@ def produce(broker, topic, records):
 @contextlib.contextmanager
 def node():
     """Yields a directory, the address of a broker, and its process id."""
-    with tempfile.TemporaryDirectory(prefix="ottla-sql-") as directory:
-        try:
-            address = local.start_node(local.program(), Path(directory))
-            yield Path(directory), address, local._started[-1].pid
-        finally:
-            local.end_all()
+    with cluster.workspace("ottla-sql-") as home:
+        address = cluster.start_node(cluster.program(), home)
+        yield home, address, cluster._started[-1].pid

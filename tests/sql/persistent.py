@@ -10,13 +10,14 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 import duckdb
 import psycopg
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewPartitions
-from harness import Server, local, node
+from harness import Server, cluster, node
 
 ROUND = 20
 COLUMNS = "g STRING, f INT, v INT, seq BIGINT"
@@ -114,7 +115,7 @@ class JavaProducer:
     """One JVM for all rounds. It ends with its input."""
 
     def __init__(self):
-        jars = [str(jar) for name in ("kafka-clients", "slf4j-api") for jar in Path(local.jars()).parent.glob(f"{name}-*.jar")]
+        jars = [str(jar) for name in ("kafka-clients", "slf4j-api") for jar in Path(cluster.jars()).parent.glob(f"{name}-*.jar")]
         command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", ":".join(jars), Path(__file__).with_name("Produce.java")]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
@@ -200,13 +201,15 @@ def rows_of(connection, name):
 
 def compare(server, data, cases, restart, seconds):
     """Waits for the cases to have DuckDB's results. Returns the differences of the others, and how many have overflowed."""
-    database, deadline, overflows = data.database(), time.time() + seconds, 0
+    database, differences, overflows = data.database(), {}, 0
     expected = {name: Counter(database.execute(case["theirs"]).fetchall()) for name, case in cases.items()}
     # A server counts errors since its start.
     left_out = {name: sum(database.execute(f"SELECT COUNT(*) FROM {rows} AND seq > {restart}").fetchone()[0] for rows in case["left_out"])
                 for name, case in cases.items()}
-    while True:
-        differences = {}
+
+    def are_equal():
+        nonlocal overflows
+        differences.clear()
         with server.connect() as connection:
             for name in list(expected):
                 found = rows_of(connection, name)
@@ -220,9 +223,11 @@ def compare(server, data, cases, restart, seconds):
                     missing, extra = list(expected[name] - found), list(found - expected[name])
                     differences[name] = f"{cases[name]['ours']}\n  {query['state']} {errors[:2]}\n  missing {missing[:5]}\n  extra {extra[:5]}"
                     differences[name] += f"\n  reports {query['recordsSetAside']} of {left_out[name]} rows without a group"
-        if not differences or time.time() > deadline:
-            return differences, overflows
-        time.sleep(1)
+        return not differences
+
+    with suppress(cluster.Wrong):
+        cluster.until("DuckDB's results", are_equal, seconds, 1)
+    return differences, overflows
 
 
 def play(seed, count, java):
@@ -242,8 +247,7 @@ def play(seed, count, java):
             cases[f"q{number}"] = {"ours": ours, "theirs": theirs, "left_out": left_out, "id": status["queryId"]}
         data.write("srtu", 200)
         time.sleep(rng.random() * 3)
-        server.process.kill()
-        server.process.wait()
+        cluster.kill(server.process)
         restart = data.seq
         data.write("srtu", 100)
         server.start()
@@ -264,7 +268,7 @@ def play(seed, count, java):
 
 def main():
     count, seed = int(sys.argv[1]) if sys.argv[1:] else 500, int(sys.argv[2]) if sys.argv[2:] else 1
-    if not (local.ORACLE and shutil.which("java")):
+    if not (cluster.ORACLE and shutil.which("java")):
         print("SKIPPED: the Java producer needs java and OTTLA_ORACLE")
         sys.exit(77)
     java, different, overflows = JavaProducer(), 0, 0

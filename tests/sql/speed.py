@@ -15,8 +15,8 @@ from pathlib import Path
 
 import duckdb
 import harness
-import local
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+from harness import cluster
 
 PARTITIONS = "PARTITIONS=4"
 
@@ -104,7 +104,7 @@ def table(home, broker, _):
     start = time.monotonic()
     assert servers[0].connect().execute("SELECT COUNT(*), SUM(n) FROM accounts").fetchall() == [(keys, keys * (keys - 1) // 2)]
     print(f"aggregated in {time.monotonic() - start:.0f} s", flush=True)
-    prompt = subprocess.Popen([local.program(), "sql", f"http://127.0.0.1:{servers[1].port}", "--execute", "SELECT * FROM accounts;"], stdout=subprocess.PIPE)
+    prompt = subprocess.Popen([cluster.program(), "sql", f"http://127.0.0.1:{servers[1].port}", "--execute", "SELECT * FROM accounts;"], stdout=subprocess.PIPE)
     start, lines, prompt_peak = time.monotonic(), 0, 0
     while chunk := prompt.stdout.read(1 << 20):
         lines += chunk.count(b"\n")

@@ -140,7 +140,7 @@ def main(count=2000, seed=1):
     with harness.node() as (home, broker, _):
         server = harness.Server(home, "sql", broker)
         duck, connection, failures = load(server, broker, seed), server.connect_standard(), 0
-        harness.until("the table", lambda: connection.execute("SELECT count(*) FROM t").fetchone() == (ROWS["t"],), 60)
+        harness.until("the table", lambda: connection.execute("SELECT count(*) FROM t").fetchone() == (ROWS["t"],))
         for number in range(count):
             sql = Generator(f"{seed} {number}").query()
             expected = duck.execute(sql).fetchall()

@@ -15,10 +15,10 @@ import duckdb
 import duckdb_extension_postgres_scanner
 import harness
 import ibis
-import local
 import pandas as pd
 import polars as pl
 import sqlalchemy
+from harness import cluster
 from sqlalchemy.ext.automap import automap_base
 
 SOLD = datetime.datetime.fromisoformat("2026-05-04T09:15:00.500")
@@ -107,7 +107,7 @@ def with_polars(server):
         frame = pl.read_database_uri("SELECT store, sold, n, tags FROM sales ORDER BY store", uri(server), engine=engine)
         check(f"Polars with {engine}", frame.rows(), [(store, *rest) for store, _, *rest in ROWS])
     for dialect in ("standard", "ksql"):
-        command = [local.program(), "sql", f"127.0.0.1:{server.port}", "--dialect", dialect, "--output", "parquet", "--execute", f"{ALL};"]
+        command = [cluster.program(), "sql", f"127.0.0.1:{server.port}", "--dialect", dialect, "--output", "parquet", "--execute", f"{ALL};"]
         check(f"Parquet from the dialect {dialect}", pl.read_parquet(io.BytesIO(subprocess.check_output(command))).rows(), ROWS)
 
 
@@ -125,7 +125,7 @@ def with_jdbc(server):
 
 
 def with_superset(server):
-    venv, port, home = Path(sys.prefix) / "superset", local.free_port(), server.home
+    venv, port, home = Path(sys.prefix) / "superset", cluster.free_port(), server.home
     superset, password, headers = venv / "bin/superset", os.urandom(16).hex(), {"Content-Type": "application/json"}
     if not superset.exists():
         subprocess.run([sys.executable, "-m", "venv", venv], check=True)
@@ -135,8 +135,8 @@ def with_superset(server):
     for command in ["db upgrade", f"fab create-admin --username a --firstname a --lastname a --email a@localhost --password {password}", "init"]:
         done = subprocess.run([superset, *command.split()], capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stderr[-2000:]
-    local.start([superset, "run", "-h", "127.0.0.1", "-p", str(port)], home / "superset.log")
-    harness.until("Superset", lambda: local.listens(port), 180, 0.5)
+    cluster.start([superset, "run", "-h", "127.0.0.1", "-p", str(port)], home / "superset.log")
+    harness.until("Superset", lambda: cluster.listens(port), pause=0.5)
 
     def call(path, **body):
         request = urllib.request.Request(f"http://127.0.0.1:{port}/api/v1/{path}", json.dumps(body).encode() if body else None, headers)
