@@ -14,7 +14,18 @@ import time
 from contextlib import closing, suppress
 
 import pymysql
-from harness import HOME, KILLS, Server, consume, main, ottla, put, run, until
+from harness import (
+    HOME,
+    KILLS,
+    Server,
+    consume,
+    main,
+    mysql_program,
+    ottla,
+    put,
+    run,
+    until,
+)
 
 AVRO = {"key.converter": "AvroConverter", "value.converter": "AvroConverter"}
 
@@ -29,12 +40,12 @@ def sql(server, *statements):
 def database(program, number):
     options, empty = ["--no-defaults", f"--user={run('id', '-un').strip()}"], HOME / program
     if not empty.exists():
-        command, flag = (program, "--initialize-insecure") if program == "mysqld" else ("mariadb-install-db", "--auth-root-authentication-method=normal")
+        command, flag = (mysql_program(program), "--initialize-insecure") if program == "mysqld" else ("mariadb-install-db", "--auth-root-authentication-method=normal")
         run(command, *options, f"--datadir={empty}", flag)
     data = shutil.copytree(empty, HOME / f"{program}-{number}", ignore=shutil.ignore_patterns("auto.cnf"))
     options += [f"--datadir={data}", f"--socket={data}/socket", "--bind-address=127.0.0.1", f"--port={3310 + number}", f"--server-id={number + 1}", f"--log-bin=log{number}", "--max-binlog-size=65536"]
     own = "--mysqlx=OFF --gtid-mode=ON --enforce-gtid-consistency" if program == "mysqld" else "--binlog-format=ROW --log-slave-updates"
-    return Server(f"{program}-{number}", [program, *options, *own.split()], 3310 + number)
+    return Server(f"{program}-{number}", [mysql_program(program), *options, *own.split()], 3310 + number)
 
 
 def load(primary, chance):

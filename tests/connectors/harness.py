@@ -14,6 +14,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
 from cluster import (
     Wrong,
+    absent,
     end_all,
     jars,
     kill,
@@ -24,7 +25,7 @@ from cluster import (
     until,
 )
 
-__all__ = ["HOME", "OTTLA", "Server", "Wrong", "apache_worker", "consume", "http", "jars", "kill_rounds", "listens", "main", "mysql_server", "mysql_sql", "ottla", "postgres", "produce", "put", "run", "seaweed_server", "standalone_worker", "status", "until", "usage"]
+__all__ = ["HOME", "OTTLA", "Server", "Wrong", "apache_worker", "consume", "http", "jars", "kill_rounds", "listens", "main", "mysql_program", "mysql_server", "mysql_sql", "ottla", "postgres", "produce", "put", "run", "seaweed_server", "standalone_worker", "status", "until", "usage"]
 OTTLA = program()
 HOME = Path(tempfile.mkdtemp())
 HOME.chmod(0o777)
@@ -117,13 +118,21 @@ def mysql_sql(statements):
     return run("mysql", "--no-defaults", "--default-character-set=utf8mb4", "-h127.0.0.1", "-uroot", "-N", text=statements)
 
 
+def mysql_program(name):
+    """MariaDB also installs a `mysqld`, which may come first on the path."""
+    if name != "mysqld":
+        return name
+    found = filter(None, (shutil.which(name, path=folder) for folder in os.get_exec_path()))
+    return next((path for path in found if "MariaDB" not in run(path, "--version")), None) or absent("MySQL's mysqld is not installed")
+
+
 def mysql_server(program):
     shutil.rmtree(HOME / "db", ignore_errors=True)
     options = ["--no-defaults", f"--user={run('id', '-un').strip()}", f"--datadir={HOME}/db"]
-    run(*([program, *options, "--initialize-insecure"] if program == "mysqld" else ["mariadb-install-db", *options, "--auth-root-authentication-method=normal"]))
+    run(*([mysql_program(program), *options, "--initialize-insecure"] if program == "mysqld" else ["mariadb-install-db", *options, "--auth-root-authentication-method=normal"]))
     options += ["--bind-address=127.0.0.1", f"--socket={HOME}/socket", "--log-bin=binlog", "--binlog-format=ROW", "--sync-binlog=1", "--server-id=1", "--default-time-zone=+00:00"]
     ping = ["mysql", "--no-defaults", "-h127.0.0.1", "-uroot", "-e", "SELECT 1"]
-    server = Server(program, [program, *options, *["--mysqlx=OFF"] * (program == "mysqld")], 3306, lambda: subprocess.run(ping, capture_output=True, check=False).returncode == 0)
+    server = Server(program, [mysql_program(program), *options, *["--mysqlx=OFF"] * (program == "mysqld")], 3306, lambda: subprocess.run(ping, capture_output=True, check=False).returncode == 0)
     mysql_sql("CREATE DATABASE shop")
     return server
 

@@ -6,6 +6,7 @@
 Needs PostgreSQL and `weed`.
 """
 import os
+import re
 from contextlib import suppress
 
 from harness import HOME, Server, consume, main, ottla, postgres, put, status, until
@@ -50,8 +51,13 @@ def iceberg_rows():
     return []
 
 
+def headers(record):
+    """The header `ottla.schema` has checksums of the key and the value, which differ with the id."""
+    return re.sub(r":[0-9a-f]{1,8}(?=[,'])", ":CHECKSUM", repr(record.get("headers")))
+
+
 def topic_rows():
-    return [(record["value"].pop("id"), repr((record["value"], record.get("headers")))) for record in consume(TOPIC)]
+    return [(record["value"].pop("id"), repr((record["value"], headers(record)))) for record in consume(TOPIC)]
 
 
 def upgrade():
