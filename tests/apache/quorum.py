@@ -10,7 +10,6 @@ Each node must lead once. Before it does, one of the others misses a topic, so t
 leader is killed. At the end all topics are there, the three logs are equal, and kafka-metadata-shell reads Ottla's log and snapshot.
 The status is 0 when nothing is wrong, 77 when it cannot run here.
 """
-import json
 import os
 import re
 import signal
@@ -81,9 +80,6 @@ class Quorum:
 
         return until("a leader", running_leader, pause=0.1, retry=(Wrong,))
 
-    def stored_leader(self, node: int) -> int:
-        return json.loads((self.data(node) / LOG / "quorum-state").read_text())["leaderId"]
-
     def create(self, topic: str) -> None:
         run(self.ottla, "kafka-topics", "--bootstrap-server", self.servers, "--create", "--topic", topic, "--partitions", "2")
 
@@ -101,12 +97,12 @@ class Quorum:
             self.create(f"before-{to}")
             topics.append(f"before-{to}")
         self.end(leader)
-        killed = time.time()
+        killed, end = time.time(), max(self.batches(to))
         self.start(third)
         started = time.time()
         if self.running <= self.apache:
             # The only broker was the leader: nobody can be asked without it.
-            until("an election", lambda: self.stored_leader(to) in self.running, pause=0.2, retry=(OSError, ValueError))
+            until("a new epoch in both logs", lambda: max(self.batches(third)) > end, pause=0.2)
             self.start(leader)
         now = self.leader()
         if now != to:
@@ -141,9 +137,9 @@ class Quorum:
         size = sum(len(logs[0][offset]) for offset in common)
         ours = self.data(next(node for node in NODES if node not in self.apache)) / LOG
         for file in [min(ours.glob("*.log")), max(ours.glob("*.checkpoint"))]:
-            image = run(ORACLE, "tool", "kafka-metadata-shell", "--snapshot", str(file), "ls", "/image/topics/byName")
-            if missing := set(topics[:1]) - set(image.split()):
-                raise Wrong(f"kafka-metadata-shell does not find {missing} in {file.name}")
+            # At times the shell prints before it has read anything.
+            command = [ORACLE, "tool", "kafka-metadata-shell", "--snapshot", file, "ls", "/image/topics/byName"]
+            until(f"kafka-metadata-shell to find {topics[0]} in {file.name}", lambda command=command: topics[0] in run(*command).split(), 120)
         print(f"  {len(topics)} topics, {size} equal bytes of log, {len(list(ours.glob('*.checkpoint')))} snapshots")
 
 

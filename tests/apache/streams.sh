@@ -14,4 +14,4 @@
 [ -n "${OTTLA_ORACLE:-}" ] || absent "OTTLA_ORACLE does not name the script that runs Apache Kafka"
 case ${1:-} in *:*) ;; *) exec "$COMPAT/lib/on-a-node.sh" "$0" BOOTSTRAP "$@";; esac
 beside_oracle streams
-exec java -Xmx512m -XX:+UseSerialGC -cp "$home/classes:$jars/*" Streams "$1" "${2:-3000}" "$home/state" 2>"$logs/streams"
+exec java -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -cp "$home/classes:$jars/*" Streams "$1" "${2:-3000}" "$home/state" 2>"$logs/streams"

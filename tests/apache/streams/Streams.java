@@ -69,6 +69,8 @@ final class Streams {
             List<NewTopic> topics = new ArrayList<>();
             for (String topic : List.of(lines, writers)) topics.add(new NewTopic(topic, PARTITIONS, (short) 1));
             for (String topic : results.values()) topics.add(new NewTopic(topic, PARTITIONS, (short) 1));
+            // The records' timestamps are years old, so the first check of retention would delete them.
+            for (NewTopic topic : topics) topic.configs(Map.of("retention.ms", "-1"));
             admin.createTopics(topics).all().get();
         }
         try (var producer = new KafkaProducer<>(Map.<String, Object>of("bootstrap.servers", bootstrap), new StringSerializer(), new StringSerializer());
@@ -131,6 +133,7 @@ final class Streams {
         config.put("state.dir", new File(state, instance).getPath());
         config.put("default.key.serde", Serdes.StringSerde.class.getName());
         config.put("default.value.serde", Serdes.StringSerde.class.getName());
+        config.put("windowstore.changelog.additional.retention.ms", Duration.ofDays(36_500).toMillis());
         config.put("commit.interval.ms", 200);
         config.put("statestore.cache.max.bytes", 0);
         config.put("consumer.auto.offset.reset", "earliest");
