@@ -113,13 +113,13 @@ final class Generator {
         int choice = random.nextInt(4);
         if (kind.contains("STRING")) {
             if (name.equals("path") || name.equals("log_dir")) return choice == 0 ? "/nowhere" : server.logDir;
-            String text = strange ? new String[] {"", "bad name!", LONG, "."}[choice] : known == null ? "word" : (String) picked;
+            String text = strange ? new String[] {"", "bad name!", LONG, "."}[choice] : known == null || picked instanceof Number ? "word" : (String) picked;
             return text == null && !type.isNullable() ? "" : text;
         }
         if (kind.equals("UUID")) return choice == 0 ? Uuid.ZERO_UUID : choice == 1 ? Uuid.ONE_UUID : server.topicId(choice == 2 ? "alpha" : "beta");
         if (kind.equals("BOOLEAN")) return choice < 2;
         if (kind.contains("BYTES")) return ByteBuffer.allocate(choice);
-        long number = strange ? new long[] {-2, Short.MAX_VALUE, -1, 0}[choice] : picked == null ? choice - 1 : ((Number) picked).longValue();
+        long number = strange ? new long[] {-2, Short.MAX_VALUE, -1, 0}[choice] : picked instanceof Number given ? given.longValue() : choice - 1;
         return switch (kind) {
             case "INT8" -> (byte) number;
             case "INT16" -> (short) number;
