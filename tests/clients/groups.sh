@@ -57,6 +57,8 @@ finish() {
   [ "$BASHPID" = $$ ] || return 0
   end_all
   [ -z "$ottla_pid" ] || { kill "$ottla_pid" && wait "$ottla_pid"; } 2>/dev/null || true
+  # Apache Kafka is no child of this script, and writes to its directory until it has ended.
+  while [ -n "$ottla_pid" ] && kill -0 "$ottla_pid" 2>/dev/null; do sleep 0.1; done
   [ ! -d "$logs" ] || [ -z "$home" ] || cp "$home/log" "$logs/node"
   [ -z "$home" ] || rm -rf "$home"
 }
