@@ -54,7 +54,16 @@ async function member(kafka, topic, group, name) {
       const last = messages[messages.length - 1].offset
       const offset = String(Number(last) + 1)
       say('read', partition, messages[0].offset, last)
-      await commitOffsetsIfNecessary({ topics: [{ topic, partitions: [{ partition, offset }] }] })
+      // A killed node may have stored the commit without answering. If this handler failed then, kafkajs would deliver the batch again.
+      for (;;) {
+        try {
+          await commitOffsetsIfNecessary({ topics: [{ topic, partitions: [{ partition, offset }] }] })
+          break
+        } catch (error) {
+          if (!error.retriable) throw error
+          await new Promise(resolve => setTimeout(resolve, 100))
+        }
+      }
       say('committed', partition, offset)
     },
   })
