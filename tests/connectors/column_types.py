@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Captures generated tables into JDBC, Parquet and Iceberg on plain `ottla`, with no converter named, and compares values and types.
 
-    [OTTLA=PROGRAM] [SEED=1] [TABLES=2] [ROWS=20] tests/connectors/column_types.py [postgresql] [mysql]
+    [OTTLA=PROGRAM] [SEED=1] [TABLES=2] [ROWS=20] tests/connectors/run column_types [postgresql] [mysql]
 
 Each table has every type, in a random order and with a random key, nullability and defaults. Half of its rows are in the snapshot. The
 node is killed before the others are inserted. At last, columns are widened at the source. The types are those of
-docs/reference/column-types.md. Needs PostgreSQL, `mysqld`, their clients, `duckdb` from PyPI, and what `lake.py` needs apart from Java and Spark.
+docs/reference/column-types.md. Needs PostgreSQL, `mysqld`, their clients, and `weed`.
 """
 import json
 import os
@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from harness import (
     HOME,
+    Wrong,
     main,
     mysql_server,
     mysql_sql,
@@ -330,8 +331,8 @@ class Table:
             return not differences
 
         try:
-            until("equality", is_equal, 60, 2)
-        except SystemExit as error:
+            until("equality", is_equal, pause=2)
+        except Wrong as error:
             sys.exit(f"SEED={SEED}, {sink}: {error}: {differences[:20]}\n{status(f'{sink}_{self.name}')}")
 
 
