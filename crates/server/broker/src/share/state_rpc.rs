@@ -77,10 +77,13 @@ pub(super) fn encode_request<'a>(
     }
 }
 
-/// Returns the operations of a request, or `None` for another API.
+/// Returns the operations of a request, or `None` for another API. As in Kafka, a request with an empty topic has none.
 pub(crate) fn decode_request(request: &Request) -> Option<Vec<(Key, Operation)>> {
     macro_rules! operations {
         ($request:ident, $data:ident => $operation:expr) => {{
+            if $request.topics.iter().any(|topic| topic.partitions.is_empty()) {
+                return Some(Vec::new());
+            }
             let group: Arc<str> = $request.group_id.as_str().into();
             let partitions = $request
                 .topics
@@ -120,7 +123,8 @@ pub(crate) fn encode_response(
         ($api:ident, $module:ident::{$response:ident, $topic:ident}, $state:pat => {$($field:ident: $value:expr),*}) => {{
             let partitions = outcomes.map(|((topic, index), outcome)| {
                 let (error_code, error_message) = told(outcome.as_ref().map(drop).map_err(Refusal::clone));
-                let $state = outcome.unwrap_or_default();
+                // An error result has the defaults of its message.
+                let $state = outcome.unwrap_or_else(|_| State::new(0, 0, 0, -1, Vec::new()));
                 (topic.0, $module::PartitionResult { partition: index.0, error_code, error_message, $($field: $value),* })
             });
             let results = by_topic(partitions).map(|(topic_id, partitions)| $module::$topic { topic_id, partitions }).collect();
