@@ -18,7 +18,6 @@ import subprocess
 import sys
 import tempfile
 import time
-import tomllib
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
@@ -26,12 +25,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
 
+import tomllib
+
 ROOT = Path(__file__).resolve().parent.parent
 TABLE: dict[str, Any] = tomllib.loads((ROOT / ".ci/areas.toml").read_text())
 AREAS: dict[str, Any] = TABLE["areas"]
 CHANGE_WINDOW_SECONDS = 4 * 3600
 SCRIPTS_AT_ONCE = 3
 MISSING_PREREQUISITE = 77
+# Apache Kafka runs only briefly, so Java's optimizing compiler would cost more than it saves.
+ENVIRONMENT = {"KAFKA_HEAP": "-Xmx700m -XX:TieredStopAtLevel=1", "OTTLA_ORACLE": str(ROOT / "tests/apache/launcher/kafka"), **os.environ}
 
 
 @dataclass(frozen=True)
@@ -104,8 +107,8 @@ class Script:
         self.job = job
         self.started = time.monotonic()
         self.output: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
-        self.process = subprocess.Popen(["bash", "-c", job.command], cwd=ROOT, stdin=subprocess.DEVNULL, stdout=self.output,
-                                        stderr=subprocess.STDOUT, start_new_session=True)
+        self.process = subprocess.Popen(["bash", "-c", job.command], cwd=ROOT, env=ENVIRONMENT, stdin=subprocess.DEVNULL,
+                                        stdout=self.output, stderr=subprocess.STDOUT, start_new_session=True)
 
     def is_overdue(self) -> bool:
         # A first run also downloads and builds what the script needs.
@@ -185,7 +188,9 @@ def problems() -> Iterator[str]:
     files = git("ls-files").splitlines()
     for line in git("ls-files", "--stage", "tests").splitlines():
         script = line.split("\t")[1]
-        if line.startswith("100755") and script not in commands and not script.startswith(tuple(TABLE["unlisted"])):
+        through_launcher = f"{Path(script).parent}/run {Path(script).stem}"
+        is_listed = script in commands or through_launcher in commands
+        if line.startswith("100755") and not is_listed and not script.startswith(tuple(TABLE["unlisted"])):
             yield f"{script} is neither a script of an area nor unlisted"
     for path in [*TABLE["unlisted"], *(path for area in AREAS.values() for path in area["paths"])]:
         if not any(file.startswith(path) for file in files):

@@ -41,7 +41,7 @@ jobs:
           restore-keys: ci-${{ hashFiles('rust-toolchain.toml') }}-
       - run: |
           git config --global --add safe.directory "$PWD"
-          apt-get update && apt-get install -y kcat python3-venv
+          apt-get update && apt-get install -y python3-venv
       # Only a run that passes saves the cache, so the first one needs the time to compile everything.
       - if: github.ref_type == 'branch' && (github.event_name == 'push' || github.event_name == 'pull_request')
         run: .ci/run
