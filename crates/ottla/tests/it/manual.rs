@@ -25,6 +25,9 @@ use testkit::Area;
 const ISOLATE: [&str; 7] =
     ["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
+/// A line that a node without a configuration file prints once it is ready.
+const BANNER: &str = if cfg!(feature = "services") { "^SQL " } else { "^Ottla " };
+
 /// The programs in scripts that a minimal system lacks.
 const TOOLS: [&str; 9] = ["curl", "jq", "openssl", "pgrep", "ps", "psql", "python3", "ss", "strace"];
 
@@ -95,8 +98,7 @@ fn script_of(page: &str) -> String {
                 for line in body.replace("\\\n", "").lines().filter(|line| !line.starts_with("cargo ")) {
                     script += &match line.split(" # ").next().unwrap().trim_end().strip_suffix(" &") {
                         Some(server) => {
-                            let has_sql = cfg!(feature = "services") && !server.contains(" server");
-                            let ready = if has_sql { "^SQL " } else { "serving" };
+                            let ready = if server.contains(" server") { "serving" } else { BANNER };
                             format!(
                                 ": >server.log; {server} >>server.log 2>&1 &\nuntil grep -q '{ready}' server.log; do kill -0 $!; sleep 0.1; done\n"
                             )

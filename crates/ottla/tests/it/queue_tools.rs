@@ -177,6 +177,7 @@ fn the_test_tools_count_every_record() {
 
 #[test]
 fn dead_letters_are_redriven_once() {
+    testkit::long_test!(Groups);
     let queue = Queue::new("expired\nread from the log\ncopied\n");
     queue.output("kafka-topics --create --topic dlq.NAME --partitions 1 --config errors.deadletterqueue.group.enable=true");
     queue

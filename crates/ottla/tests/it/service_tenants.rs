@@ -298,6 +298,7 @@ async fn a_live_tail_ends_with_its_login() {
 
 #[tokio::test]
 async fn a_streaming_produce_request_ends_with_its_login() {
+    testkit::long_test!(Security);
     let node = Node::start("");
     node.add_alice();
     let mut socket = TcpStream::connect(&node.proxy).unwrap();

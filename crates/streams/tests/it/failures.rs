@@ -54,6 +54,7 @@ async fn prepare(node: &Node, name: &str, state: &Path) -> StreamsOptions {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_task_commits_nothing() {
+    testkit::long_test!(Streams);
     let Some(node) = Node::start() else { return };
     let state = tempfile::tempdir().unwrap();
     write(&node, 1..=3).await;

@@ -61,6 +61,7 @@ fn seeds() -> Vec<u64> {
 
 #[test]
 fn generated_topologies_give_the_results_of_the_model() {
+    testkit::long_test!(Streams);
     let Some(node) = Node::start() else { return };
     let plans: Vec<_> = seeds().into_iter().map(Plan::generate).collect();
     assert!(!plans.is_empty(), "OTTLA_SEEDS selects no case");

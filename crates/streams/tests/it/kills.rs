@@ -157,6 +157,7 @@ async fn killed(guarantee: &'static str) -> Option<(BTreeMap<String, i64>, Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kills_of_instances_and_of_the_node_lose_nothing() {
+    testkit::long_test!(Streams);
     killed(AT_LEAST_ONCE).await;
 }
 

@@ -104,6 +104,7 @@ async fn a_query_and_close_wait_for_the_current_record() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_poll_interval_applies_to_one_record() {
+    testkit::long_test!(Streams);
     let Some(app) = backlog(30).await else { return };
     let settings =
         [("max.poll.interval.ms", "2000"), ("heartbeat.interval.ms", "100"), ("task.timeout.ms", "0")];

@@ -36,6 +36,7 @@ async fn only_complete_transactions_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn process_survives_a_permanent_error_and_cancellation_at_every_await() {
+    testkit::long_test!(Streams);
     let Some(node) = Node::start() else { return };
     node.create(&[("in", 1), ("out", 1)]).await;
     let values: Vec<_> = (0..100).map(|n| n.to_string()).collect();

@@ -42,6 +42,7 @@ fn await_in_sync(rig: &Rig, topic: &str, factor: usize, without: i32) {
 
 #[test]
 fn partitions_that_cannot_be_repaired_hold_up_no_others() {
+    testkit::long_test!(Replication);
     let mut rig = Rig::new(1, 4, &format!("{BALANCER} ottla.balancer.enable=true")).started();
     rig.create("t", "1:2:3,2:3:4,3:4:1,4:1:2");
     rig.create("scratch", "1,2,3,4");

@@ -75,6 +75,7 @@ fn mutations_beyond_the_quota_are_refused_or_for_old_clients_delayed() {
 
 #[test]
 fn connection_rates_delay_a_listener_and_refuse_an_address() {
+    testkit::long_test!(Security);
     let (site, start) =
         (Site::start("listener.name.controller.max.connection.creation.rate=1"), Instant::now());
     assert!((0..14).all(|_| Connection::dial(&site.controller).is_served()));

@@ -223,6 +223,7 @@ fn a_repeated_restore_of_a_damaged_config_topic_leaves_a_resumed_connector_runni
 
 #[test]
 fn a_partition_with_a_record_that_expands_too_far_is_left_out_and_reported() {
+    testkit::long_test!(Tiering);
     let store = tempfile::tempdir().unwrap();
     let rig = start(store.path());
     create(&rig, "t", TIERED);

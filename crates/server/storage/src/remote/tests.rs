@@ -216,6 +216,7 @@ fn a_crash_does_not_reopen_a_log_below_records_that_were_deleted_without_an_uplo
 
 #[test]
 fn no_flipped_bit_and_no_truncation_changes_what_is_read() {
+    testkit::long_test!(Tiering);
     let (mut log, mut store) = with_long_abort(&disk());
     fill(&mut log, 0, 30);
     offload(&mut log, &mut store);

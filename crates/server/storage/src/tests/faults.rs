@@ -74,6 +74,7 @@ fn every_io_error_names_its_file() {
 
 #[test]
 fn the_log_opens_after_any_single_fault() {
+    testkit::long_test!(Storage);
     let mut failed = 0;
     for mode in [Mode::Durable, Mode::Default] {
         let whole = MemoryDisk::new();

@@ -168,6 +168,7 @@ fn check(disk: &MemoryDisk, durable: Offset, what: &str) {
 
 #[test]
 fn every_crash_state_keeps_the_last_values() {
+    testkit::long_test!(Storage);
     let mut states = 0;
     for segment_bytes in SEGMENT_BYTES {
         let (disk, recording) = RecorderDisk::new(MemoryDisk::new().shared());
@@ -186,6 +187,7 @@ fn every_crash_state_keeps_the_last_values() {
 
 #[test]
 fn every_single_fault_leaves_a_log_that_opens() {
+    testkit::long_test!(Storage);
     let whole = disk();
     run(whole.shared(), SEGMENT_BYTES[0], &mut |_| {}).unwrap();
     let mut all = BTreeSet::new();

@@ -48,6 +48,7 @@ async fn the_table_chooses_the_codec() {
 
 #[tokio::test]
 async fn upserts_and_deletes_keep_one_row_for_each_id_in_any_partitioning() {
+    testkit::long_test!(Connect);
     let mut random = testkit::Random::seeded();
     for (partitioning, global) in [("", "false"), ("bucket(id, 2)", "false"), ("n", "false"), ("n", "true")] {
         let (lake, mut model) = (Lake::new().await, BTreeMap::new());

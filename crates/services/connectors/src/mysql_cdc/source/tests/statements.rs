@@ -22,12 +22,14 @@ async fn check_history(before: &str, after: &str, expected: &str) {
 
 #[tokio::test]
 async fn a_masked_column_that_is_moved_after_empty_comment_lines_stays_masked() {
+    testkit::long_test!(Connect);
     let after = "--\n-- Move\n--\nalter table t modify card varchar(20) after id; INSERT INTO t SET id = 2, a = 'a2', card = '4111'";
     check_history(T, after, "t {id=2} c null {id=2,card=***,a=a2}").await;
 }
 
 #[tokio::test]
 async fn a_column_may_be_named_first() {
+    testkit::long_test!(Connect);
     let after = "alter table t add middle varchar(20) after first; INSERT INTO t VALUES (2, 'G', 'B', 'H')";
     check_history(
         "CREATE TABLE t (id INT KEY, first TEXT, last TEXT)",
@@ -39,6 +41,7 @@ async fn a_column_may_be_named_first() {
 
 #[tokio::test]
 async fn labels_change_after_an_empty_comment() {
+    testkit::long_test!(Connect);
     let after =
         "--\nalter table t modify s enum('new','cancelled','paid'); INSERT INTO t VALUES ('cancelled')";
     check_history("CREATE TABLE t (s ENUM('new', 'paid'))", after, "t null c null {s=cancelled}").await;
@@ -46,12 +49,14 @@ async fn labels_change_after_an_empty_comment() {
 
 #[tokio::test]
 async fn partitioning_by_key_is_not_a_primary_key() {
+    testkit::long_test!(Connect);
     let after = "alter table t add c int partition by key(id) partitions 2; INSERT INTO t VALUES (2, 7)";
     check_history("CREATE TABLE t (id INT KEY)", after, "t {id=2} c null {id=2,c=7}").await;
 }
 
 #[tokio::test]
 async fn an_unquoted_name_may_have_any_character_outside_ascii() {
+    testkit::long_test!(Connect);
     check_history(
         "CREATE TABLE t (a INT)",
         "alter table t add preis€ int; INSERT INTO t VALUES (2, 7)",
@@ -62,12 +67,14 @@ async fn an_unquoted_name_may_have_any_character_outside_ascii() {
 
 #[tokio::test]
 async fn labels_that_the_catalog_garbles_are_exact() {
+    testkit::long_test!(Connect);
     let table = "CREATE TABLE t (e ENUM('ok?', 'top 👍') NOT NULL, s SET('a', 'b?', '🙂'))";
     check_history(table, "INSERT INTO t VALUES (2, 6)", "t null c null {e=top 👍,s=b?,🙂}").await;
 }
 
 #[tokio::test]
 async fn a_restored_dump_is_followed() {
+    testkit::long_test!(Connect);
     let after = "drop table t; --\n-- Table structure\n--\ncreate table t(b int key); INSERT INTO t VALUES (1); /*!40000 alter table t enable keys */";
     check_history(T, after, "t {b=1} c null {b=1}").await;
 }
@@ -204,6 +211,7 @@ async fn a_label_that_a_conversion_has_damaged_reads_as_in_a_select() {
 
 #[tokio::test]
 async fn a_copied_table_keeps_labels_with_backslashes_and_question_marks() {
+    testkit::long_test!(Connect);
     let after =
         "SET sql_mode = 'NO_BACKSLASH_ESCAPES'; CREATE TABLE t AS SELECT * FROM u; INSERT INTO t VALUES (1)";
     check_history(r"CREATE TABLE u (e ENUM('a\\b?')) CHARSET latin1", after, r"t null c null {e=a\b?}").await;
