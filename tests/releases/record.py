@@ -9,15 +9,17 @@ Each release stores what the one before did, and the state of the features that 
 """
 import json
 import os
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
+from cluster import listens, overrides, until
 
 OTTLA, COMMIT = str(Path(sys.argv[1]).resolve()), sys.argv[2]
 PRODUCER = str(Path(sys.argv[3]).resolve()) if sys.argv[3:] else OTTLA
@@ -53,18 +55,6 @@ TIERED = """
     log.retention.check.interval.ms=500 log.initial.task.delay.ms=0 log.retention.ms=-1"""
 
 
-def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 180
-    while not holds():
-        assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.2)
-
-
-def listens(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 def run(line: str, *more: str, text: str = "") -> str:
     done = subprocess.run([OTTLA, *line.split(), *more], input=text, capture_output=True, text=True, timeout=180, check=False)
     assert done.returncode == 0, (line, done.stdout, done.stderr)
@@ -84,10 +74,6 @@ def serving(port: int, *arguments: str, killed: bool = False) -> Iterator[None]:
         else:
             process.terminate()
         process.communicate(timeout=180)
-
-
-def overrides(settings: str) -> list[str]:
-    return [word for setting in settings.split() for word in ("--override", setting)]
 
 
 def broker() -> None:
@@ -212,10 +198,10 @@ def record() -> None:
             broker()
             transactions()
         return
-    with serving(9094, *overrides(SECURED)):
+    with serving(9094, *overrides(SECURED.split())):
         security()
     # A clean shutdown commits the sink's offsets and flushes the tables' shards.
-    with serving(8088, *overrides(TIERED)):
+    with serving(8088, *overrides(TIERED.split())):
         run("connect in.json out.json")
         for step in (connect, registry, sql):
             step()
@@ -224,7 +210,7 @@ def record() -> None:
     if COMMIT not in ("8c9d898", "81e394ad"):
         settings += " ottla.log.journal.enable=true"
         steps = [views, validation, journal, *steps]
-    with serving(8088, *overrides(settings), killed=True):
+    with serving(8088, *overrides(settings.split()), killed=True):
         for step in steps:
             step()
 

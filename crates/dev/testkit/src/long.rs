@@ -85,11 +85,6 @@ impl Area {
         is_selected
     }
 
-    /// Returns `long` if the area's long tests run. Otherwise it returns `quick`, and reports the rest as skipped.
-    pub fn size<T>(self, quick: T, long: T) -> T {
-        if self.runs("the larger part of this test") { long } else { quick }
-    }
-
     /// Returns the names of the areas whose long tests do not run.
     ///
     /// # Panics

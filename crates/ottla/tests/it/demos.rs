@@ -1,7 +1,7 @@
 //! Runs each demo at a small size. A demo kills a group member and the node, and its exit code says whether
 //! the results are correct.
 //!
-//! `BOOTSTRAP_SERVERS=127.0.0.1:9092 cargo test -p ottla --test it demos` runs them on an existing Ottla or
+//! `OTTLA_LONG=console BOOTSTRAP_SERVERS=127.0.0.1:9092 cargo it ottla demos` runs them on an existing Ottla or
 //! Apache Kafka cluster. Then only a member is killed.
 
 use std::process::Command;

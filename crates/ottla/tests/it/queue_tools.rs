@@ -1,6 +1,6 @@
 //! The share consumer and the tools for queues, against a running cluster. All but the redrive test also pass on Apache Kafka:
 //!
-//! `BOOTSTRAP_SERVERS=127.0.0.1:9092 cargo test -p ottla --test it queue_tools::`
+//! `OTTLA_LONG=groups BOOTSTRAP_SERVERS=127.0.0.1:9092 cargo it ottla queue_tools::`
 
 use std::process::Command;
 use std::time::{Duration, SystemTime};

@@ -2,7 +2,7 @@
 //! results with a model that shares no code with `streams`.
 //!
 //! ```text
-//! OTTLA_SEEDS=0..300 cargo it streams generated -- --nocapture
+//! OTTLA_LONG=streams OTTLA_SEEDS=0..300 cargo it streams generated -- --nocapture
 //! ```
 //! | Variable | Default | Effect |
 //! |---|---|---|

@@ -1,7 +1,7 @@
 //! Kills application instances and brokers. No record may be lost, and with exactly-once none may be counted
 //! twice.
 //!
-//! `KILLS=20 BROKERS=3 cargo it streams kills` takes a few minutes; without it there are three, and one broker.
+//! `OTTLA_LONG=streams KILLS=20 BROKERS=3 cargo it streams kills` takes a few minutes. The default is three kills and one broker.
 
 use std::collections::BTreeMap;
 use std::process::Command;

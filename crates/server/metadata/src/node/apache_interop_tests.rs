@@ -2,7 +2,7 @@
 //! directory and changes it, and then this node opens it again.
 //!
 //! Needs the script that starts Apache Kafka 4.3.0:
-//! `OTTLA_ORACLE=…/apache-kafka cargo unit metadata apache`.
+//! `OTTLA_LONG=replication OTTLA_ORACLE=…/apache-kafka cargo unit metadata apache`.
 
 #![expect(clippy::disallowed_methods, reason = "Apache Kafka is another process")]
 
