@@ -302,7 +302,8 @@ impl ObjectBuffer {
 
     fn check_separator(&self, value: &[u8]) -> Result<()> {
         const PROBLEM: &str = "a value contains format.bytearray.separator or runs into it";
-        const OUTCOME: &str = "readers take it for several records; use another separator or AvroFormat";
+        const OUTCOME: &str = "readers take it for several records; use another separator or AvroFormat, \
+                               or an empty separator if each value ends in its own";
         if !self.checks_separator || !object_formats::is_split_by(value, &self.separator) {
             return Ok(());
         }
