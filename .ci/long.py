@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
 """Picks the long tests and the scripts of .ci/areas.toml, and runs the scripts.
 
-    .ci/long.py run SELECTION      runs its scripts against $OTTLA, and lists what it left out
-    .ci/long.py plan SELECTION     only lists what it would run
-    .ci/long.py areas SELECTION    prints the value of OTTLA_LONG for its long tests
-    .ci/long.py check              fails if a script or a long test belongs to no area
+    .ci/long.py run SELECTION         runs its scripts against $OTTLA; its long tests are for `cargo test`
+    .ci/long.py plan SELECTION        lists its long tests and scripts, and what it leaves out
+    .ci/long.py left-out SELECTION    lists only what it leaves out
+    .ci/long.py areas SELECTION       prints the value of OTTLA_LONG for its long tests
+    .ci/long.py check                 fails if a script or a long test belongs to no area, or a listed script is missing
 
 SELECTION is `all`, the names of areas, or `commit`: as much as fits into LONG_MINUTES (15), chosen from the last commit alone.
-Two thirds of that time go to the areas that changed most in the four hours up to it. Its hash picks the rest.
+Two thirds of that time go to its areas and to those that changed most in the four hours before it. Its hash picks the rest.
 """
 import hashlib
 import itertools
@@ -30,6 +31,8 @@ import tomllib
 ROOT = Path(__file__).resolve().parent.parent
 TABLE: dict[str, Any] = tomllib.loads((ROOT / ".ci/areas.toml").read_text())
 AREAS: dict[str, Any] = TABLE["areas"]
+LONG_TEST = re.compile(r"(?:long_test!\(|long in )([A-Z]\w+)")
+INTERRUPTS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
 CHANGE_WINDOW_SECONDS = 4 * 3600
 SCRIPTS_AT_ONCE = 3
 MISSING_PREREQUISITE = 77
@@ -62,25 +65,40 @@ def git(*arguments: str) -> str:
     return subprocess.check_output(["git", *arguments], cwd=ROOT, text=True).strip()
 
 
-def changed_lines() -> Counter[str]:
-    """Counts by area. A file counts for the areas with the longest matching path."""
-    since = int(git("log", "-1", "--format=%ct")) - CHANGE_WINDOW_SECONDS
+def areas_of(file: str) -> set[str]:
+    """Returns the areas with a part of this path, and those of the file's long tests."""
+    by_path = {name for name, area in AREAS.items() if any(part in file for part in area["paths"])}
+    has_source = file.endswith(".rs") and (ROOT / file).exists()
+    markers = LONG_TEST.findall((ROOT / file).read_text()) if has_source else []
+    return by_path | {marker.lower() for marker in markers}
+
+
+def changed_lines(*commits: str) -> Counter[str]:
+    """Counts by area. `commits` are options of `git log`."""
     lines: Counter[str] = Counter()
-    for change in filter(None, git("log", f"--since=@{since}", "--numstat", "--no-renames", "--format=").splitlines()):
+    for change in filter(None, git("log", *commits, "--numstat", "--no-renames", "--format=").splitlines()):
         added, removed, file = change.split("\t")
-        matches = [(len(path), name) for name, area in AREAS.items() for path in area["paths"] if file.startswith(path)]
-        longest = max((length for length, _ in matches), default=0)
-        for name in (name for length, name in matches if length == longest):
+        for name in areas_of(file):
             # Git counts no lines of a binary file.
             lines[name] += 1 if added == "-" else int(added) + int(removed)
     return lines
 
 
-def within_budget(jobs: list[Job], commit: str, changes: Counter[str], budget: int) -> list[Job]:
+def changed_areas() -> list[str]:
+    """Returns those of the last commit first."""
+    if git("rev-parse", "--is-shallow-repository") == "true":
+        print("this clone is shallow, so its selection may differ from that of a full one", file=sys.stderr)
+    since = int(git("log", "-1", "--format=%ct")) - CHANGE_WINDOW_SECONDS
+    own = changed_lines("-1", "--diff-merges=first-parent")
+    recent = changed_lines(f"--since=@{since}")
+    return sorted(own | recent, key=lambda name: (-own[name], -recent[name], name))
+
+
+def within_budget(jobs: list[Job], commit: str, changed: list[str], budget: int) -> list[Job]:
     shuffled = sorted(jobs, key=lambda job: hashlib.sha256(f"{commit} {job}".encode()).digest())
     # The changed areas take turns, so that one with many scripts does not crowd out the others. Long tests come before scripts.
     tests_first = sorted(shuffled, key=lambda job: bool(job.command))
-    queues = [[job for job in tests_first if job.area == name] for name, _ in changes.most_common()]
+    queues = [[job for job in tests_first if job.area == name] for name in changed]
     of_changes = [job for turn in itertools.zip_longest(*queues) for job in turn if job]
     chosen: list[Job] = []
     for candidates, limit in ((of_changes, budget * 2 // 3), (shuffled, budget)):
@@ -93,11 +111,12 @@ def within_budget(jobs: list[Job], commit: str, changes: Counter[str], budget: i
 def selected(selection: list[str]) -> list[Job]:
     jobs = list(all_jobs())
     if selection == ["commit"]:
-        budget = 60 * int(os.environ.get("LONG_MINUTES", "15"))
-        return within_budget(jobs, git("rev-parse", "HEAD"), changed_lines(), budget)
-    if unknown := set(selection) - {"all", *AREAS}:
+        budget = round(60 * float(os.environ.get("LONG_MINUTES") or 15))
+        return within_budget(jobs, git("rev-parse", "HEAD"), changed_areas(), budget)
+    names = {name for word in selection for name in word.split(",")}
+    if unknown := names - {"all", *AREAS}:
         sys.exit(f"no such area: {', '.join(sorted(unknown))}. The areas are {', '.join(AREAS)}.")
-    return [job for job in jobs if job.area in selection or "all" in selection]
+    return [job for job in jobs if job.area in names or "all" in names]
 
 
 class Script:
@@ -116,10 +135,14 @@ class Script:
 
     def end(self) -> None:
         """Ends what is left of its processes. They get some time to delete their files."""
-        with suppress(ProcessLookupError, subprocess.TimeoutExpired):
-            os.killpg(self.process.pid, signal.SIGTERM)
-            self.process.wait(10)
+        deadline = time.monotonic() + 10
         with suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGTERM)
+            while time.monotonic() < deadline:
+                time.sleep(0.1)
+                self.process.poll()
+                # It raises once the group is empty.
+                os.killpg(self.process.pid, 0)
             os.killpg(self.process.pid, signal.SIGKILL)
 
     def report(self) -> bool:
@@ -172,32 +195,49 @@ def print_left_out(jobs: list[Job]) -> None:
             print(f"left out of {name}: {' and '.join(parts)}; `.ci/run {name}` runs them")
 
 
+def interrupt(number: int, _: object) -> None:
+    print("ending the scripts", file=sys.stderr)
+    for later in INTERRUPTS:
+        signal.signal(later, signal.SIG_IGN)
+    sys.exit(128 + number)
+
+
 def run(jobs: list[Job]) -> int:
-    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    for number in INTERRUPTS:
+        signal.signal(number, interrupt)
     failed = run_together([job for job in jobs if job.command and not job.is_alone], SCRIPTS_AT_ONCE)
     failed += run_together([job for job in jobs if job.is_alone], 1)
-    print_left_out(jobs)
+    if areas := areas_with_tests(jobs):
+        print(f"These were only the scripts. The long tests run with: OTTLA_LONG={areas} cargo test --workspace")
     for job in failed:
         print(f"failed: {job}")
     return 1 if failed else 0
 
 
+def areas_with_tests(jobs: list[Job]) -> str:
+    return ",".join(job.area for job in jobs if not job.command)
+
+
 def problems() -> Iterator[str]:
     jobs = list(all_jobs())
     commands = " ".join(job.command for job in jobs)
-    files = git("ls-files").splitlines()
-    for line in git("ls-files", "--stage", "tests").splitlines():
-        script = line.split("\t")[1]
-        through_launcher = f"{Path(script).parent}/run {Path(script).stem}"
-        is_listed = script in commands or through_launcher in commands
-        if line.startswith("100755") and not is_listed and not script.startswith(tuple(TABLE["unlisted"])):
-            yield f"{script} is neither a script of an area nor unlisted"
-    for path in [*TABLE["unlisted"], *(path for area in AREAS.values() for path in area["paths"])]:
-        if not any(file.startswith(path) for file in files):
-            yield f"no file starts with {path}"
-    known_to_tests = set(re.findall(r'\("(\w+)", Area::', (ROOT / "crates/dev/testkit/src/long.rs").read_text()))
-    for name in sorted(known_to_tests ^ {job.area for job in jobs if not job.command}):
-        yield f"{name} must both have `long_tests` and be a `testkit::Area`"
+    files = [file for file in git("ls-files", "--cached", "--others", "--exclude-standard").splitlines() if (ROOT / file).exists()]
+    named = set(re.findall(r"(?:tests|packaging|\.ci)/[\w./-]+", commands))
+    launched = {f"{folder}/{name}.py" for folder, name in re.findall(r"(tests/\w+)/run (\w+)", commands)}
+    unlisted: list[str] = TABLE["unlisted"]
+    for file in files:
+        is_unlisted = file in unlisted or any(folder.endswith("/") and file.startswith(folder) for folder in unlisted)
+        if file.startswith("tests/") and os.access(ROOT / file, os.X_OK) and file not in named | launched and not is_unlisted:
+            yield f"{file} is neither a script of an area nor unlisted"
+    for path in [*named, *unlisted]:
+        if not (ROOT / path).exists():
+            yield f"{path} does not exist"
+    for name, area in AREAS.items():
+        yield from (f"{name} has the unknown key {key}" for key in area.keys() - {"paths", "long_tests", "scripts", "alone"})
+        yield from (f"no path has {part}" for part in area["paths"] if not any(part in file for file in files))
+    marked = {marker.lower() for file in files if file.endswith(".rs") for marker in LONG_TEST.findall((ROOT / file).read_text())}
+    for name in sorted(marked ^ {job.area for job in jobs if not job.command}):
+        yield f"{name} must have both `long_tests` and a `long_test!`, or neither"
 
 
 def main() -> int:
@@ -208,7 +248,9 @@ def main() -> int:
                 print(f".ci/areas.toml: {problem}")
             return 1 if found else 0
         case ["areas", *selection] if selection:
-            print(",".join(job.area for job in selected(selection) if not job.command))
+            print(areas_with_tests(selected(selection)))
+        case ["left-out", *selection] if selection:
+            print_left_out(selected(selection))
         case ["plan", *selection] if selection:
             jobs = selected(selection)
             for job in jobs:

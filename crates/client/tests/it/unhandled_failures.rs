@@ -218,7 +218,7 @@ async fn lost_share_acknowledgements_reach_close_or_the_log() {
 
 #[tokio::test]
 async fn a_consumer_that_has_left_its_group_commits_no_transaction() {
-    testkit::long_test!(Clients);
+    testkit::long_test!(Transactions);
     let Some(node) = Node::start() else { return };
     node.create_with("in", 1, &crate::node::values("v", 1)).await;
     for (group, protocol) in

@@ -114,7 +114,7 @@ async fn dead_letters_identify_their_rows() {
 
 #[tokio::test]
 async fn exactly_once_commits_reads_that_have_no_offsets() {
-    testkit::long_test!(Connect);
+    testkit::long_test!(Transactions);
     let script = "CREATE TABLE t AS SELECT 19.99::numeric price, date '2024-01-02' AS day";
     let Some(setup) = Setup::start(
         &[("exactly.once.source.support", "enabled"), ("value.converter.logical.format", "text")],
