@@ -35,6 +35,7 @@ fn sighup_stops_the_node_cleanly_unless_it_is_ignored() {
     assert!(is_ok, "{output}");
     node.kill(1);
 
+    let Some(()) = testkit::require_program("perl") else { return };
     // The tests may run under nohup themselves.
     node.prelude = r#"exec perl -e '$SIG{HUP} = "DEFAULT"; exec @ARGV' "$0" "$@""#;
     node.start(&[1]);
