@@ -35,7 +35,7 @@ use crate::incarnation::{self, Incarnation};
 use crate::journal;
 use crate::log::{Checkpoint, Log, LogSpec, Recovery};
 use crate::meta_properties::{self, MetaProperties};
-use crate::partition_metadata;
+use crate::{partition_metadata, quarantine};
 
 /// Kafka's name for the file that is locked.
 pub const LOCK_FILE: &str = ".lock";
@@ -247,7 +247,23 @@ impl LogDir {
         if self.clean.is_some() || self.kept.is_some() {
             ends.iter_mut().for_each(|(name, end)| *end = self.recovery(name).high_watermark.max(*end));
         }
+        for partition in self.quarantined_since_checkpoint() {
+            ends.entry(partition).and_modify(|end| *end = Offset::ZERO);
+        }
         ends
+    }
+
+    /// Returns the partitions whose committed records were truncated after the last checkpoint. Their logs end below it,
+    /// although nothing is lost. If the directory cannot be read, they count as shortened.
+    fn quarantined_since_checkpoint(&self) -> Vec<TopicPartition> {
+        let Ok(checkpoint) = self.disk.metadata(&self.path.join(checkpoint::RECOVERY_POINTS)) else {
+            return Vec::new();
+        };
+        let folders = quarantine::list(&*self.disk, &self.path).unwrap_or_default();
+        let later = folders.iter().filter(|folder| folder.is_quarantined_since(checkpoint.modified));
+        later
+            .filter_map(|folder| Some(TopicPartition::parse_dir(folder.path.file_name()?.to_str()?)?.0))
+            .collect()
     }
 
     /// Opens and recovers the log of a listed partition.

@@ -22,6 +22,8 @@ use crate::segment::Segment;
 
 /// The upper half of the unique part of a quarantine folder's name.
 const TAG: u128 = 0xdead_0000;
+/// The lower half has the time in ms, followed by this many bits of the offset.
+const OFFSET_BITS: u32 = u16::BITS;
 const COPY_BYTES: u64 = 1 << 20;
 
 /// A folder in a log directory that belongs to no hosted partition.
@@ -34,6 +36,13 @@ pub struct StrayDir {
     pub size_bytes: u64,
     /// For a quarantine folder, a number that grows with the time of its creation.
     pub quarantined_at: Option<u64>,
+}
+
+impl StrayDir {
+    /// Returns whether it is a quarantine folder that was created at `time` or later.
+    pub(crate) fn is_quarantined_since(&self, time: WallTime) -> bool {
+        self.quarantined_at.is_some_and(|at| (at >> OFFSET_BITS) as i64 >= time.0)
+    }
 }
 
 impl Log {
@@ -108,7 +117,8 @@ pub(crate) fn create_folder(
     time: WallTime,
 ) -> Result<PathBuf, Error> {
     // A follower may truncate twice in one millisecond, at different offsets.
-    let unique = Uuid::from_u128(TAG << 64 | u128::from((time.0 as u64) << 16 | u64::from(offset.0 as u16)));
+    let unique =
+        Uuid::from_u128(TAG << 64 | u128::from((time.0 as u64) << OFFSET_BITS | u64::from(offset.0 as u16)));
     let dir = log.with_file_name(name.renamed_dir(DirKind::Stray, unique));
     disk.create_dir_all(&dir).context("create", &dir)?;
     sync_parent(disk, &dir)?;

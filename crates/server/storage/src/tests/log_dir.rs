@@ -8,6 +8,7 @@ use super::*;
 use crate::disk::memory::{Crash, Fault};
 use crate::disk::read_file;
 use crate::file_names::{DirKind, FileKind};
+use crate::log::Checkpoint;
 use crate::log_dir::{LogDir, PartitionDir};
 use crate::meta_properties::MetaProperties;
 
@@ -30,6 +31,27 @@ fn the_directory_lock_is_exclusive() {
     assert!(matches!(LogDir::open(disk.shared(), DATA), Err(Error::Locked(_))));
     drop(held);
     LogDir::open(disk.shared(), DATA).unwrap();
+}
+
+#[test]
+fn a_quarantine_after_the_last_checkpoint_is_not_a_loss_of_files() {
+    let disk = disk();
+    let dir = LogDir::open(disk.shared(), DATA).unwrap();
+    let mut logs = ["earlier", "later", "never"].map(|name| create(&dir, name));
+    for log in &mut logs {
+        (0..30).for_each(|n| _ = append(log, now(0), batch(&[(n, "0123456789")])).unwrap());
+    }
+    logs[0].quarantine_and_truncate(Offset(20), now(1_000)).unwrap();
+
+    disk.set_wall(WallTime(2_000));
+    let synced = logs.each_ref().map(|log| Checkpoint { recovery_point: Offset(20), ..log.checkpoint() });
+    dir.write_checkpoints(&synced).unwrap();
+    logs[1].quarantine_and_truncate(Offset(10), now(3_000)).unwrap();
+    drop((logs, dir));
+
+    let ends = LogDir::open(disk.shared(), DATA).unwrap().checkpointed_ends();
+    let ends = ["earlier", "later", "never"].map(|name| ends[&TopicPartition::new(name, 0)]);
+    assert_eq!(ends, [Offset(20), Offset::ZERO, Offset(20)]);
 }
 
 #[test]
