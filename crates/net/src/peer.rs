@@ -98,6 +98,8 @@ pub struct Peer {
 struct PeerState {
     queued: VecDeque<Call>,
     is_connected: bool,
+    /// The connection is delivering a response, and takes the queued calls afterwards.
+    is_delivering: bool,
     /// The highest version to use, for the APIs that have such a limit.
     version_limits: BTreeMap<ApiKey, i16>,
     /// The node that should be at the address, if that is known.
@@ -196,9 +198,11 @@ impl Peer {
         let waker = {
             let mut state = self.state();
             state.queued.push_back(call);
-            state.waker.clone()
+            if state.is_delivering { None } else { state.waker.clone() }
         };
-        waker.as_ref().map(Waker::wake_by_ref);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 
     /// Returns when to connect, or `None` if no call is queued or a connection is open. While disconnected,
@@ -426,7 +430,7 @@ impl PeerSession {
 
 /// Encodes a request with its size prefix.
 pub(crate) fn request_frame(header: &RequestHeader, request: &Request) -> Result<Output, String> {
-    let mut output = Output::with_capacity(128);
+    let mut output = Output::with_capacity(512);
     output.put_i32(0);
     header.encode(&mut output).map_err(|error| error.to_string())?;
     request.encode(header.api_version, &mut output).map_err(|error| error.to_string())?;
@@ -447,7 +451,11 @@ impl Session for PeerSession {
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
         self.now = now.mono;
-        if let Err(reason) = self.handle_response(frame) {
+        // A callback usually makes the next call, for which this task need not wake itself.
+        self.peer.state().is_delivering = true;
+        let handled = self.handle_response(frame);
+        self.peer.state().is_delivering = false;
+        if let Err(reason) = handled {
             return self.close(reason);
         }
         self.send_or_retire()

@@ -27,6 +27,7 @@ pub mod logging;
 mod metadata;
 mod metrics;
 mod mirrors;
+mod network_threads;
 pub mod open_file_limit;
 mod parent;
 mod relay;

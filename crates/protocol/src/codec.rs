@@ -227,6 +227,7 @@ pub(crate) fn misplaced_tag(tag: u32, v: i16) -> DecodeError {
 }
 
 /// Writes a length or count; `None` writes null.
+#[inline]
 pub(crate) fn put_count(
     out: &mut Output,
     count: Option<usize>,

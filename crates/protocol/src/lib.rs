@@ -16,6 +16,7 @@ pub mod api;
 mod codec;
 pub mod coordinator_record;
 pub mod downgrade;
+pub mod fetch_response_writer;
 mod generated;
 pub mod group_record;
 #[cfg(any(test, feature = "json"))]

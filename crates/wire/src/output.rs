@@ -79,6 +79,19 @@ impl Output {
         Self { memory: Vec::with_capacity(capacity), ..Self::default() }
     }
 
+    /// Makes room for `additional` bytes in the buffer.
+    pub fn reserve(&mut self, additional: usize) {
+        self.memory.reserve(additional);
+    }
+
+    /// Returns how many bytes [`Output::put_piece`] copies to the buffer for this piece.
+    pub fn copied_len(piece: &Piece) -> usize {
+        match piece {
+            Piece::Memory(bytes) if bytes.len() <= COPY_LIMIT => bytes.len(),
+            _ => 0,
+        }
+    }
+
     /// Returns the number of bytes written, including pieces.
     pub fn len(&self) -> usize {
         self.memory.len() + self.pieces_length

@@ -110,6 +110,14 @@ fn a_failed_download_starts_no_scrub() {
     }
 }
 
+/// In these seeds a partition leaves a follower's fetch session for a moment.
+#[test]
+fn records_travel_through_the_store_while_a_follower_waits_for_its_disk() {
+    for seed in [303, 409] {
+        check(seed, run::<cluster::relay::World>(seed));
+    }
+}
+
 #[test]
 fn a_slow_or_broken_store_only_delays_writes_and_repeats_by_seed() {
     testkit::long_test!(Tiering);
@@ -216,6 +224,11 @@ fn a_power_loss_after_a_reversal_reopens_no_transaction() {
 #[test]
 fn a_copy_that_is_deleted_and_created_again_halts_no_node_that_has_missed_it() {
     check(757, run::<cluster::mirrors::World>(757));
+}
+
+#[test]
+fn a_power_loss_right_after_a_quarantine_reports_no_shortened_files() {
+    check(144, run::<cluster::mirrors::World>(144));
 }
 
 #[test]

@@ -23,13 +23,13 @@ use net::peer_driver;
 use node::{Dial, FetcherThreads, Host};
 use storage::disk::Disk;
 use storage::disk::os::OsDisk;
-use tokio::runtime::Handle;
 use transactions::TransactionCoordinator;
 
 use super::cleaner::CleanerBell;
 use super::coordinators::CoordinatorThread;
 use super::fetchers::FetcherPool;
 use super::log_dirs::{self, Threads};
+use super::network_threads::Spawner;
 use super::relay::RelayThreads;
 use super::security::NodeSecurity;
 use super::shards::ShardThreads;
@@ -68,7 +68,7 @@ pub struct Machine {
     /// The socket options of connections to other nodes.
     pub peer_sockets: net::socket_options::SocketOptions,
     security: Arc<NodeSecurity>,
-    network: Handle,
+    network: Spawner,
     max_idle_ms: i64,
     open_files_max: usize,
 }
@@ -77,7 +77,7 @@ impl Machine {
     /// Starts no threads yet. `network` drives the sockets; idle connections close after `max_idle_ms`.
     pub fn new(
         clock: SystemClock,
-        network: Handle,
+        network: Spawner,
         max_idle_ms: i64,
         open_files_max: usize,
         security: Arc<NodeSecurity>,

@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 
 use super::closed_connections::ClosedConnections;
 use super::connection_admission::Admission;
+use super::network_threads::Spawner;
 use super::security::NodeSecurity;
 use crate::error::StartError;
 
@@ -112,7 +113,7 @@ pub fn socket_options(config: &NodeConfig, receive_buffer: &str) -> SocketOption
 }
 
 /// Serves every connection of a listener, until the task is aborted.
-pub async fn serve_all(bound: Bound, connections: Connections, service: Service) {
+pub async fn serve_all(bound: Bound, connections: Connections, service: Service, spawner: Spawner) {
     let closed = service.closed.clone();
     let admission = Arc::new(Admission::new(bound.context.clone(), service));
     accept_paced(
@@ -123,7 +124,7 @@ pub async fn serve_all(bound: Bound, connections: Connections, service: Service)
         |stream, peer, slot| {
             let admission = admission.clone();
             let closed = closed.clone();
-            tokio::spawn(async move {
+            spawner.spawn(async move {
                 let reason = admission.serve(stream, peer.ip(), slot).await;
                 closed.record(peer, &reason);
             });

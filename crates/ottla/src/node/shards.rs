@@ -3,6 +3,7 @@
 //! ```text
 //!  connections ─► shard ─► fsync jobs ─► fsync threads, or `write_back` if no request waits ─► Op::Synced
 //!                   ├────► file jobs ──► file threads ─► Op::Resume
+//!                   ├────► log start offsets ─► file threads ─► Op::LogStartWritten
 //!                   ├────► journal trims ─► file threads
 //!                   └────► removals ───► `remover`
 //! ```
@@ -19,6 +20,7 @@ use broker::partition::Slot;
 use broker::shard::{Effects, FileJob, JournalTrim, Op, Shard, ShardQueue};
 use net::clock::SystemClock;
 use storage::flush::{SyncJob, Synced};
+use storage::log_start_job::LogStartJob;
 
 use super::cleaner::CleanerBell;
 use super::inline_worker::{Runner, Worker};
@@ -29,6 +31,9 @@ use super::write_back::{Leisure, Syncs};
 const SYNC_THREADS: usize = 2;
 /// The maximum number of partitions per log directory whose files are changed at once.
 const FILE_THREADS: usize = 4;
+/// The most that one shard, and all those of a log directory, cache of their latest batches.
+const SHARD_CACHE_BYTES: usize = 2 << 20;
+const DIRECTORY_CACHE_BYTES: usize = 4 << 20;
 const POOLS_OUTLIVE_SHARDS: &str = "the threads of a pool live as long as a shard can send";
 
 /// The shards of one log directory.
@@ -48,6 +53,7 @@ pub struct SyncRequest {
 /// The work of a file thread.
 enum FileTask {
     Parked(Arc<ShardQueue>, FileJob),
+    LogStart(Arc<ShardQueue>, Slot, LogStartJob),
     Trim(JournalTrim),
 }
 
@@ -55,6 +61,7 @@ impl FileTask {
     fn run(self) {
         match self {
             Self::Parked(queue, job) => queue.submit_one(job.run()),
+            Self::LogStart(queue, slot, job) => queue.submit_one(Op::LogStartWritten(slot, job.run())),
             Self::Trim(trim) => trim.run(),
         }
     }
@@ -91,7 +98,7 @@ impl ShardThreads {
         let mut runners = Vec::new();
         for index in 0..count {
             let worker = ShardWorker {
-                shard: Shard::default(),
+                shard: Shard::new(SHARD_CACHE_BYTES.min(DIRECTORY_CACHE_BYTES / count)),
                 effects: Effects::default(),
                 syncs: syncs.clone(),
                 file_jobs: file_jobs.clone(),
@@ -173,6 +180,9 @@ impl Worker for ShardWorker {
         }
         for job in self.effects.file_jobs.drain(..) {
             self.file_jobs.send(FileTask::Parked(queue.clone(), job)).expect(POOLS_OUTLIVE_SHARDS);
+        }
+        while let Some((slot, job)) = self.effects.log_start_jobs.pop() {
+            self.file_jobs.send(FileTask::LogStart(queue.clone(), slot, job)).expect(POOLS_OUTLIVE_SHARDS);
         }
         while let Some(trim) = self.effects.journal_trims.pop() {
             self.file_jobs.send(FileTask::Trim(trim)).expect(POOLS_OUTLIVE_SHARDS);

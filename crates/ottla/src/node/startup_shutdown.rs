@@ -1,6 +1,5 @@
 //! Startup and shutdown of a node.
 
-use std::io;
 use std::net::ToSocketAddrs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +19,7 @@ use net::memory_permits::Permits;
 use protocol::messages::broker_registration_request::Listener as RegisteredListener;
 use service::http::Access;
 use storage::disk::os::{limit_cold_reads, read_aside};
-use tokio::runtime::{Handle, Runtime, RuntimeFlavor};
+use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use transactions::TransactionCoordinator;
 
@@ -36,6 +35,7 @@ use super::log_dirs::{self, Threads};
 use super::logging;
 use super::metadata::MetadataThread;
 use super::mirrors::MirrorThread;
+use super::network_threads::{NetworkThreads, aside};
 use super::open_file_limit::Budget;
 use super::relay::RelayThreads;
 use super::schema_registry::RegistryClient;
@@ -63,7 +63,7 @@ const HAND_OVER: Duration = Duration::from_secs(30);
 
 /// A running node.
 pub struct Node {
-    runtime: Runtime,
+    network: NetworkThreads,
     address: String,
     data: String,
     /// What its services use.
@@ -98,7 +98,9 @@ impl Node {
         let clock = SystemClock::start();
         let config = settings.config;
         let budget = Budget::claim();
-        let runtime = runtime(&config).map_err(StartError::spawning("the network threads"))?;
+        let network = NetworkThreads::start(network_thread_count(&config))
+            .map_err(StartError::spawning("the network threads"))?;
+        let runtime = network.runtime();
         limit_cold_reads(usize::try_from(config.broker.num_io_threads).unwrap_or(1));
         read_aside(aside);
         let entered = runtime.enter();
@@ -106,7 +108,7 @@ impl Node {
         let bound = listeners::bind_all(&config)?;
         let max_idle_ms = config.broker.connections_max_idle_ms;
         let mut machine =
-            Machine::new(clock, runtime.handle().clone(), max_idle_ms, budget.files, security.clone());
+            Machine::new(clock, network.spawner().clone(), max_idle_ms, budget.files, security.clone());
         machine.peer_sockets = listeners::socket_options(&config, "replica.socket.receive.buffer.bytes");
         if !settings.by_itself {
             runtime.block_on(super::founding::check(&config, &machine))?;
@@ -132,7 +134,7 @@ impl Node {
         let service = Serving::new(&broker, &config, clock, security.clone());
         service.connections.set_descriptor_budget(budget.broker_connections);
         service.of_controllers.set_descriptor_budget(budget.controller_connections);
-        service.listen(&runtime, controllers);
+        service.listen(&network, controllers);
         let mut signals = match settings.handles_signals {
             true => StopSignals::install().map_err(StartError::Signals)?,
             false => StopSignals::default(),
@@ -194,8 +196,8 @@ impl Node {
         };
         runtime.spawn(super::health_sampler::run(broker.clone(), clock));
         runtime.spawn(super::housekeeping::run(broker.clone()));
-        service.observe(&runtime, settings.http, &for_services, cleaned)?;
-        service.listen(&runtime, clients);
+        service.observe(runtime, settings.http, &for_services, cleaned)?;
+        service.listen(&network, clients);
         let start_mirrors = || {
             MirrorThread::start(
                 broker.clone(),
@@ -217,7 +219,7 @@ impl Node {
         let hands_over = config.broker.controlled_shutdown_enable;
         let ready = service.ready;
         Ok(Self {
-            runtime,
+            network,
             address,
             data,
             for_services,
@@ -271,7 +273,7 @@ impl Node {
     /// Serves until SIGTERM or SIGINT, then stops cleanly.
     pub fn run_until_told(mut self, services: crate::services::Services) {
         systemd::notify("READY=1");
-        self.runtime.block_on(self.signals.received());
+        self.network.runtime().block_on(self.signals.received());
         systemd::notify("STOPPING=1");
         drop(services);
         self.stop();
@@ -287,7 +289,7 @@ impl Node {
             self.metadata.hand_over(HAND_OVER);
         }
         // This closes listeners and connections. Operations that they have already queued still complete.
-        self.runtime.shutdown_timeout(Duration::from_secs(5));
+        self.network.stop(Duration::from_secs(5));
         self.remote.into_iter().for_each(RemoteThreads::stop);
         if let Some(relay) = self.relay {
             relay.stop();
@@ -371,11 +373,17 @@ impl Serving {
         Self { service, connections, of_controllers, ready: Arc::default() }
     }
 
-    fn listen(&self, runtime: &Runtime, bound: Vec<Bound>) {
+    fn listen(&self, network: &NetworkThreads, bound: Vec<Bound>) {
         for listener in bound {
             let is_controller = listener.context.is_controller;
             let connections = if is_controller { &self.of_controllers } else { &self.connections };
-            runtime.spawn(listeners::serve_all(listener, connections.clone(), self.service.clone()));
+            let spawner = network.spawner().clone();
+            network.runtime().spawn(listeners::serve_all(
+                listener,
+                connections.clone(),
+                self.service.clone(),
+                spawner,
+            ));
         }
     }
 
@@ -452,27 +460,10 @@ fn connection_limits(config: &BrokerConfig, layers: &Layers, protected: Option<S
     }
 }
 
-/// They are started on demand, and end when they are idle.
-const BLOCKING_THREADS_MAX: usize = 512;
-
-fn runtime(config: &NodeConfig) -> io::Result<Runtime> {
+/// Returns `num.network.threads`, capped at the number of cores.
+fn network_thread_count(config: &NodeConfig) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let wanted = usize::try_from(config.broker.num_network_threads).unwrap_or(1);
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(wanted.clamp(1, cores))
-        // Each call in `aside` takes one, and with none left it would stall the other connections.
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
-        .thread_name("network")
-        .enable_all()
-        .build()
-}
-
-/// Runs a call that may block on disk. Tokio moves this thread's other tasks to another worker meanwhile.
-fn aside(call: &mut dyn FnMut()) {
-    match Handle::try_current().map(|handle| handle.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(call),
-        _ => call(),
-    }
+    usize::try_from(config.broker.num_network_threads).unwrap_or(1).clamp(1, cores)
 }
 
 fn address_of(bound: &Bound) -> String {

@@ -3,7 +3,7 @@
 //!
 //! Invariant: on a node with the broker role, only its one [`crate::replica_manager::ReplicaManager`] replaces
 //! the metadata image or adds and removes hosted partitions. These changes need the `MetadataWriter`, and
-//! `Broker::take_writer` and [`Broker::set_image`] assert that nobody has taken it.
+//! `Broker::take_writer` and [`Broker::set_image`] assert that it is still available.
 //!
 //! The image and the partition table have separate locks, so a request can find a partition in one and not in
 //! the other. [`crate::replica_manager`] describes the order of the changes.
@@ -86,6 +86,8 @@ pub struct Broker {
     partitions: Partitions,
     /// Whether the [`MetadataWriter`] was taken.
     has_writer: AtomicBool,
+    /// See [`Broker::metadata_generation`].
+    metadata_generation: AtomicU64,
     fetch_sessions: fetch_sessions::SessionCache,
     /// When [`Broker::expedite_follower_fetches`] was last called, in ns.
     expedited_at: AtomicU64,
@@ -138,6 +140,7 @@ impl Broker {
             image: RwLock::new(image),
             partitions: Partitions::default(),
             has_writer: AtomicBool::new(false),
+            metadata_generation: AtomicU64::new(0),
             fetch_sessions: fetch_sessions::SessionCache::new(slots),
             expedited_at: AtomicU64::new(fetch_sessions::NEVER),
             throttled: LeaderThrottle::default(),
@@ -238,7 +241,21 @@ impl Broker {
     /// Applies the dynamic configs of this broker and of the cluster default. Returns whether `delta` changed
     /// any and they were applied.
     pub fn follow_configs(&self, image: &Image, delta: &Delta) -> bool {
-        self.configs.on_metadata_update(self.node, image, delta)
+        let has_changed = self.configs.on_metadata_update(self.node, image, delta);
+        if has_changed {
+            self.advance_metadata_generation();
+        }
+        has_changed
+    }
+
+    /// Returns a number that grows after each change of the image, the configs or the partition table. What was derived
+    /// from them after a call is valid until it does.
+    pub(crate) fn metadata_generation(&self) -> u64 {
+        self.metadata_generation.load(Ordering::Acquire)
+    }
+
+    fn advance_metadata_generation(&self) {
+        self.metadata_generation.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Returns the leader-side replication throttle.
@@ -395,6 +412,7 @@ impl Broker {
         self.telemetry.on_metadata_update(&image);
         self.health.on_metadata_update(&image, self.node);
         let before = std::mem::replace(&mut *self.image.write(), image.clone());
+        self.advance_metadata_generation();
         if image.has_other_quotas(&before) {
             self.quotas.on_metadata_update(&image);
         }

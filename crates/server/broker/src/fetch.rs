@@ -2,354 +2,236 @@
 //! available.
 //!
 //! ```text
-//!  open session ─► read ─► min_bytes, max_wait_ms or an error? ─► respond
-//!                    ▲ │ no: register a waiter on every partition, read again, park
-//!                    └─┘ woken by an append or the deadline
+//!  request ─► table ─► read what is pending ─► min_bytes, max_wait_ms or an error? ─► response
+//!                             ▲                     │ no: park
+//!                             └─────────────────────┘ woken by a partition's mark, or the deadline
 //! ```
-//! A fetch reads the logs on its connection's thread, without involving the shards. A parked fetch is Kafka's
-//! `DelayedFetch`. The fetch session's cached partition state is updated only with a response that is sent.
+//! The connection owns its fetch, and reads the logs on its own thread without involving the shards. The
+//! [`FetchTable`] outlives the request, in the fetch session or else in the connection, so that the next request reads
+//! only what has changed. A parked fetch is Kafka's `DelayedFetch`.
 
-pub(crate) mod read;
+mod fetcher;
+mod read;
 mod replica_selector;
-
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::task::Waker;
+mod response;
+mod source;
+mod table;
+#[cfg(test)]
+mod tests;
 
 use base::error_code::ErrorCode;
-use base::ids::{BrokerEpoch, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now};
-use protocol::messages::fetch_response::{
-    FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
-};
-use replication::changed_partitions::ChangedPartitions;
-use replication::fetch_session::{OpenFetch, Outcome, PartitionKey, TopicKey};
-use replication::follower_progress::Fetched;
+use protocol::messages::fetch_request::FetchRequest;
+use replication::fetch_session::{SessionPartitions, SessionRequest};
 
+use crate::access::Rights;
 use crate::broker::Broker;
-use crate::handler_context;
-use crate::partition::{FetchWaiter, PartitionHandle};
+use crate::handler_context::ConnectionState;
 use crate::quotas::Meter;
 use crate::remote::Delay;
 use crate::request_context::RequestContext;
 use crate::response_queue::{Replies, Ticket};
-use crate::shard::Op;
-use read::{FetchReads, Fetcher, PartitionRead};
+pub(crate) use fetcher::Fetcher;
+pub use fetcher::Isolation;
+use read::{FetchReads, Found, Reader};
+use response::Response;
+pub(crate) use response::error_data;
+pub(crate) use table::FetchTable;
+use table::LogOffsets;
 
-/// The first version whose errors carry the current leader (KIP-951).
-const LEADER_FROM: i16 = 16;
-
-/// The upper bound of the offsets that a fetch may read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Isolation {
-    /// Up to the high watermark.
-    ReadUncommitted,
-    /// Up to the last stable offset.
-    ReadCommitted,
-    /// Up to the log end offset: for followers, and for debugging consumers (replica id -2).
-    LogEnd,
+/// The partitions of a request, and the session that they belong to.
+pub(crate) struct OpenTable {
+    table: Box<FetchTable>,
+    /// 0 for none.
+    session_id: i32,
+    /// Whether unchanged partitions are omitted from the response.
+    is_incremental: bool,
 }
 
-/// A fetch that waits for data or its deadline (Kafka's `DelayedFetch`).
-pub struct ParkedFetch {
-    fetch: Fetch,
-    wait: WakeCondition,
-    deadline: MonoTime,
-}
-
-/// What wakes a parked fetch.
-enum WakeCondition {
-    /// Enough bytes were appended across its partitions.
-    Bytes(Arc<FetchWaiter>),
-    /// A partition of the fetch session changed.
-    ChangedPartitions(Arc<ChangedPartitions>),
-}
-
-/// A validated Fetch request with its open fetch session.
+/// A validated Fetch request. It is kept in its connection while it waits for data or its deadline.
 pub(crate) struct Fetch {
     pub(crate) context: RequestContext,
     pub(crate) ticket: Ticket,
-    pub(crate) open: OpenFetch,
+    pub(crate) open: OpenTable,
     pub(crate) fetcher: Fetcher,
-    /// The follower's broker epoch (KIP-903).
-    pub(crate) replica_epoch: BrokerEpoch,
+    pub(crate) rights: Rights,
     pub(crate) quota: Option<Meter>,
-    pub(crate) min_bytes: i64,
+    pub(crate) min_bytes: usize,
     pub(crate) max_bytes: usize,
+    /// When it completes regardless of `min_bytes`.
+    pub(crate) deadline: MonoTime,
 }
 
-impl ParkedFetch {
-    /// Returns the time at which the fetch completes regardless of `min_bytes`.
-    pub fn deadline(&self) -> MonoTime {
-        self.deadline
-    }
+/// Whether a fetch is read for the first time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    First,
+    Later,
+}
 
-    /// Tries to complete the fetch. Returns it again if it must keep waiting.
-    pub(crate) fn advance(
-        self,
-        broker: &Arc<Broker>,
-        replies: &Arc<Replies>,
-        waker: &Waker,
+impl OpenTable {
+    /// Applies a request to its session's table, or to the one that the connection has kept.
+    ///
+    /// # Errors
+    /// Those of [`replication::fetch_session::FetchSessions::check_out`].
+    pub(crate) fn of(
+        broker: &Broker,
+        request: &FetchRequest,
+        by_id: bool,
+        fetcher: &Fetcher,
+        kept: &mut Option<Box<FetchTable>>,
         now: Now,
-    ) -> Option<Self> {
-        let Self { mut fetch, wait, deadline } = self;
-        let is_expired = deadline <= now.mono;
-        if !is_expired && !wait.is_met() {
-            return Some(Self { fetch, wait, deadline });
+    ) -> Result<Self, ErrorCode> {
+        let privileged = fetcher.is_follower();
+        let session =
+            SessionRequest { id: request.session_id, epoch: request.session_epoch, by_id, privileged };
+        if session.epoch <= 0 {
+            let mut table = kept.take().unwrap_or_default();
+            table.begin(fetcher, broker.metadata_generation());
+            table.replace(&request.topics, by_id, privileged);
+            let session_id = broker.open_fetch_session(session, &table, now);
+            return Ok(Self { table, session_id, is_incremental: false });
         }
-        broker.look_again(&mut fetch.open);
-        let mut reads = fetch.read(broker, now);
-        if is_expired {
-            // Reported only at the deadline, because consumers retry this error without a backoff.
-            for (partition, found) in fetch
-                .open
-                .partitions
-                .iter()
-                .zip(&mut reads.found)
-                .filter(|(_, found)| found.delay == Some(Delay::Failing))
-            {
-                found.data = read::error_data(partition, ErrorCode::KAFKA_STORAGE_ERROR);
-            }
-            // Report the positions again: the shard may have become leader only after the first report, and
-            // an incremental fetch does not repeat unchanged partitions.
-            fetch.report_follower_positions(&reads);
+        let mut table = broker.check_out_fetch_session(session, now)?;
+        table.begin(fetcher, broker.metadata_generation());
+        table.update(&request.topics, &request.forgotten_topics_data, by_id, privileged);
+        if table.count() == 0 {
+            broker.close_fetch_session(session.id);
+            return Ok(Self { table, session_id: 0, is_incremental: false });
         }
-        if is_expired || fetch.is_satisfied(&reads) {
-            wait.end();
-            fetch.respond(broker, replies, reads, now);
-            return None;
-        }
-        fetch.park(broker, replies, reads, (deadline, now), waker.clone())
+        Ok(Self { table, session_id: session.id, is_incremental: true })
     }
 
-    /// Cancels the wait, because the connection has closed.
-    pub(crate) fn cancel(self) {
-        self.wait.end();
-    }
-}
-
-impl WakeCondition {
-    fn is_met(&self) -> bool {
-        match self {
-            Self::Bytes(waiter) => waiter.is_done(),
-            Self::ChangedPartitions(changes) => !changes.is_awaited(),
-        }
-    }
-
-    fn end(&self) {
-        match self {
-            Self::Bytes(waiter) => waiter.cancel(),
-            Self::ChangedPartitions(changes) => changes.stop_waiting(),
+    /// Returns the table to its session, or leaves it in `kept` for the connection's next fetch.
+    fn release(self, broker: &Broker, kept: &mut Option<Box<FetchTable>>) {
+        self.table.changes().stop_waiting();
+        if self.session_id != 0 {
+            broker.check_in_fetch_session(self.session_id, self.table);
+        } else if self.table.is_resolved() {
+            // Its size is then bounded by the hosted partitions, and not by what a client can name.
+            *kept = Some(self.table);
         }
     }
 }
 
 impl Fetch {
-    /// Reads the partitions and responds if that completes the fetch. Otherwise returns it parked.
+    /// Reads the partitions, and responds or parks in `connection`.
     pub(crate) fn start(
         self,
-        broker: &Arc<Broker>,
-        replies: &Arc<Replies>,
-        max_wait_ms: i32,
-        waker: &Waker,
+        broker: &Broker,
+        replies: &Replies,
+        connection: &mut ConnectionState,
         now: Now,
-    ) -> Option<ParkedFetch> {
-        let reads = self.read(broker, now);
-        self.report_follower_positions(&reads);
-        self.subscribe_consumer(&reads);
-        // As in Kafka, a remote read has its own timeout, `remote.fetch.max.wait.ms`.
-        let max_wait_ms =
-            if reads.is_delayed { broker.config().remote_fetch_max_wait_ms } else { max_wait_ms };
-        if max_wait_ms <= 0 || self.is_satisfied(&reads) {
-            self.respond(broker, replies, reads, now);
-            return None;
-        }
-        let deadline = now.mono.plus_ms(max_wait_ms.into());
-        self.park(broker, replies, reads, (deadline, now), waker.clone())
+    ) {
+        assert!(connection.parked.is_none(), "a Fetch starts only after the previous one has completed");
+        self.open.table.changes().set_counts_bytes(self.min_bytes > 1);
+        self.attempt(Attempt::First, broker, replies, connection, now);
     }
 
-    /// Reports a follower's fetch offsets to the shards, and subscribes its session to the partitions'
-    /// changes. A fetch offset proves that the follower has all records below it, unless its log diverges or
-    /// its leader epoch is not the current one.
-    fn report_follower_positions(&self, reads: &FetchReads) {
-        let (node, epoch) = (self.fetcher.replica, self.replica_epoch);
-        if !self.is_follower() {
-            return;
-        }
-
-        for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
-            let Some(handle) = &found.handle else { continue };
-            self.open.changes.iter().for_each(|changes| handle.shared.watch(changes));
-            if found.matches_log() && partition.current_leader_epoch == handle.shared.leader_epoch() {
-                let (offset, log_start) = (partition.fetch_offset, partition.log_start_offset);
-                // The shard checks the metadata when it expands the ISR. A verdict from here could be stale for
-                // good, because a session does not report an idle partition again.
-                let fetched = Fetched { node, epoch, offset, log_start, is_alive: true };
-                handle.shard.submit_one(Op::Fetched(handle.slot, partition.current_leader_epoch, fetched));
-            }
-        }
+    /// Returns whether a parked fetch was woken, or has reached its deadline.
+    pub(crate) fn is_due(&self, now: Now) -> bool {
+        self.deadline <= now.mono || !self.open.table.changes().is_awaited()
     }
 
-    fn is_follower(&self) -> bool {
-        self.fetcher.replica.0 >= 0
+    /// Like [`Fetch::start`], for a parked fetch that is due.
+    pub(crate) fn resume(
+        self,
+        broker: &Broker,
+        replies: &Replies,
+        connection: &mut ConnectionState,
+        now: Now,
+    ) {
+        self.attempt(Attempt::Later, broker, replies, connection, now);
     }
 
-    /// Subscribes a consumer's session to the changes of the partitions that were read.
-    fn subscribe_consumer(&self, reads: &FetchReads) {
-        let Some(changes) = self.open.changes.as_ref().filter(|_| !self.is_follower()) else { return };
-        for handle in reads.found.iter().filter_map(|found| found.handle.as_ref()) {
-            handle.shared.watch_as_consumer(changes);
+    /// Ends a parked fetch without a response, because its connection has closed.
+    pub(crate) fn cancel(self, broker: &Broker) {
+        self.open.release(broker, &mut None);
+    }
+
+    /// Asserts that the parked fetch has missed no change of its partitions.
+    pub(crate) fn assert_current(&self) {
+        let table = &self.open.table;
+        table.assert_current(self.min_bytes <= 1 && table.changes().is_awaited());
+    }
+
+    fn attempt(
+        mut self,
+        attempt: Attempt,
+        broker: &Broker,
+        replies: &Replies,
+        connection: &mut ConnectionState,
+        now: Now,
+    ) {
+        let reader =
+            Reader { broker, fetcher: &self.fetcher, rights: &self.rights, max_bytes: self.max_bytes, now };
+        let mut reads = reader.read(&mut self.open.table, &mut connection.ops);
+        connection.ops.submit();
+        if reads.is_delayed && attempt == Attempt::First {
+            // As in Kafka, a remote read has its own timeout.
+            self.deadline = now.mono.plus_ms(broker.config().remote_fetch_max_wait_ms.into());
         }
-    }
-
-    fn read(&self, broker: &Broker, now: Now) -> FetchReads {
-        read::read(broker, &self.open.partitions, &self.fetcher, self.max_bytes, now)
+        let is_expired = self.deadline <= now.mono;
+        if is_expired && attempt == Attempt::Later {
+            self.fail_delayed(&mut reads);
+        }
+        if is_expired || self.is_satisfied(&reads) {
+            return self.respond(reads, broker, replies, connection, now);
+        }
+        self.open.table.settle(self.open.is_incremental);
+        let missing = self.min_bytes.saturating_sub(reads.bytes).max(1);
+        self.open.table.changes().wait(&connection.waker, missing as u64);
+        // After the wait has begun, so that a concurrent `expedite_follower_fetches` is not missed.
+        if self.fetcher.is_follower()
+            && let Some(limit) = broker.follower_deadline_limit(now)
+        {
+            self.deadline = self.deadline.min(limit);
+        }
+        connection.parked = Some(self);
     }
 
     fn is_satisfied(&self, reads: &FetchReads) -> bool {
-        let is_empty = self.open.partitions.is_empty() && self.open.changes.is_none();
-        is_empty || reads.must_respond || reads.bytes as i64 >= self.min_bytes.max(reads.is_delayed.into())
+        self.open.table.count() == 0
+            || reads.must_respond
+            || reads.bytes >= self.min_bytes.max(reads.is_delayed.into())
     }
 
-    /// Registers a waiter on every partition and then reads again, so that an append between the first read
-    /// and the registration is not missed.
-    fn park(
+    /// Reports failing remote reads. That waits for the deadline, because consumers retry this error without a backoff.
+    fn fail_delayed(&mut self, reads: &mut FetchReads) {
+        for read in &mut reads.found {
+            if matches!(read.found, Found::Delayed(Delay::Failing)) {
+                read.found = Found::Error(ErrorCode::KAFKA_STORAGE_ERROR);
+                self.open.table.entry_mut(read.number).offsets = LogOffsets::UNKNOWN;
+            }
+        }
+    }
+
+    fn respond(
         mut self,
-        broker: &Arc<Broker>,
-        replies: &Arc<Replies>,
-        reads: FetchReads,
-        (mut deadline, now): (MonoTime, Now),
-        waker: Waker,
-    ) -> Option<ParkedFetch> {
-        let wait = match &self.open.changes {
-            Some(changes) => {
-                changes.wait(waker);
-                // After the registration, so that a concurrent `expedite_follower_fetches` is not missed.
-                if self.is_follower() {
-                    deadline =
-                        broker.follower_deadline_limit(now).map_or(deadline, |limit| limit.min(deadline));
-                }
-                WakeCondition::ChangedPartitions(changes.clone())
-            }
-            None => {
-                let waiter = FetchWaiter::new(self.min_bytes.max(1) - reads.bytes as i64, waker);
-                for handle in reads.found.iter().filter_map(|found| found.handle.as_ref()) {
-                    handle.shared.wait(waiter.clone(), self.fetcher.isolation == Isolation::LogEnd);
-                }
-                WakeCondition::Bytes(waiter)
-            }
-        };
-        broker.look_again(&mut self.open);
-        let reread = self.read(broker, now);
-        if self.is_satisfied(&reread) {
-            wait.end();
-            self.respond(broker, replies, reread, now);
-            return None;
+        mut reads: FetchReads,
+        broker: &Broker,
+        replies: &Replies,
+        connection: &mut ConnectionState,
+        now: Now,
+    ) {
+        let throttle_time_ms =
+            self.quota.as_ref().and_then(|quota| quota.admit_fetch(reads.bytes, now.mono).err());
+        if throttle_time_ms.is_some() {
+            let with_records = reads.found.iter_mut().filter(|read| matches!(read.found, Found::Records(_)));
+            with_records.for_each(|read| read.found = Found::Nothing);
         }
-        Some(ParkedFetch { fetch: self, wait, deadline })
-    }
-
-    fn respond(&self, broker: &Broker, replies: &Replies, mut reads: FetchReads, now: Now) {
-        let throttled = self.quota.as_ref().and_then(|quota| quota.admit_fetch(reads.bytes, now.mono).err());
-        if throttled.is_some() {
-            reads.found.iter_mut().for_each(PartitionRead::drop_records);
-        }
-        if let Some(changes) = &self.open.changes {
-            if self.is_follower() {
-                self.mark_unread_as_changed(changes, &reads);
-            } else {
-                self.mark_unsettled_as_changed(changes, &reads);
-            }
-        }
-        if reads.bytes > 0 {
-            reads.found.iter().for_each(|found| found.count_sent(broker, self.fetcher.replica));
-        }
-        let outcomes: Vec<Outcome> = reads.found.iter().map(PartitionRead::outcome).collect();
-        let is_included = broker.answer_fetch_session(&self.open, &outcomes);
-        let mut response = FetchResponse {
+        let response = Response {
+            broker,
+            context: &self.context,
+            fetcher: &self.fetcher,
             session_id: self.open.session_id,
-            throttle_time_ms: throttled.unwrap_or(0),
-            ..FetchResponse::default()
+            is_incremental: self.open.is_incremental,
+            throttle_time_ms: throttle_time_ms.unwrap_or(0),
         };
-        let found = self.open.partitions.iter().zip(reads.found).zip(is_included);
-        for ((partition, found), _) in found.filter(|(_, is_included)| *is_included) {
-            push(&mut response.responses, &partition.key, found.data);
-        }
-        if self.context.header.api_version >= LEADER_FROM {
-            self.add_current_leaders(broker, &mut response);
-        }
-        replies.answer(self.ticket, handler_context::reply(&self.context, &response));
-    }
-
-    /// Keeps partitions that the size limits skipped marked as changed, so that the next fetch reads them.
-    fn mark_unread_as_changed(&self, changes: &ChangedPartitions, reads: &FetchReads) {
-        for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
-            if let Some(handle) = &found.handle
-                && found.is_empty()
-                && partition.fetch_offset < handle.shared.reader().ends().log_end
-            {
-                changes.add(handle.shared.topic_id, handle.shared.index, false);
-            }
-        }
-    }
-
-    /// Lets a consumer's next fetch skip only the partitions that it has read to the end without an error. Unlike a
-    /// follower, it may discard a response's records and repeat the same fetch offset.
-    fn mark_unsettled_as_changed(&self, changes: &ChangedPartitions, reads: &FetchReads) {
-        for (partition, found) in self.open.partitions.iter().zip(&reads.found) {
-            // The high watermark is read again, because it may have advanced before the subscription.
-            let is_at_end = |handle: &PartitionHandle| {
-                partition.fetch_offset == handle.shared.reader().ends().high_watermark
-            };
-            let is_settled = found.is_empty()
-                && found.data.preferred_read_replica < 0
-                && found.handle.as_ref().is_some_and(is_at_end);
-            if !is_settled && let TopicKey::Id(topic) = partition.key.topic {
-                changes.add(topic, partition.key.index, false);
-            }
-        }
-    }
-
-    /// Adds the current leaders and their endpoints, which saves the client a Metadata request (KIP-951).
-    fn add_current_leaders(&self, broker: &Broker, response: &mut FetchResponse) {
-        let has_leader_error = |partition: &PartitionData| {
-            matches!(partition.error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH)
-        };
-        let image = broker.image();
-        let mut leaders = BTreeSet::new();
-        for topic in &mut response.responses {
-            for partition in topic.partitions.iter_mut().filter(|partition| has_leader_error(partition)) {
-                let index = PartitionIndex(partition.partition_index);
-                if let Some(found) = image.partition(TopicId(topic.topic_id), index) {
-                    partition.current_leader =
-                        LeaderIdAndEpoch { leader_id: found.leader.0, leader_epoch: found.leader_epoch.0 };
-                    leaders.insert(found.leader);
-                }
-            }
-        }
-        if !leaders.is_empty() {
-            response.node_endpoints = broker
-                .leader_endpoints(&self.context.connection, &leaders)
-                .map(|endpoint| NodeEndpoint {
-                    node_id: endpoint.id.0,
-                    host: endpoint.host,
-                    port: endpoint.port,
-                    rack: endpoint.rack,
-                })
-                .collect();
-        }
-    }
-}
-
-/// Appends a partition to the last topic of the response, or starts a new topic entry. A topic may thus
-/// appear twice.
-pub(crate) fn push(topics: &mut Vec<FetchableTopicResponse>, key: &PartitionKey, data: PartitionData) {
-    let (topic, topic_id) = match &key.topic {
-        TopicKey::Name(name) => (name.to_string(), TopicId::ZERO.0),
-        TopicKey::Id(id) => (String::new(), id.0),
-    };
-    match topics.last_mut() {
-        Some(last) if last.topic == topic && last.topic_id == topic_id => last.partitions.push(data),
-        _ => topics.push(FetchableTopicResponse { topic, topic_id, partitions: vec![data] }),
+        let reply = response.send(&mut self.open.table, reads.found);
+        self.open.table.settle(self.open.is_incremental);
+        // First, because the client may send its next request on another connection.
+        self.open.release(broker, &mut connection.fetch_table);
+        replies.answer(self.ticket, reply);
     }
 }

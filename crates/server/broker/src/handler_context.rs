@@ -27,7 +27,7 @@ use crate::access::sasl_login::LoginState;
 use crate::access::{Caller, ControllerAccess, Rights};
 use crate::broker::Broker;
 use crate::controller_channel::{ControllerResponse, Submission};
-use crate::fetch::ParkedFetch;
+use crate::fetch::{Fetch, FetchTable};
 use crate::held_produce::HeldProduce;
 use crate::quotas::Throttle;
 use crate::request_context::{ConnectionContext, RequestContext};
@@ -72,7 +72,9 @@ pub struct ConnectionState {
     /// The broker that sends heartbeats over this connection, with its broker epoch.
     pub heard: Option<(NodeId, BrokerEpoch)>,
     /// The fetch that waits for data or its deadline.
-    pub parked: Option<ParkedFetch>,
+    pub(crate) parked: Option<Fetch>,
+    /// The partitions of its last fetch, if that had no session.
+    pub(crate) fetch_table: Option<Box<FetchTable>>,
     /// The batches that wait for the schema registry.
     pub(crate) held: Option<Box<HeldProduce>>,
     /// Whether it has written to a partition that replicates through the store.
@@ -292,7 +294,7 @@ pub fn frame_of(
     write: impl FnOnce(&mut Output) -> Result<(), EncodeError>,
 ) -> Result<Output, Close> {
     let header = &context.header;
-    let mut output = Output::with_capacity(128);
+    let mut output = Output::with_capacity(512);
     output.put_i32(0);
     encode_response_header(header.api_key, version, header.correlation_id, &mut output);
     write(&mut output)

@@ -33,7 +33,17 @@ impl<T> Queue<T> {
 
     /// Submits one item.
     pub fn submit_one(&self, item: T) {
-        self.submit(&mut vec![item]);
+        if self.push_one(item) {
+            self.wake();
+        }
+    }
+
+    /// Like [`Queue::push`], for one item.
+    #[must_use]
+    pub fn push_one(&self, item: T) -> bool {
+        let mut state = self.state();
+        state.items.push(item);
+        state.items.len() == 1
     }
 
     /// Submits all of `items` without waking the worker. Returns true if the caller must then call

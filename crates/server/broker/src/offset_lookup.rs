@@ -88,7 +88,7 @@ impl OffsetQuery {
             Err(code) if request.replica_id == DEBUGGING_REPLICA_ID.0 => broker.hosted(id, index).ok_or(code),
             found => found,
         }?;
-        handle.check_leader_epoch(LeaderEpoch(partition.current_leader_epoch))?;
+        handle.shared.check_leader_epoch(LeaderEpoch(partition.current_leader_epoch))?;
         let ends = handle.shared.reader().ends();
         let readable = match (request.replica_id, request.isolation_level) {
             (-1, 1) => ends.last_stable,

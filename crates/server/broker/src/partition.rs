@@ -1,12 +1,9 @@
-//! The thread-safe view of a hosted partition: its role, its log reader and its parked fetches.
-//!
-//! Only the partition's shard writes the log. A fetch registers its waiter first and then reads the offsets
-//! again, so that no wake-up is lost between the read and the wait. The simulator tests in `seeds.rs` check
-//! that no fetch waits forever.
+//! The thread-safe view of a hosted partition: its role, its log reader and the fetches that watch it.
+
+mod watchers;
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
-use std::task::Waker;
+use std::sync::{Arc, OnceLock};
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
@@ -14,7 +11,6 @@ use base::sync::Mutex;
 use base::time::MonoTime;
 use metadata::image::Partition;
 use replication::acks::Durability;
-use replication::changed_partitions::ChangedPartitions;
 use storage::error::ErrorKind;
 use storage::file_names::{DirKind, TopicPartition};
 use storage::inventory::Entry;
@@ -25,6 +21,8 @@ use crate::log_dirs::LogDirState;
 use crate::relay::{Relay, RelayedLog};
 use crate::repair_state::Repair;
 use crate::shard::{CheckEvent, Closed, ShardQueue, StoreCheck, WriteState};
+use watchers::Watchers;
+pub(crate) use watchers::{Awaited, ShareWaiter, Subscription};
 
 /// A partition's position in its shard. The generation distinguishes successive partitions in the same
 /// position.
@@ -171,14 +169,7 @@ pub struct PartitionShared {
     synced: AtomicBool,
     /// The log is offline after a disk failure.
     offline: AtomicBool,
-    /// Fetches that wait for the high watermark to advance.
-    readers: Waiters,
-    /// Fetches that wait for the log end offset to advance.
-    followers: Waiters,
-    /// The followers' fetch sessions, which are notified of every change.
-    sessions: Mutex<Vec<Weak<ChangedPartitions>>>,
-    /// The consumers' fetch sessions, which are notified like `readers`.
-    consumer_sessions: Mutex<Vec<Weak<ChangedPartitions>>>,
+    watchers: Watchers,
     repair: Mutex<Repair>,
     /// An offset that the scrubber should verify ahead of its regular pass; negative if there is none.
     suspect: AtomicI64,
@@ -200,24 +191,6 @@ pub struct PartitionShared {
     is_relayed: AtomicBool,
     /// Set by the shard, while it leads a relayed partition.
     relayed_log: Mutex<Option<Arc<RelayedLog>>>,
-}
-
-/// The fetches that wait for one of a log's offsets to advance.
-#[derive(Default)]
-struct Waiters {
-    any: AtomicBool,
-    waiters: Mutex<Vec<Arc<FetchWaiter>>>,
-}
-
-/// A byte count that satisfies any waiter.
-const WAKE_BYTES: i64 = i64::MAX / 2;
-
-/// A parked fetch's count of the bytes that it still needs, shared by all of its partitions.
-pub struct FetchWaiter {
-    bytes_needed: AtomicI64,
-    waker: Waker,
-    /// The waker may register on the partition again, so it is called without the list's lock.
-    is_reentrant: bool,
 }
 
 impl PartitionShared {
@@ -251,10 +224,7 @@ impl PartitionShared {
             relayed_log: Mutex::default(),
             synced: AtomicBool::new(false),
             offline: AtomicBool::new(false),
-            readers: Waiters::default(),
-            followers: Waiters::default(),
-            sessions: Mutex::default(),
-            consumer_sessions: Mutex::default(),
+            watchers: Watchers::default(),
             repair: Mutex::default(),
             suspect: AtomicI64::new(-1),
             has_removed_segment: AtomicBool::new(false),
@@ -408,6 +378,20 @@ impl PartitionShared {
         LeaderEpoch(self.leader_epoch.load(Ordering::Acquire))
     }
 
+    /// Checks a request's `current_leader_epoch` against the partition's. -1 skips the check.
+    ///
+    /// # Errors
+    /// FENCED_LEADER_EPOCH if the request's epoch is older, UNKNOWN_LEADER_EPOCH if it is newer.
+    pub fn check_leader_epoch(&self, requested: LeaderEpoch) -> Result<(), ErrorCode> {
+        let current = self.leader_epoch();
+        match requested {
+            LeaderEpoch::NONE => Ok(()),
+            requested if requested < current => Err(ErrorCode::FENCED_LEADER_EPOCH),
+            requested if requested > current => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
+            _ => Ok(()),
+        }
+    }
+
     /// Sets the leader epoch alone; [`PartitionShared::set_leader_and_isr`] sets the role too.
     pub fn set_leader_epoch(&self, epoch: LeaderEpoch) {
         self.leader_epoch.store(epoch.0, Ordering::Release);
@@ -514,220 +498,5 @@ impl PartitionShared {
     pub fn set_offline(&self) {
         self.offline.store(true, Ordering::Release);
         self.wake_all();
-    }
-
-    /// Registers a waiter for the log end offset or the high watermark. The caller must read the offsets
-    /// again afterwards.
-    pub fn wait(&self, waiter: Arc<FetchWaiter>, for_log_end: bool) {
-        let waiters = if for_log_end { &self.followers } else { &self.readers };
-        waiters.add(waiter);
-    }
-
-    /// Subscribes a follower's fetch session to this partition's changes. The caller must read the offsets
-    /// again afterwards.
-    pub fn watch(&self, changes: &Arc<ChangedPartitions>) {
-        add_session(&mut self.sessions.lock(), changes);
-    }
-
-    /// Like [`PartitionShared::watch`], until the consumer's session drops the partition.
-    pub(crate) fn watch_as_consumer(&self, changes: &Arc<ChangedPartitions>) {
-        changes.subscribe(self.topic_id, self.index);
-        add_session(&mut self.consumer_sessions.lock(), changes);
-    }
-
-    fn notify_consumer_sessions(&self) {
-        self.consumer_sessions.lock().retain(|session| {
-            session.upgrade().is_some_and(|changes| changes.add_if_subscribed(self.topic_id, self.index))
-        });
-    }
-
-    /// Makes the followers' sessions read the partition again, and report their fetch offsets.
-    pub(crate) fn notify_sessions(&self, is_urgent: bool) {
-        let mut sessions = self.sessions.lock();
-        sessions.retain(|session| {
-            session.upgrade().map(|changes| changes.add(self.topic_id, self.index, is_urgent)).is_some()
-        });
-    }
-
-    /// Notifies consumers and fetch sessions that the high watermark advanced from `from` to `to`.
-    pub fn advanced(&self, from: Offset, to: Offset) {
-        self.notify_sessions(false);
-        self.notify_consumer_sessions();
-        self.readers.add_bytes(|| self.reader.bytes_between(from, to));
-    }
-
-    /// Notifies followers that the log end offset advanced from `from` to `to`.
-    pub fn written(&self, from: Offset, to: Offset) {
-        self.notify_sessions(true);
-        self.followers.add_bytes(|| self.reader.bytes_between(from, to));
-    }
-
-    /// Returns whether a follower accepts records through the store.
-    pub(crate) fn has_store_readers(&self) -> bool {
-        self.sessions.lock().iter().filter_map(Weak::upgrade).any(|session| session.reads_store())
-    }
-
-    /// Like [`PartitionShared::written`], but only for the followers that do not wait for the upload.
-    pub(crate) fn written_and_held(&self, bytes: u64) {
-        for session in self.sessions.lock().iter().filter_map(Weak::upgrade) {
-            if !session.reads_store() {
-                session.add(self.topic_id, self.index, true);
-            }
-        }
-        self.followers.add_bytes(|| bytes);
-    }
-
-    /// Marks the partition as changed in the followers' sessions, and adds them to those that the caller must wake.
-    pub(crate) fn mark_released(&self, to_wake: &mut Vec<Arc<ChangedPartitions>>) {
-        for session in self.sessions.lock().iter().filter_map(Weak::upgrade) {
-            session.add(self.topic_id, self.index, false);
-            if !to_wake.iter().any(|known| Arc::ptr_eq(known, &session)) {
-                to_wake.push(session);
-            }
-        }
-    }
-
-    /// Wakes all parked fetches, after a change of leadership, log start offset or disk state.
-    pub fn wake_all(&self) {
-        self.notify_sessions(true);
-        self.wake_readers();
-    }
-
-    /// Wakes all parked fetches except those that wait on a follower's fetch session.
-    pub(crate) fn wake_readers(&self) {
-        self.notify_consumer_sessions();
-        for waiters in [&self.readers, &self.followers] {
-            let taken = std::mem::take(&mut *waiters.list());
-            for waiter in taken {
-                waiter.add_bytes(WAKE_BYTES);
-            }
-        }
-    }
-}
-
-/// Adds a session unless it is there. An idle partition has no other occasion to drop those that are closed.
-fn add_session(sessions: &mut Vec<Weak<ChangedPartitions>>, changes: &Arc<ChangedPartitions>) {
-    if !sessions.iter().any(|session| session.as_ptr() == Arc::as_ptr(changes)) {
-        sessions.retain(|session| session.strong_count() > 0);
-        sessions.push(Arc::downgrade(changes));
-    }
-}
-
-impl Waiters {
-    fn add(&self, waiter: Arc<FetchWaiter>) {
-        let mut waiters = self.list();
-        if waiters.len() == waiters.capacity() {
-            // An idle partition would otherwise keep one for each fetch that has ever waited on it.
-            waiters.retain(|waiter| !waiter.is_done());
-            // As many additions as there are waiters then precede the next scan.
-            let waiting = waiters.len();
-            waiters.reserve(waiting);
-        }
-        waiters.push(waiter);
-        self.any.store(true, Ordering::SeqCst);
-    }
-
-    fn add_bytes(&self, bytes: impl FnOnce() -> u64) {
-        if !self.any.load(Ordering::SeqCst) {
-            return;
-        }
-        let bytes = bytes() as i64;
-        let mut waiters = self.list();
-        let reentrant: Vec<_> = waiters.extract_if(.., |waiter| waiter.is_reentrant).collect();
-        waiters.retain(|waiter| !waiter.add_bytes(bytes));
-        self.any.store(!waiters.is_empty(), Ordering::SeqCst);
-        drop(waiters);
-        reentrant.iter().for_each(|waiter| _ = waiter.add_bytes(WAKE_BYTES));
-    }
-
-    fn list(&self) -> base::sync::MutexGuard<'_, Vec<Arc<FetchWaiter>>> {
-        self.waiters.lock()
-    }
-}
-
-impl FetchWaiter {
-    /// Creates a waiter for `bytes_needed` bytes in total. `waker` wakes its connection.
-    pub fn new(bytes_needed: i64, waker: Waker) -> Arc<Self> {
-        Arc::new(Self { bytes_needed: AtomicI64::new(bytes_needed), waker, is_reentrant: false })
-    }
-
-    /// Creates a waiter for any change. `waker` may do its work inline, and register on the partition again.
-    pub(crate) fn reentrant(waker: Waker) -> Arc<Self> {
-        Arc::new(Self { bytes_needed: AtomicI64::new(1), waker, is_reentrant: true })
-    }
-
-    /// Returns the waker of the fetch's connection.
-    pub fn waker(&self) -> &Waker {
-        &self.waker
-    }
-
-    /// Returns whether enough bytes have arrived or the waiter was cancelled.
-    pub fn is_done(&self) -> bool {
-        self.bytes_needed.load(Ordering::Acquire) <= 0
-    }
-
-    /// Cancels the waiter. Each partition drops it at its next advance, or when its list is full.
-    pub fn cancel(&self) {
-        self.bytes_needed.store(i64::MIN / 2, Ordering::Release);
-    }
-
-    /// Counts `bytes`. Returns true if the waiter is done and can be dropped.
-    fn add_bytes(&self, bytes: i64) -> bool {
-        let bytes = bytes.max(1);
-        // Saturating, because many partitions may each subtract `WAKE_BYTES` before the fetch runs, and it
-        // must stay done.
-        let before = self
-            .bytes_needed
-            .update(Ordering::AcqRel, Ordering::Acquire, |bytes_needed| bytes_needed.saturating_sub(bytes));
-        if before > 0 && before <= bytes {
-            self.waker.wake_by_ref();
-        }
-        before <= bytes
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn waiter_is_done_at_min_bytes() {
-        let waiter = FetchWaiter::new(100, Waker::noop().clone());
-        assert!(!waiter.add_bytes(60));
-        assert!(!waiter.is_done());
-        assert!(waiter.add_bytes(40));
-        assert!(waiter.is_done());
-        assert!(waiter.add_bytes(1), "later advances drop it too");
-    }
-
-    #[test]
-    fn a_waiter_that_many_partitions_wake_stays_done() {
-        let waiter = FetchWaiter::new(1, Waker::noop().clone());
-        for _ in 0..5 {
-            assert!(waiter.add_bytes(WAKE_BYTES));
-            assert!(waiter.is_done());
-        }
-    }
-
-    #[test]
-    fn an_idle_partition_forgets_the_fetches_that_have_ended() {
-        let waiters = Waiters::default();
-        let parked = FetchWaiter::new(1, Waker::noop().clone());
-        waiters.add(parked.clone());
-        for _ in 0..1000 {
-            let waiter = FetchWaiter::new(1, Waker::noop().clone());
-            waiters.add(waiter.clone());
-            waiter.cancel();
-        }
-        assert!(waiters.list().len() < 10);
-        waiters.add_bytes(|| 1);
-        assert!(parked.is_done());
-    }
-
-    #[test]
-    fn cancelled_waiter_is_dropped() {
-        let waiter = FetchWaiter::new(100, Waker::noop().clone());
-        waiter.cancel();
-        assert!(waiter.add_bytes(1));
     }
 }

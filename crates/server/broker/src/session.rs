@@ -33,7 +33,6 @@ use crate::apis::{delegation_tokens, error_response};
 use crate::broker::Broker;
 use crate::controller_channel::Submission;
 use crate::dispatch::{self, Permission};
-use crate::fetch::ParkedFetch;
 use crate::handler_context::Call;
 pub use crate::handler_context::ConnectionState;
 use crate::request_context::{ConnectionContext, RequestContext};
@@ -85,6 +84,7 @@ impl BrokerSession {
                 ops: ShardOps::default(),
                 heard: None,
                 parked: None,
+                fetch_table: None,
                 held: None,
                 has_relayed_produces: false,
                 waker,
@@ -110,6 +110,14 @@ impl BrokerSession {
     /// Requires a SASL login before any other request.
     pub fn require_sasl(&mut self, listener: SaslListener, now: Now) {
         self.connection_state.login = Some(Box::new(LoginState::new(listener, now)));
+    }
+
+    /// Asserts that its parked fetch, if it has one, has missed no change of its partitions. For the simulator: that
+    /// holds only while no shard is running.
+    pub fn assert_fetch_is_current(&self) {
+        if let Some(parked) = &self.connection_state.parked {
+            parked.assert_current();
+        }
     }
 
     /// Checks that the connection's authentication state allows this request.
@@ -297,10 +305,9 @@ impl Session for BrokerSession {
             self.stay_awake();
             self.tickets.expire(now.mono);
         }
-        if let Some(parked) = self.connection_state.parked.take() {
+        if let Some(parked) = self.connection_state.parked.take_if(|parked| parked.is_due(now)) {
             self.stay_awake();
-            self.connection_state.parked =
-                parked.advance(&self.broker, &self.replies, &self.connection_state.waker, now);
+            parked.resume(&self.broker, &self.replies, &mut self.connection_state, now);
         }
         self.poll_replies();
         if self.tickets.outstanding() == 0
@@ -355,7 +362,7 @@ impl Session for BrokerSession {
         // Neither lets a later request start, so at most one of them waits.
         let waiting = match &self.connection_state.held {
             Some(held) => Some(held.deadline),
-            None => self.connection_state.parked.as_ref().map(ParkedFetch::deadline),
+            None => self.connection_state.parked.as_ref().map(|parked| parked.deadline),
         };
         [waiting, self.tickets.next_expiry(), self.muted_until(), self.login_deadline()]
             .into_iter()
@@ -385,7 +392,7 @@ impl Session for BrokerSession {
 impl Drop for BrokerSession {
     fn drop(&mut self) {
         if let Some(parked) = self.connection_state.parked.take() {
-            parked.cancel();
+            parked.cancel(&self.broker);
         }
         if let Some((shares, connection)) = self.broker.shares().zip(self.connection_state.share_connection) {
             shares.disconnected(connection);

@@ -30,10 +30,12 @@ use bytes::Bytes;
 use machine::Producer;
 use replication::acks::Acks;
 use replication::follower_progress::Fetched;
+use storage::batch_cache::BatchCache;
 use storage::config::LogConfig;
 use storage::flush::{SyncJob, Synced};
 use storage::journal::TrimJob;
 use storage::log::Log;
+use storage::log_start_job::{LogStartJob, LogStartWritten};
 use storage::write_back::WriteBack;
 
 use crate::alter_partition_sender::AlterPartitionManager;
@@ -48,11 +50,16 @@ pub use appender::{
 use parking::Deferred;
 pub use parking::{FileJob, Resumed};
 pub use queue::{ShardOps, ShardQueue};
-pub use replica::{Follow, Followed, MirrorError, MirrorOp, Mirrored, OnFollowed, OnMirrored};
+pub use replica::{
+    Follow, FollowListener, Followed, MirrorError, MirrorOp, Mirrored, OnFollowed, OnMirrored,
+};
 use replica::{HostedReplica, Staging};
 use transaction_verification::Verifications;
 pub use transaction_verification::{Verification, VerificationResult};
 pub(crate) use write_state::{CheckEvent, Closed, Comparison, StoreCheck, WriteState};
+
+/// A batch stays in the cache for at most twice this long.
+const CACHE_EXPIRY_MS: i64 = 1_000;
 
 /// An operation on one partition, or on all partitions of a shard.
 pub enum Op {
@@ -60,7 +67,7 @@ pub enum Op {
     Append(Append),
     /// Appends a transactional batch, once the coordinator has confirmed that the partition is in the
     /// transaction.
-    AppendInTransaction(Append, Verification),
+    AppendInTransaction(Append, Box<Verification>),
     /// The transaction coordinator's verification result for a producer.
     Verified(Slot, Producer, VerificationResult),
     /// Notifies the appender when the high watermark reaches the current log end offset.
@@ -75,6 +82,8 @@ pub enum Op {
     LeaderAndIsr(Slot, LeaderAndIsr),
     /// An fsync has completed.
     Synced(Slot, Synced),
+    /// A follower's new log start offset is on disk.
+    LogStartWritten(Slot, LogStartWritten),
     /// A [`FileJob`] has completed.
     Resume(Box<Resumed>),
     /// Hands the log back, to be closed or deleted.
@@ -107,6 +116,9 @@ pub enum Op {
     ExpireProducers,
 }
 
+// Each is moved several times, and a larger one would be by calls of `memcpy`.
+const _: () = assert!(size_of::<Op>() <= 128);
+
 impl Op {
     /// Returns the partition that the operation waits for if that is parked.
     fn slot(&self) -> Option<Slot> {
@@ -118,6 +130,7 @@ impl Op {
             | Self::Configure(slot, _)
             | Self::LeaderAndIsr(slot, _)
             | Self::Synced(slot, _)
+            | Self::LogStartWritten(slot, _)
             | Self::Release(slot, _)
             | Self::WithLog(slot, _)
             | Self::TakeOffline(slot)
@@ -206,6 +219,8 @@ pub struct Effects {
     pub syncs: Vec<(Slot, SyncJob)>,
     /// The work on the files of parked partitions, to run on other threads.
     pub file_jobs: Vec<FileJob>,
+    /// Log start offsets to write on another thread. Each result comes back as [`Op::LogStartWritten`].
+    pub log_start_jobs: Vec<(Slot, LogStartJob)>,
     /// Journals to trim on another thread.
     pub journal_trims: Vec<JournalTrim>,
     /// Deleted files to unlink in the background.
@@ -227,11 +242,21 @@ impl Effects {
     }
 
     fn append(&mut self, other: Self) {
-        let Self { wakes, syncs, file_jobs, journal_trims, removals, write_backs, failures, has_compacted } =
-            other;
+        let Self {
+            wakes,
+            syncs,
+            file_jobs,
+            log_start_jobs,
+            journal_trims,
+            removals,
+            write_backs,
+            failures,
+            has_compacted,
+        } = other;
         self.wakes.extend(wakes);
         self.syncs.extend(syncs);
         self.file_jobs.extend(file_jobs);
+        self.log_start_jobs.extend(log_start_jobs);
         self.journal_trims.extend(journal_trims);
         self.removals.extend(removals);
         self.write_backs.extend(write_backs);
@@ -241,7 +266,6 @@ impl Effects {
 }
 
 /// A set of partitions that one thread at a time works on.
-#[derive(Default)]
 pub struct Shard {
     slots: Vec<Option<HostedReplica>>,
     /// The replicas that a [`FileJob`] has, and what waits for each.
@@ -251,9 +275,26 @@ pub struct Shard {
     verifications: Verifications,
     /// The earliest [`HostedReplica::next_timeout`] of any partition.
     next_timeout: Option<MonoTime>,
+    /// The latest writes of all its logs.
+    cache: Arc<BatchCache>,
+    /// When the cache next drops its older writes; `None` while it is empty.
+    cache_expiry: Option<MonoTime>,
 }
 
 impl Shard {
+    /// Returns a shard without partitions, which caches at most `cache_bytes` of their latest batches.
+    pub fn new(cache_bytes: usize) -> Self {
+        Self {
+            slots: Vec::new(),
+            parked: HashMap::new(),
+            touched: Vec::new(),
+            verifications: Verifications::default(),
+            next_timeout: None,
+            cache: Arc::new(BatchCache::new(cache_bytes)),
+            cache_expiry: None,
+        }
+    }
+
     /// Drains and runs `ops`, and adds the caller's follow-up work to `effects`.
     pub fn run(&mut self, ops: &mut Vec<Op>, now: Now, effects: &mut Effects) {
         for op in ops.drain(..) {
@@ -274,11 +315,21 @@ impl Shard {
             }
         }
         self.touched = touched;
+        self.expire_cache(now);
     }
 
     /// Returns when [`Shard::run`] must be called next, even without operations.
     pub fn next_timeout(&self) -> Option<MonoTime> {
-        self.next_timeout
+        earliest(self.next_timeout, self.cache_expiry)
+    }
+
+    fn expire_cache(&mut self, now: Now) {
+        if self.cache_expiry.take_if(|at| *at <= now.mono).is_some() {
+            self.cache.expire();
+        }
+        if self.cache_expiry.is_none() && !self.cache.is_empty() {
+            self.cache_expiry = Some(now.mono.plus_ms(CACHE_EXPIRY_MS));
+        }
     }
 
     fn handle(&mut self, op: Op, now: Now, effects: &mut Effects) {
@@ -291,7 +342,7 @@ impl Shard {
                 self.stage(append, now, effects);
             }
             Op::AppendInTransaction(append, verification) => {
-                self.append_in_transaction(append, verification, now, effects);
+                self.append_in_transaction(append, *verification, now, effects);
             }
             Op::Verified(slot, producer, result) => self.on_verified(slot, producer, result, now, effects),
             Op::AwaitCommit(slot, appender) => match self.get(slot) {
@@ -311,6 +362,12 @@ impl Shard {
             Op::Synced(slot, synced) => {
                 if let Some(replica) = self.get(slot) {
                     replica.on_synced(slot, synced, now, effects);
+                    self.touch(slot);
+                }
+            }
+            Op::LogStartWritten(slot, written) => {
+                if let Some(replica) = self.get(slot) {
+                    replica.on_log_start_written(written, effects);
                     self.touch(slot);
                 }
             }
@@ -393,16 +450,16 @@ impl Shard {
         slot: Slot,
         epoch: LeaderEpoch,
         follow: Follow,
-        mut on_followed: OnFollowed,
+        on_followed: OnFollowed,
         now: Now,
         effects: &mut Effects,
     ) {
-        let Some(replica) = self.get(slot) else { return on_followed(Followed::Refused) };
+        let Some(replica) = self.get(slot) else { return on_followed.report(Followed::Refused) };
         if replica.follows_in_place(&follow, now) {
             replica.follow(epoch, follow, on_followed, now, effects);
             self.touch(slot);
         } else {
-            on_followed(Followed::Parked);
+            on_followed.report(Followed::Parked);
             self.park(slot, now, effects, move |replica, effects| {
                 replica.follow(epoch, follow, on_followed, now, effects)
             });
@@ -472,6 +529,7 @@ impl Shard {
             self.slots.resize_with(index + 1, || None);
         }
         debug_assert!(self.slots[index].is_none(), "a slot is reused only after its release");
+        adopt.shared.reader().use_cache(&self.cache);
         self.slots[index] = Some(HostedReplica::new(adopt, now));
     }
 
@@ -514,6 +572,14 @@ impl Shard {
     }
 
     fn schedule_timeout(&mut self, at: MonoTime) {
-        self.next_timeout = Some(self.next_timeout.map_or(at, |next| next.min(at)));
+        self.next_timeout = earliest(self.next_timeout, Some(at));
+    }
+}
+
+#[inline]
+fn earliest(one: Option<MonoTime>, other: Option<MonoTime>) -> Option<MonoTime> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
     }
 }

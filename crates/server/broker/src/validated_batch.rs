@@ -29,7 +29,7 @@ impl ValidatedBatch {
         part.traffic = Some((traffic, batch.len() as u32, records));
         let append = Append { slot: handle.slot, batch, acks, appender: Appender::Producer(part) };
         let op = match verification {
-            Some(verification) => Op::AppendInTransaction(append, verification),
+            Some(verification) => Op::AppendInTransaction(append, Box::new(verification)),
             None => Op::Append(append),
         };
         connection_state.push(&handle.shard, op);

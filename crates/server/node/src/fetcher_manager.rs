@@ -55,7 +55,7 @@ pub(crate) enum Event {
     Published(Arc<Image>, Arc<Delta>),
     Assigned(Arc<Image>, Assignment),
     Released(Arc<Release>),
-    Completed(NodeId, Box<Completion>),
+    Completed(NodeId, Completion),
 }
 
 /// Counts the fetchers that still have partitions of their previous assignment.
@@ -93,7 +93,7 @@ impl Fetcher {
                     self.release = Some(release);
                 }
                 Event::Completed(leader, completion) => {
-                    self.replica_fetcher.on_completion(leader, *completion, &mut self.peers, now)
+                    self.replica_fetcher.on_completion(leader, completion, &mut self.peers, now)
                 }
             }
         }

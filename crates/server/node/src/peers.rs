@@ -74,13 +74,17 @@ impl Peers {
     }
 
     /// Sends a request to an address. `node` is the node id expected there, if known.
-    pub(crate) fn call(
+    pub(crate) fn call(&mut self, node: Option<NodeId>, address: (&str, u16), purpose: Purpose, call: Call) {
+        self.peer(node, address, purpose).call(call);
+    }
+
+    /// Returns the connection that [`Peers::call`] would use, for a caller that keeps it.
+    pub(crate) fn peer(
         &mut self,
         node: Option<NodeId>,
         (host, port): (&str, u16),
         purpose: Purpose,
-        call: Call,
-    ) {
+    ) -> &Arc<Peer> {
         let address = match host.contains(':') {
             true => format!("[{host}]:{port}"),
             false => format!("{host}:{port}"),
@@ -95,6 +99,6 @@ impl Peers {
             peer
         });
         peer.expect_node(node);
-        peer.call(call);
+        peer
     }
 }

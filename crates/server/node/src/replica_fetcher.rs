@@ -19,39 +19,38 @@
 //!
 //! Once the fetcher knows of a leader change, it ignores the old leader's responses for that partition.
 
+mod applied_response;
 mod fetch_session;
 mod leader_state;
+mod out_of_range;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use base::config::BrokerConfig;
 use base::config::replication_mode::ReplicationMode;
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::sync::Mutex;
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
-use broker::partition::{PartitionHandle, TopicIdPartition};
+use broker::partition::{PartitionHandle, Slot, TopicIdPartition};
 use broker::relay::{self, READS_STORE, Relay};
 use broker::replication_throttle::is_follower_throttled;
-use broker::shard::{Follow, Followed, Op};
+use broker::shard::{Follow, Followed, OnFollowed, Op, ShardOps, ShardQueue};
 use metadata::delta::Delta;
 use metadata::image::{Image, ResourceType};
 use net::peer::{Call, PeerError};
-use protocol::messages::fetch_response::PartitionData;
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::request::{Request, Response};
 use replication::throttle::Throttle;
 use wire::piece::Piece;
 
 use crate::fetcher_manager::{Event, FetcherEvent, FetcherQueue};
 use crate::peers::{Peers, Purpose};
+use applied_response::AppliedResponse;
 use leader_state::{LeaderState, PartitionState};
-
-/// The ListOffsets timestamp that requests the log end offset.
-const LATEST: i64 = -1;
-/// The ListOffsets timestamp that requests the log start offset.
-const EARLIEST: i64 = -2;
+use out_of_range::{FoundOffset, LATEST};
 
 /// The backoff after a partition's first error, in ms. It doubles with each further error, up to
 /// `replica.fetch.backoff.ms`. It starts short because the leader's metadata is usually only slightly behind,
@@ -65,17 +64,17 @@ const RELAYED_WAIT_MS: i32 = 50;
 /// The completion of a request to a leader, or of an operation on a shard.
 pub(crate) enum Completion {
     /// A Fetch response.
-    Fetched(Result<Response, PeerError>),
+    Fetched(Result<FetchResponse, PeerError>),
     /// A Fetch response had extents that could not be downloaded.
     DownloadFailed,
-    /// A ListOffsets response, with the timestamp that was requested (`LATEST` or `EARLIEST`).
-    Offset(TopicIdPartition, i64, Result<Response, PeerError>),
-    /// A shard has applied an append or a truncation.
-    Applied(TopicIdPartition, Followed),
-    /// An append or a truncation waits for the disk. `Resumed` follows.
-    Parked(TopicIdPartition),
-    /// Like `Applied`, after `Parked`.
+    /// The offset in a ListOffsets response, with the timestamp that was requested (`LATEST` or `EARLIEST`).
+    Offset(TopicIdPartition, i64, Option<Offset>),
+    /// The shards have applied or parked the appends and truncations of the leader's [`AppliedResponse`].
+    Applied(Vec<Followed>),
+    /// The result for a partition that was parked.
     Resumed(TopicIdPartition, Followed),
+    /// A replica's log start offset has followed the leader's.
+    LogStartAdvanced(TopicIdPartition),
     /// A shard has applied the follower role of a partition that was added.
     RoleApplied,
 }
@@ -96,6 +95,15 @@ impl Assignment {
     }
 }
 
+/// What a shard must do with one partition of a response.
+struct Action {
+    replica: TopicIdPartition,
+    shard: Arc<ShardQueue>,
+    slot: Slot,
+    epoch: LeaderEpoch,
+    follow: Follow,
+}
+
 /// The follower partitions of one fetcher, grouped by leader.
 pub(crate) struct ReplicaFetcher {
     broker: Arc<Broker>,
@@ -106,8 +114,13 @@ pub(crate) struct ReplicaFetcher {
     throttle: Arc<Mutex<Throttle>>,
     leaders: BTreeMap<NodeId, LeaderState>,
     followed: BTreeMap<TopicIdPartition, NodeId>,
-    /// The partitions with a shard operation in flight.
+    /// The partitions that are parked on their shard. [`Self::track_applying`] adds those of the responses in flight.
     pending_on_shard: BTreeSet<TopicIdPartition>,
+    /// The appends and truncations that are not submitted yet.
+    actions: Vec<Action>,
+    ops: ShardOps,
+    /// As of the last Fetch.
+    config: Arc<BrokerConfig>,
     /// Whether a log was truncated since the checkpoints were last written.
     was_truncated: bool,
 }
@@ -122,6 +135,7 @@ impl ReplicaFetcher {
     ) -> Self {
         let (leaders, followed, pending_on_shard) = Default::default();
         Self {
+            config: broker.config(),
             broker,
             events,
             listener,
@@ -130,6 +144,8 @@ impl ReplicaFetcher {
             leaders,
             followed,
             pending_on_shard,
+            actions: Vec::new(),
+            ops: ShardOps::default(),
             was_truncated: false,
         }
     }
@@ -137,6 +153,7 @@ impl ReplicaFetcher {
     /// Starts fetching the follower partitions in `assignment`.
     pub(crate) fn assign(&mut self, image: &Image, assignment: Assignment) {
         assert!(self.assignment.replace(assignment).is_none(), "the previous assignment was released");
+        self.on_metadata_change();
         let mut hosted: Vec<TopicIdPartition> =
             self.broker.partitions().iter().map(|handle| handle.shared.replica()).collect();
         hosted.sort_unstable();
@@ -152,7 +169,7 @@ impl ReplicaFetcher {
 
     /// Returns whether no shard operation of this fetcher is in flight.
     pub(crate) fn is_settled(&self) -> bool {
-        self.pending_on_shard.is_empty()
+        self.pending_on_shard.is_empty() && self.leaders.values().all(|leader| leader.applying.is_none())
     }
 
     /// Returns whether the checkpoints must be written before the next fetch.
@@ -168,6 +185,7 @@ impl ReplicaFetcher {
 
     /// Applies a metadata update that the local logs already reflect.
     pub(crate) fn published(&mut self, image: &Image, delta: &Delta) {
+        self.on_metadata_change();
         for id in delta.topics_deleted.keys() {
             let first = (*id, PartitionIndex(0));
             let gone = self.followed.range(first..).take_while(|((topic, _), _)| topic == id);
@@ -191,6 +209,20 @@ impl ReplicaFetcher {
             if configured.contains(&partition.0.0) {
                 partition.1.is_throttled = is_follower_throttled(image, *partition.0, self.broker.node());
             }
+        }
+    }
+
+    /// Drops the cached addresses, and prepares for partitions that change their leader.
+    fn on_metadata_change(&mut self) {
+        self.leaders.values_mut().for_each(|leader| leader.peer = None);
+        self.track_applying();
+    }
+
+    /// Adds the partitions of the responses in flight to `pending_on_shard`. Until the metadata changes, their leader's
+    /// wait for the whole response is enough.
+    fn track_applying(&mut self) {
+        for response in self.leaders.values().filter_map(|leader| leader.applying.as_ref()) {
+            self.pending_on_shard.extend(response.replicas());
         }
     }
 
@@ -287,7 +319,7 @@ impl ReplicaFetcher {
 
     /// Sends a Fetch to each idle leader that is due.
     pub(crate) fn run(&mut self, peers: &mut Peers, now: Now) {
-        let (image, leaders) = (self.broker.image(), self.leaders.len());
+        let leaders = self.leaders.len();
         let relay = match self.assignment {
             Some(Assignment { mode: ReplicationMode::Store, .. }) => self.broker.relay(),
             _ => None,
@@ -296,17 +328,25 @@ impl ReplicaFetcher {
             if !leader.is_idle() || leader.next_at > now.mono {
                 continue;
             }
-            let Some(endpoint) = image.broker(*id).and_then(|broker| broker.endpoint(&self.listener)) else {
+            self.config = self.broker.config();
+            if leader.peer.is_none() {
+                let image = self.broker.image();
+                let endpoint = image.broker(*id).and_then(|broker| broker.endpoint(&self.listener));
+                leader.peer = endpoint.map(|endpoint| {
+                    peers.peer(Some(*id), (&endpoint.host, endpoint.port), Purpose::Replicas).clone()
+                });
+            }
+            let Some(peer) = leader.peer.clone() else {
                 leader.next_at = now.mono.plus_ms(100);
                 continue;
             };
             leader.end_delays(&self.pending_on_shard, now);
-            let rate = self.broker.config().follower_replication_throttled_rate;
+            let rate = self.config.follower_replication_throttled_rate;
             let throttled_until = self.throttle.lock().next_check(rate, now);
             if let Some(until) = throttled_until {
                 leader.hold_throttled(until);
             }
-            let Some(mut request) = leader.fetch(&self.broker, leaders) else { continue };
+            let Some(mut request) = leader.fetch(&self.broker, &self.config, leaders) else { continue };
             assert!(
                 !self.was_truncated,
                 "the checkpoints are written between a truncation and the next fetch"
@@ -322,7 +362,9 @@ impl ReplicaFetcher {
             leader.is_fetch_in_flight = true;
             leader.next_at = now.mono;
             let (events, id) = (self.events.clone(), *id);
-            let relay = relay.filter(|relay| relay.is_used_between(&image, self.broker.node(), id)).cloned();
+            let relay = relay
+                .filter(|relay| relay.is_used_between(&self.broker.image(), self.broker.node(), id))
+                .cloned();
             if relay.is_some() {
                 READS_STORE.clone_into(&mut request.rack_id);
                 if !request.topics.is_empty() {
@@ -330,23 +372,22 @@ impl ReplicaFetcher {
                 }
             }
             let on_response = Box::new(move |response| on_fetched(events, id, relay, response));
-            let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
-            let call = Call { request: Request::Fetch(request), deadline, on_response };
-            peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
+            let deadline = now.mono.plus_ms(i64::from(self.config.replica_socket_timeout_ms));
+            peer.call(Call { request: Request::Fetch(request), deadline, on_response });
         }
     }
 
-    /// Handles a response from leader `id`, or the completion of a shard operation.
+    /// Handles a response from leader `id`, or the completion of shard operations.
     pub(crate) fn on_completion(&mut self, id: NodeId, completion: Completion, peers: &mut Peers, now: Now) {
-        let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
+        let backoff = self.backoff(now);
         let Some(leader) = self.leaders.get_mut(&id) else { return };
         assert!(
             !matches!(completion, Completion::Fetched(_))
-                || (leader.is_fetch_in_flight && leader.pending_operations == 0),
+                || (leader.is_fetch_in_flight && !leader.is_applying()),
             "a Fetch is the only operation in flight for its leader"
         );
         match completion {
-            Completion::Fetched(Ok(Response::Fetch(response))) if response.error_code == ErrorCode::NONE => {
+            Completion::Fetched(Ok(response)) if response.error_code == ErrorCode::NONE => {
                 leader.is_fetch_in_flight = false;
                 leader.has_responded = true;
                 leader.moving_bytes = 0;
@@ -362,10 +403,7 @@ impl ReplicaFetcher {
                 if other.is_err() && std::mem::take(&mut leader.has_responded) {
                     self.broker.failover().doubt(id, now);
                 }
-                let refusal = match &other {
-                    Ok(Response::Fetch(response)) => Some(response.error_code),
-                    _ => None,
-                };
+                let refusal = other.as_ref().ok().map(|response| response.error_code);
                 tracing::debug!(leader = %id, ?refusal, failure = ?other.err(), "a fetch from the leader failed");
                 leader.is_fetch_in_flight = false;
                 leader.session.reset();
@@ -377,32 +415,69 @@ impl ReplicaFetcher {
                 leader.is_fetch_in_flight = false;
                 leader.session.reset();
             }
-            Completion::Offset(replica, timestamp, completion) => {
-                leader.pending_operations -= 1;
-                match offset_in(completion) {
-                    Some(offset) => self.handle_out_of_range(id, replica, timestamp, offset, peers, now),
-                    None => leader.delay(replica, backoff),
-                }
+            Completion::Offset(replica, timestamp, offset) => {
+                leader.pending_offsets -= 1;
+                leader.found_offsets.push(FoundOffset { replica, timestamp, offset });
             }
             Completion::RoleApplied => leader.pending_roles -= 1,
-            Completion::Applied(replica, followed) => {
-                leader.pending_operations -= 1;
-                self.on_applied(id, replica, followed, backoff);
-            }
-            Completion::Parked(replica) => {
-                leader.pending_operations -= 1;
-                leader.parked_operations += 1;
-                leader.session.forget(replica);
-            }
+            Completion::Applied(results) => self.on_response_applied(id, &results, backoff),
             Completion::Resumed(replica, followed) => {
                 leader.parked_operations -= 1;
-                let is_throttled = leader.delayed.iter().any(|(_, delayed)| *delayed == replica);
-                if leader.partitions.contains_key(&replica) && !is_throttled {
+                if leader.partitions.contains_key(&replica) && !leader.is_delayed(replica) {
                     leader.session.mark(replica);
                 }
                 self.on_applied(id, replica, followed, backoff);
             }
+            Completion::LogStartAdvanced(replica) => {
+                // The partition may have another leader by now.
+                if let Some(current) = self.followed.get(&replica).and_then(|id| self.leaders.get_mut(id)) {
+                    current.session.mark_if_known(replica);
+                }
+            }
         }
+        self.handle_found_offsets(id, peers, now);
+        self.submit_actions(id);
+    }
+
+    fn backoff(&self, now: Now) -> MonoTime {
+        now.mono.plus_ms(i64::from(self.config.replica_fetch_backoff_ms))
+    }
+
+    /// Submits the collected appends and truncations, with one call for each shard.
+    fn submit_actions(&mut self, id: NodeId) {
+        if self.actions.is_empty() {
+            return;
+        }
+        let replicas = self.actions.iter().map(|action| action.replica).collect();
+        let response = AppliedResponse::new(self.events.clone(), id, replicas);
+        for (position, action) in self.actions.drain(..).enumerate() {
+            let on_followed = OnFollowed { listener: response.clone(), position };
+            self.ops.push(&action.shard, Op::Follow(action.slot, action.epoch, action.follow, on_followed));
+        }
+        let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
+        assert!(leader.applying.replace(response).is_none(), "one response of a leader is applied at a time");
+        self.ops.submit();
+    }
+
+    fn on_response_applied(&mut self, id: NodeId, results: &[Followed], backoff: MonoTime) {
+        let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
+        let response = leader.applying.take().expect("only a submitted response is applied");
+        // A plain append needs nothing more, unless its partition may have changed its leader meanwhile.
+        let is_tracked = !self.pending_on_shard.is_empty();
+        for (&replica, &followed) in response.replicas().iter().zip(results) {
+            if followed == Followed::Parked {
+                let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
+                leader.parked_operations += 1;
+                leader.session.forget(replica);
+                self.pending_on_shard.insert(replica);
+            } else if followed != Followed::Appended || is_tracked {
+                self.on_applied(id, replica, followed, backoff);
+            }
+        }
+        debug_assert!(
+            !response.replicas().iter().any(|replica| self.leaders[&id].has_stale_offset(*replica)),
+            "the next Fetch lists a partition whose offset has changed, or forgets it"
+        );
     }
 
     fn on_applied(&mut self, id: NodeId, replica: TopicIdPartition, followed: Followed, backoff: MonoTime) {
@@ -411,8 +486,6 @@ impl ReplicaFetcher {
         self.was_truncated |= followed == Followed::Truncated;
         if followed == Followed::Refused {
             leader.delay(replica, backoff);
-        } else if let Some(partition) = leader.partitions.get_mut(&replica) {
-            partition.failures = 0;
         }
         if let Some(next) = self.followed.get(&replica).and_then(|id| self.leaders.get_mut(id))
             && (followed == Followed::Truncated || !next.partitions[&replica].is_listed)
@@ -433,7 +506,7 @@ impl ReplicaFetcher {
         peers: &mut Peers,
         now: Now,
     ) {
-        let backoff = now.mono.plus_ms(i64::from(self.broker.config().replica_fetch_backoff_ms));
+        let backoff = self.backoff(now);
         let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
         match data.error_code {
             ErrorCode::NONE if data.diverging_epoch.end_offset >= 0 => {
@@ -442,29 +515,32 @@ impl ReplicaFetcher {
                 self.apply(id, replica, Follow::Truncate { epoch, end });
             }
             ErrorCode::NONE => {
-                let Ok(batches) =
-                    data.records.as_ref().map_or_else(|| Ok(Default::default()), Piece::to_bytes)
-                else {
-                    return leader.delay(replica, backoff);
+                let listed = leader.partitions.get_mut(&replica).filter(|partition| partition.is_listed);
+                let Some(partition) = listed else { return };
+                let batches = match data.records.unwrap_or_default() {
+                    Piece::Memory(batches) => batches,
+                    Piece::File(_) => unreachable!("a decoded response is in memory"),
                 };
-                let (high_watermark, log_start) =
-                    (Offset(data.high_watermark), Offset(data.log_start_offset));
-                let rate = self.broker.config().follower_replication_throttled_rate;
-                if let Some(partition) = leader.partitions.get(&replica) {
-                    let own = partition.handle.shared.reader().ends().log_end;
-                    partition.handle.shared.set_lag(high_watermark.0 - own.0);
-                    if let Some(rate) = rate.filter(|_| partition.is_throttled) {
-                        self.throttle.lock().take(batches.len(), rate, now);
-                    }
-                    if partition.is_moving && !batches.is_empty() {
+                if let Some(rate) = self.config.follower_replication_throttled_rate
+                    && partition.is_throttled
+                {
+                    self.throttle.lock().take(batches.len(), rate, now);
+                }
+                let high_watermark = Offset(data.high_watermark);
+                partition.handle.shared.set_lag(high_watermark.0 - partition.listed_offset.0);
+                if !batches.is_empty() {
+                    if partition.is_moving {
                         let bytes = leader.moving_bytes + batches.len() as u64;
                         if !partition.handle.shared.admits_move(bytes) {
                             return leader.delay(replica, backoff);
                         }
                         leader.moving_bytes = bytes;
                     }
+                    leader.session.mark_if_known(replica);
                 }
-                self.apply(id, replica, Follow::Append { batches, high_watermark, log_start });
+                let follow =
+                    Follow::Append { batches, high_watermark, log_start: Offset(data.log_start_offset) };
+                self.actions.push(Action::new(replica, partition, follow));
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => self.list_offset(id, replica, LATEST, peers, now),
             ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE
@@ -485,109 +561,23 @@ impl ReplicaFetcher {
         }
     }
 
-    /// Submits an append or truncation to the partition's shard, unless the response is stale.
+    /// Collects a truncation for the partition's shard, unless the response is stale.
     fn apply(&mut self, id: NodeId, replica: TopicIdPartition, follow: Follow) {
         let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
-        let current = leader.partitions.get(&replica).filter(|partition| partition.is_listed);
-        let Some(partition) = current else { return };
-        leader.pending_operations += 1;
-        self.pending_on_shard.insert(replica);
-        let own_start = partition.handle.shared.reader().ends().log_start;
-        let changes_nothing = matches!(
-            &follow,
-            Follow::Append { batches, log_start, .. } if batches.is_empty() && *log_start <= own_start
-        );
-        if !changes_nothing {
-            leader.session.mark(replica);
-        }
-        let events = self.events.clone();
-        let mut is_parked = false;
-        let on_followed = Box::new(move |followed| match followed {
-            Followed::Parked if is_parked => {}
-            Followed::Parked => {
-                is_parked = true;
-                submit(&events, id, Completion::Parked(replica));
-            }
-            _ if is_parked => submit(&events, id, Completion::Resumed(replica, followed)),
-            _ => submit(&events, id, Completion::Applied(replica, followed)),
-        });
-        let (handle, epoch) = (partition.handle.clone(), partition.epoch);
-        handle.shard.submit_one(Op::Follow(handle.slot, epoch, follow, on_followed));
-    }
-
-    /// Requests the leader's log end or log start offset, after OFFSET_OUT_OF_RANGE.
-    fn list_offset(
-        &mut self,
-        id: NodeId,
-        replica: TopicIdPartition,
-        timestamp: i64,
-        peers: &mut Peers,
-        now: Now,
-    ) {
-        let image = self.broker.image();
-        let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
-        let endpoint = image.broker(id).and_then(|broker| broker.endpoint(&self.listener));
-        let requested = leader.partitions.get(&replica).zip(endpoint);
-        let Some((partition, endpoint)) = requested else { return };
-        leader.pending_operations += 1;
-        let partition_data = ListOffsetsPartition {
-            partition_index: replica.1.0,
-            current_leader_epoch: partition.epoch.0,
-            timestamp,
-        };
-        let name = partition.handle.shared.topic.to_string();
-        let request = ListOffsetsRequest {
-            replica_id: self.broker.node().0,
-            topics: vec![ListOffsetsTopic { name, partitions: vec![partition_data] }],
-            ..ListOffsetsRequest::default()
-        };
-        let events = self.events.clone();
-        let on_response = Box::new(move |response| {
-            submit(&events, id, Completion::Offset(replica, timestamp, response));
-        });
-        let deadline = now.mono.plus_ms(i64::from(self.broker.config().replica_socket_timeout_ms));
-        let call = Call { request: Request::ListOffsets(request), deadline, on_response };
-        peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
-    }
-
-    /// Handles that ListOffsets response: truncates the log, or restarts it at the leader's log start offset.
-    fn handle_out_of_range(
-        &mut self,
-        id: NodeId,
-        replica: TopicIdPartition,
-        timestamp: i64,
-        offset: Offset,
-        peers: &mut Peers,
-        now: Now,
-    ) {
-        let leader = self.leaders.get(&id).expect("the response is from a known leader");
-        let Some(partition) = leader.partitions.get(&replica).filter(|partition| partition.is_listed) else {
+        let Some(partition) = leader.partitions.get_mut(&replica).filter(|partition| partition.is_listed)
+        else {
             return;
         };
-        let own = partition.handle.shared.reader().ends().log_end;
-        // Once registered, a broker knows every leader epoch that its logs can hold, so a higher one is
-        // corruption.
-        let is_registered = self
-            .broker
-            .image()
-            .broker(self.broker.node())
-            .is_some_and(|own| own.epoch == self.broker.producer_ids().epoch());
-        if let Some(start) =
-            partition.handle.shared.reader().start_of_epoch(LeaderEpoch(partition.epoch.0.saturating_add(1)))
-        {
-            return match is_registered {
-                true => self.apply(id, replica, Follow::TruncateTo(start)),
-                false => self.leaders.entry(id).or_default().delay(replica, now.mono.plus_ms(100)),
-            };
-        }
-        match timestamp {
-            // The leader's log is shorter only after an unclean leader election.
-            LATEST if offset < own => self.apply(id, replica, Follow::TruncateTo(offset)),
-            LATEST => self.list_offset(id, replica, EARLIEST, peers, now),
-            _ if offset > own => self.apply(id, replica, Follow::BeginAt(offset)),
-            // The fetch offset is back within the leader's range. Fetch again.
-            _ => self.leaders.entry(id).or_default().session.mark(replica),
-        }
+        leader.session.mark(replica);
+        self.actions.push(Action::new(replica, partition, follow));
+    }
+}
+
+impl Action {
+    fn new(replica: TopicIdPartition, partition: &mut PartitionState, follow: Follow) -> Self {
+        partition.failures = 0;
+        let PartitionHandle { shard, slot, .. } = &partition.handle;
+        Self { replica, shard: shard.clone(), slot: *slot, epoch: partition.epoch, follow }
     }
 }
 
@@ -598,10 +588,14 @@ fn on_fetched(
     relay: Option<Arc<Relay>>,
     response: Result<Response, PeerError>,
 ) {
+    let response = response.map(|response| match response {
+        Response::Fetch(response) => response,
+        _ => unreachable!("a response is decoded as that of its request"),
+    });
     match (relay, response) {
-        (Some(relay), Ok(Response::Fetch(response))) => relay.download(response, move |downloaded| {
+        (Some(relay), Ok(response)) => relay.download(response, move |downloaded| {
             let completion = match downloaded {
-                Some(response) => Completion::Fetched(Ok(Response::Fetch(response))),
+                Some(response) => Completion::Fetched(Ok(response)),
                 None => Completion::DownloadFailed,
             };
             submit(&events, leader, completion);
@@ -611,11 +605,5 @@ fn on_fetched(
 }
 
 fn submit(events: &FetcherQueue, leader: NodeId, completion: Completion) {
-    events.submit_one(FetcherEvent(Event::Completed(leader, Box::new(completion))));
-}
-
-fn offset_in(reply: Result<Response, PeerError>) -> Option<Offset> {
-    let Ok(Response::ListOffsets(response)) = reply else { return None };
-    let partition = response.topics.first()?.partitions.first()?;
-    (partition.error_code == ErrorCode::NONE && partition.offset >= 0).then_some(Offset(partition.offset))
+    events.submit_one(FetcherEvent(Event::Completed(leader, completion)));
 }

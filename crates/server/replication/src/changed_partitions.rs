@@ -1,68 +1,117 @@
-//! The set of changed partitions of a fetch session, with the waker of its delayed fetch.
+//! The set of a fetch's partitions that have changed since it last read them, with the waker of its connection.
 //!
 //! ```text
-//!  append to a log ─► add ─► wakes the delayed fetch ─► take ─► these partitions are read
+//!  append to a log ─► mark ─► wakes the parked fetch ─► take ─► these partitions are read
 //! ```
-//! An incremental fetch normally reads only these partitions and those that its request lists. It therefore
-//! costs time in proportion to the changes, not to the size of the session. `fetch_session` has the
-//! exception.
+//! A fetch therefore costs time in proportion to the changes, not to the number of its partitions. It numbers them
+//! itself, from zero.
 //!
-//! Invariant: a partition passed to [`ChangedPartitions::add`] is returned by the next [`ChangedPartitions::take`], once, however often
-//! it was added. That holds even if the change is not urgent, and so does not wake the delayed fetch. Tested
-//! by `changes_are_returned_once_and_urgent_ones_wake`.
+//! Invariants, tested by `changes_are_returned_once_and_enough_bytes_wake`:
+//! - A partition that is marked is returned by the next [`ChangedPartitions::take`], once, even if the change does not
+//!   wake the fetch.
+//! - No wake-up is lost between `take` and [`ChangedPartitions::wait`], which counts the bytes that arrived meanwhile.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
-use base::ids::{PartitionIndex, TopicId};
-use base::sync::{Mutex, MutexGuard};
+use base::sync::Mutex;
 
-/// The changed partitions of one fetch session.
+/// A number of bytes that wakes any fetch.
+pub const WAKE: u64 = u64::MAX;
+
+/// What has changed in a partition. The greater change includes the lesser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Change {
+    /// Its offsets or its records.
+    Log,
+    /// Its role, its ISR or anything else after which the leader must be told a follower's fetch offset again.
+    State,
+}
+
+/// The changed partitions of one fetch session, or of one connection's fetches without a session.
 #[derive(Debug, Default)]
 pub struct ChangedPartitions {
     state: Mutex<State>,
     reads_store: AtomicBool,
+    counts_bytes: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    changed: BTreeSet<(TopicId, PartitionIndex)>,
-    /// Only for a consumer, whose partitions move away at each rebalance.
-    subscribed: BTreeSet<(TopicId, PartitionIndex)>,
-    waker: Option<Waker>,
+    /// By partition number.
+    marks: Vec<Option<Change>>,
+    /// The numbers that have a mark.
+    marked: Vec<u32>,
+    /// The bytes that have become readable since the last `take`.
+    bytes: u64,
+    /// The parked fetch's waker, and the value of `bytes` that it waits for.
+    parked: Option<(Waker, u64)>,
 }
 
 impl ChangedPartitions {
-    /// Marks a partition as changed. An urgent change wakes the delayed fetch; others go with the next
-    /// response.
-    pub fn add(&self, topic: TopicId, index: PartitionIndex, is_urgent: bool) {
-        let waker = {
-            let mut state = self.state();
-            state.changed.insert((topic, index));
-            state.waker.take_if(|_| is_urgent)
-        };
+    /// Marks a partition in which `bytes` more have become readable. With 0, the change goes with the next response.
+    #[inline]
+    pub fn mark(&self, partition: u32, change: Change, bytes: u64) {
+        let mut state = self.state.lock();
+        if state.marks.len() <= partition as usize {
+            state.marks.resize(partition as usize + 1, None);
+        }
+        let before = state.marks[partition as usize];
+        state.marks[partition as usize] = before.max(Some(change));
+        if before.is_none() {
+            state.marked.push(partition);
+        }
+        let waker = state.add_bytes(bytes);
+        drop(state);
         if let Some(waker) = waker {
             waker.wake();
         }
     }
 
-    /// Makes [`ChangedPartitions::add_if_subscribed`] accept a partition.
-    pub fn subscribe(&self, topic: TopicId, index: PartitionIndex) {
-        self.state().subscribed.insert((topic, index));
-    }
-
-    pub(crate) fn unsubscribe(&self, topic: TopicId, index: PartitionIndex) {
-        self.state().subscribed.remove(&(topic, index));
-    }
-
-    /// Adds an urgent change. Returns false instead if the session has dropped the partition.
-    pub fn add_if_subscribed(&self, topic: TopicId, index: PartitionIndex) -> bool {
-        let is_subscribed = self.state().subscribed.contains(&(topic, index));
-        if is_subscribed {
-            self.add(topic, index, true);
+    /// Wakes the parked fetch without a change.
+    pub fn wake(&self) {
+        let waker = self.state.lock().add_bytes(WAKE);
+        if let Some(waker) = waker {
+            waker.wake();
         }
-        is_subscribed
+    }
+
+    /// Calls `changed` with each marked partition, and clears the marks. It ends the wait of a parked fetch.
+    #[inline]
+    pub fn take(&self, mut changed: impl FnMut(u32, Change)) {
+        let state = &mut *self.state.lock();
+        state.bytes = 0;
+        state.parked = None;
+        for partition in state.marked.drain(..) {
+            changed(partition, state.marks[partition as usize].take().expect("it is marked"));
+        }
+    }
+
+    /// Calls `waker` once `bytes` have become readable since the last [`ChangedPartitions::take`], which may be now.
+    pub fn wait(&self, waker: &Waker, bytes: u64) {
+        assert!(bytes > 0, "a fetch waits for something");
+        let mut state = self.state.lock();
+        if state.bytes < bytes {
+            state.parked = Some((waker.clone(), bytes));
+        } else {
+            drop(state);
+            waker.wake_by_ref();
+        }
+    }
+
+    /// Returns whether a fetch is parked and has not been woken.
+    pub fn is_awaited(&self) -> bool {
+        self.state.lock().parked.is_some()
+    }
+
+    /// Removes the waker.
+    pub fn stop_waiting(&self) {
+        self.state.lock().parked = None;
+    }
+
+    /// Returns whether the next [`ChangedPartitions::take`] returns this partition.
+    pub fn is_marked(&self, partition: u32) -> bool {
+        self.state.lock().marks.get(partition as usize).is_some_and(Option::is_some)
     }
 
     /// Records whether the follower's latest fetch accepts records through the store.
@@ -75,34 +124,25 @@ impl ChangedPartitions {
         self.reads_store.load(Ordering::SeqCst)
     }
 
-    /// Wakes the delayed fetch without a change.
-    pub fn wake(&self) {
-        let waker = self.state().waker.take();
-        waker.into_iter().for_each(Waker::wake);
+    /// Records whether the latest fetch waits for more than one byte.
+    pub fn set_counts_bytes(&self, counts_bytes: bool) {
+        self.counts_bytes.store(counts_bytes, Ordering::Release);
     }
 
-    /// Returns the partitions that changed since the last call.
-    pub fn take(&self) -> BTreeSet<(TopicId, PartitionIndex)> {
-        std::mem::take(&mut self.state().changed)
+    /// Returns whether an append must be marked with its size. Otherwise [`WAKE`] saves measuring it.
+    #[inline]
+    pub fn counts_bytes(&self) -> bool {
+        self.counts_bytes.load(Ordering::Acquire)
     }
+}
 
-    /// Registers `waker`, to be woken by the next urgent change.
-    pub fn wait(&self, waker: Waker) {
-        self.state().waker = Some(waker);
-    }
-
-    /// Returns whether a waker is registered and has not been woken.
-    pub fn is_awaited(&self) -> bool {
-        self.state().waker.is_some()
-    }
-
-    /// Removes the waker.
-    pub fn stop_waiting(&self) {
-        self.state().waker = None;
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
+impl State {
+    /// Returns the waker of the parked fetch if that now has enough.
+    #[inline]
+    fn add_bytes(&mut self, bytes: u64) -> Option<Waker> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        let satisfied = self.parked.take_if(|(_, needed)| *needed <= self.bytes);
+        satisfied.map(|(waker, _)| waker)
     }
 }
 
@@ -110,17 +150,27 @@ impl ChangedPartitions {
 mod tests {
     use super::*;
 
+    fn take(changes: &ChangedPartitions) -> Vec<(u32, Change)> {
+        let mut taken = Vec::new();
+        changes.take(|partition, change| taken.push((partition, change)));
+        taken
+    }
+
     #[test]
-    fn changes_are_returned_once_and_urgent_ones_wake() {
+    fn changes_are_returned_once_and_enough_bytes_wake() {
         let changes = ChangedPartitions::default();
-        let id = |index| (TopicId::ZERO, PartitionIndex(index));
-        changes.wait(Waker::noop().clone());
-        changes.add(TopicId::ZERO, PartitionIndex(2), false);
+        changes.wait(Waker::noop(), 100);
+        changes.mark(2, Change::State, 0);
+        changes.mark(2, Change::Log, 60);
         assert!(changes.is_awaited());
-        changes.add(TopicId::ZERO, PartitionIndex(1), true);
-        changes.add(TopicId::ZERO, PartitionIndex(1), true);
+        changes.mark(1, Change::Log, 40);
         assert!(!changes.is_awaited());
-        assert_eq!(changes.take(), BTreeSet::from([id(1), id(2)]));
-        assert!(changes.take().is_empty());
+        assert_eq!(take(&changes), [(2, Change::State), (1, Change::Log)]);
+        assert_eq!(take(&changes), []);
+
+        changes.mark(1, Change::Log, WAKE);
+        changes.mark(1, Change::Log, WAKE);
+        changes.wait(Waker::noop(), 100);
+        assert!(!changes.is_awaited(), "the change came between the read and the wait");
     }
 }

@@ -18,7 +18,7 @@ use base::ids::{LeaderEpoch, Offset};
 
 use crate::error::Error;
 use crate::leader_epochs::{self, LeaderEpochCache};
-use crate::location::LogLocation;
+use crate::location::{LOG_DROPPED, LogLocation};
 use crate::log::Log;
 
 /// How the file differs from the leader epoch cache.
@@ -67,7 +67,7 @@ impl EpochCheckpoint {
 
 impl Drop for EpochCheckpoint {
     fn drop(&mut self) {
-        *self.location.written_epochs() = u64::MAX;
+        *self.location.written_epochs() = LOG_DROPPED;
     }
 }
 

@@ -89,7 +89,7 @@ pub struct Synced {
     closed_below: Offset,
     synced_dirs: bool,
     uses_journal: bool,
-    result: Result<(), Error>,
+    result: Result<(), Box<Error>>,
 }
 
 /// A log's unflushed state.
@@ -131,7 +131,7 @@ impl SyncJob {
 
     /// Runs the fsyncs. The result must be passed to [`Log::synced`].
     pub fn run(self) -> Synced {
-        let result = self.sync();
+        let result = self.sync().map_err(Box::new);
         self.location.has_failed_sync.fetch_or(result.is_err(), Ordering::AcqRel);
         if result.is_err()
             && let Some(member) = self.location.journal()
@@ -220,7 +220,7 @@ impl Log {
         }
         self.durability.in_flight = false;
         if let Err(error) = synced.result {
-            return Err(self.fail(error));
+            return Err(self.fail(*error));
         }
         let truncated_to = self.durability.truncated_to.take();
         let up_to = synced.up_to.min(truncated_to.unwrap_or(synced.up_to));

@@ -194,6 +194,7 @@ impl Log {
         self.latest_epoch = source.latest_epoch;
         self.store_log_start(source.stored_log_start)?;
         self.ends.log_start = source.ends.log_start;
+        self.requested_log_start = source.requested_log_start;
         self.ends.local_log_start = source.ends.log_start.max(self.segments()[0].base());
         self.ends.high_watermark = source.ends.high_watermark;
         *self.reader.epochs() = source.reader.epochs().clone();

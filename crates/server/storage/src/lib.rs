@@ -7,6 +7,7 @@
 
 pub mod append;
 pub mod ballast;
+pub mod batch_cache;
 pub mod checkpoint;
 pub mod clean_shutdown;
 pub mod compaction;
@@ -22,6 +23,7 @@ pub mod journal;
 pub mod leader_epochs;
 pub mod log;
 pub mod log_dir;
+pub mod log_start_job;
 pub mod meta_properties;
 pub mod partition_metadata;
 pub mod producers;

@@ -14,6 +14,9 @@ use crate::error::{Error, IoContext};
 use crate::file_names::{FileKind, TopicPartition};
 use crate::journal::Member;
 
+/// The value of [`LogLocation::written_epochs`] once the log is dropped.
+pub(crate) const LOG_DROPPED: u64 = u64::MAX;
+
 /// The disk and the partition directory, shared by a log, its segments and its readers. The directory is
 /// renamed when the partition is deleted or moved.
 pub(crate) struct LogLocation {
@@ -58,6 +61,12 @@ impl LogLocation {
                 None => self.disk.back_off(),
             }
         }
+    }
+
+    /// Keeps the directory from being renamed, and its log from being dropped, while a job writes a file. Returns
+    /// `None` if the log is gone, because another one may have the directory by now.
+    pub(crate) fn hold_directory(&self) -> Option<MutexGuard<'_, u64>> {
+        Some(self.written_epochs()).filter(|written| **written != LOG_DROPPED)
     }
 
     pub(crate) fn disk(&self) -> &dyn Disk {

@@ -42,6 +42,7 @@ use crate::file_names::TopicPartition;
 use crate::flush::Durability;
 use crate::leader_epochs::LeaderEpochCache;
 use crate::location::LogLocation;
+use crate::log_start_job::LogStartWrite;
 use crate::producers::ProducerStateManager;
 use crate::read::LogReader;
 use crate::retention::PendingDeletion;
@@ -115,6 +116,10 @@ pub struct Log {
     pub(crate) stored_log_start: Offset,
     /// The offset in the `log-start-offset` file; zero if there is none.
     pub(crate) deleted_below: Offset,
+    /// The log start offset that [`Log::request_log_start`] has asked for.
+    pub(crate) requested_log_start: Offset,
+    /// The [`crate::log_start_job::LogStartJob`] in flight.
+    pub(crate) log_start_write: Option<Arc<LogStartWrite>>,
     pub(crate) appended_bytes: u64,
 }
 
@@ -313,7 +318,7 @@ impl Log {
         view.recovery_point = self.recovery_point();
     }
 
-    /// Publishes a new segment list and the current offsets, and clears the cache of recent batches.
+    /// Publishes a new segment list and the current offsets, and forgets the recent batches.
     pub(crate) fn publish_segments(&mut self, segments: Vec<Arc<Segment>>) {
         assert!(self.ends.high_watermark <= self.ends.log_end, "high watermark above the log end offset");
         assert!(
@@ -413,6 +418,8 @@ impl LogParts {
             remote_prefix: None,
             stored_log_start: Offset::ZERO,
             deleted_below: Offset::ZERO,
+            requested_log_start: Offset::ZERO,
+            log_start_write: None,
             appended_bytes: 0,
         };
         log.set_high_watermark(self.ends.high_watermark);

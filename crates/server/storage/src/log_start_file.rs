@@ -25,7 +25,7 @@ impl OffsetFile {
     /// A truncation below the file's offset lowers it before the log accepts new records there, or recovery would
     /// delete them. `an_acknowledged_deletion_survives_a_crash` tests both across a restart, but not the fsync.
     ///
-    /// Nothing else raises the file's offset, and the metadata log has no such file. So it can be missing or
+    /// Only a [`crate::log_start_job`] also raises the offset, and the metadata log has no such file. It can be missing or
     /// below the log start offset, for example after retention or a full truncation. It is above it if
     /// `advance_log_start` fails after the write. Loading applies it only after an unclean shutdown, ignores a
     /// corrupt one, and lowers it to the loaded log start offset.
@@ -59,7 +59,7 @@ impl OffsetFile {
     }
 
     /// Replaces the file atomically and durably.
-    fn write(self, disk: &dyn Disk, dir: &Path, offset: Offset) -> Result<(), Error> {
+    pub(crate) fn write(self, disk: &dyn Disk, dir: &Path, offset: Offset) -> Result<(), Error> {
         let path = dir.join(self.name);
         replace_file(disk, &path, format!("{offset} {offset}\n").as_bytes()).context("write", &path)
     }
@@ -68,6 +68,7 @@ impl OffsetFile {
 impl Log {
     /// Durably records that the records below `offset` are deleted.
     pub(crate) fn record_deletion(&mut self, offset: Offset) -> Result<(), Error> {
+        self.end_log_start_job();
         OffsetFile::DELETED.write(self.location.disk(), &self.location.dir(), offset)?;
         self.deleted_below = offset;
         Ok(())
@@ -75,11 +76,19 @@ impl Log {
 
     /// Lowers the recorded deletion to `offset`, from which the log may get new records.
     pub(crate) fn limit_deletion(&mut self, offset: Offset) -> Result<(), Error> {
-        if offset < self.deleted_below { self.record_deletion(offset) } else { Ok(()) }
+        self.end_log_start_job();
+        self.requested_log_start = Offset::ZERO;
+        // The file is above the log start offset if a job has written it, and its result was not applied.
+        if offset < self.deleted_below {
+            self.record_deletion(offset.min(self.ends.log_start))
+        } else {
+            Ok(())
+        }
     }
 
     /// Durably records the log start offset of a tiered log.
     pub(crate) fn store_log_start(&mut self, start: Offset) -> Result<(), Error> {
+        self.end_log_start_job();
         if start != self.stored_log_start {
             OffsetFile::TIERED.write(self.location.disk(), &self.location.dir(), start)?;
             self.stored_log_start = start;

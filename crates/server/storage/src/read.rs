@@ -3,16 +3,18 @@
 //! A read returns a range of a segment file without copying it. Near the log end offset, the range comes from
 //! the in-memory view. Older reads search the offset index and read a few headers, and one in
 //! [`CRC_SAMPLE_INTERVAL`] of them verifies its first batch's CRC, so that the broker reports on-disk
-//! corruption itself.
+//! corruption itself. Only [`LogReader::read_cached`] returns batches without touching the file.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use base::ids::{LeaderEpoch, Offset};
 use base::sync::{Mutex, MutexGuard};
+use bytes::Bytes;
 use wire::piece::Piece;
 
+use crate::batch_cache::{BatchCache, RUN_BYTES_MAX};
 use crate::error::Error;
 use crate::file_names::TopicPartition;
 use crate::leader_epochs::LeaderEpochCache;
@@ -27,7 +29,7 @@ pub(crate) mod timestamp_lookup;
 pub use self::timestamp_lookup::TimestampOffset;
 pub use crate::index::AbortedTransaction;
 
-/// One in this many reads that miss the cache of recent batches verifies a CRC.
+/// One in this many reads that begin before the recent batches verifies a CRC.
 const CRC_SAMPLE_INTERVAL: u32 = 64;
 
 /// The thread-safe read side of a log. A read holds the view's lock only to copy it, never during I/O.
@@ -35,8 +37,11 @@ pub struct LogReader {
     location: Mutex<Arc<LogLocation>>,
     view: Mutex<View>,
     epochs: Mutex<LeaderEpochCache>,
-    /// The number of reads that missed the cache of recent batches.
+    /// The number of reads that began before the recent batches.
     uncached_reads: AtomicU32,
+    cache: OnceLock<Arc<BatchCache>>,
+    /// Whether writes go to the cache too.
+    is_caching: AtomicBool,
 }
 
 /// The result of a read.
@@ -87,7 +92,14 @@ struct ReadPlan {
 impl LogReader {
     pub(crate) fn new(location: Arc<LogLocation>, view: View, epochs: LeaderEpochCache) -> Arc<Self> {
         let (view, epochs) = (Mutex::new(view), Mutex::new(epochs));
-        Arc::new(Self { location: Mutex::new(location), view, epochs, uncached_reads: AtomicU32::new(0) })
+        Arc::new(Self {
+            location: Mutex::new(location),
+            view,
+            epochs,
+            uncached_reads: AtomicU32::new(0),
+            cache: OnceLock::new(),
+            is_caching: AtomicBool::new(false),
+        })
     }
 
     /// Returns the partition directory.
@@ -144,6 +156,35 @@ impl LogReader {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Like [`LogReader::read`], but from memory. Returns `None` unless there are batches to return, all of them
+    /// are in the cache, and they fit `max_bytes`.
+    pub fn read_cached(&self, from: Offset, up_to: Offset, max_bytes: usize) -> Option<Bytes> {
+        let cache = self.cache.get()?;
+        let view = self.view();
+        if from < view.ends.local_log_start {
+            return None;
+        }
+        let (range, keys) = view.recent.range(from, up_to, view.active_size)?;
+        if range.end - range.start > max_bytes.min(RUN_BYTES_MAX) as u64 {
+            return None;
+        }
+        cache.read(range, keys)
+    }
+
+    /// Sets the log's cache. A second call changes nothing.
+    pub fn use_cache(&self, cache: &Arc<BatchCache>) {
+        self.cache.get_or_init(|| cache.clone());
+    }
+
+    /// Sets whether later writes are copied to the cache, which pays only if the log has readers.
+    pub fn set_caching(&self, is_caching: bool) {
+        self.is_caching.store(is_caching, Ordering::Relaxed);
+    }
+
+    pub(crate) fn cache_for_writes(&self) -> Option<&Arc<BatchCache>> {
+        self.cache.get().filter(|_| self.is_caching.load(Ordering::Relaxed))
     }
 
     /// Answers OffsetForLeaderEpoch (KIP-101, KIP-279): returns the largest epoch at or below `epoch` and its

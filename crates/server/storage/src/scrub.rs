@@ -218,6 +218,7 @@ impl Log {
                     Step::Bad(_) => false,
                 };
             if fits {
+                self.reader.view().recent.clear();
                 let (file, path) = (segment.opened()?, segment.path());
                 file.write_at(&mut [IoSlice::new(&copy[..length])], position).context("write", &path)?;
                 file.sync_data().context("sync", &path)?;

@@ -23,6 +23,7 @@ use crate::read::LogReader;
 
 mod apache;
 mod append;
+mod cache;
 pub(crate) mod clean;
 mod crash_states;
 mod deletion;
@@ -34,6 +35,7 @@ mod indexes;
 mod integrity;
 mod journal;
 mod log_dir;
+mod log_start_job;
 mod model;
 mod process_crash;
 mod read;

@@ -4,10 +4,12 @@
 //! caught-up consumer finds its position in `recent`, without reading an index or a batch header.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use base::ids::Offset;
 
+use crate::batch_cache::CacheKey;
 use crate::config::LogConfig;
 use crate::remote::Tiering;
 use crate::segment::Segment;
@@ -59,17 +61,19 @@ struct RecentBatch {
     base: Offset,
     next: Offset,
     position: u64,
+    /// The write that has its bytes in the [`crate::batch_cache`].
+    key: CacheKey,
 }
 
 impl RecentBatches {
-    pub(crate) fn push(&mut self, base: Offset, next: Offset, position: u64) {
+    pub(crate) fn push(&mut self, base: Offset, next: Offset, position: u64, key: CacheKey) {
         if self.0.len() == RECENT_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(RecentBatch { base, next, position });
+        self.0.push_back(RecentBatch { base, next, position, key });
     }
 
-    /// Empties the cache, after the segment list has changed.
+    /// Forgets the batches, and so their cached bytes, because the segment list or written bytes change.
     pub(crate) fn clear(&mut self) {
         self.0 = VecDeque::new();
     }
@@ -77,13 +81,33 @@ impl RecentBatches {
     /// Returns the start and end positions of the first batch that contains or follows `offset`; `None` on a
     /// cache miss.
     pub(crate) fn find(&self, offset: Offset, active_size: u64) -> Option<(u64, u64)> {
-        if self.0.front().is_none_or(|oldest| offset < oldest.base) {
-            return None;
-        }
-        let at = self.0.partition_point(|batch| batch.next <= offset);
-        let batch = self.0.get(at)?;
-        let end = self.0.get(at + 1).map_or(active_size, |next| next.position);
-        Some((batch.position, end))
+        let at = self.index_of(offset)?;
+        Some((self.0[at].position, self.position_of(at + 1, active_size)))
+    }
+
+    /// Returns the file range from the batch that contains `from` to the last that ends below `up_to`, with the
+    /// cache keys from its first batch on. `None` if the range is empty or begins before these batches.
+    pub(crate) fn range(
+        &self,
+        from: Offset,
+        up_to: Offset,
+        active_size: u64,
+    ) -> Option<(Range<u64>, impl Iterator<Item = CacheKey>)> {
+        let first = self.index_of(from)?;
+        let count = self.0.range(first..).take_while(|batch| batch.next <= up_to).count();
+        let range = self.0[first].position..self.position_of(first + count, active_size);
+        (count > 0).then(|| (range, self.0.range(first..).map(|batch| batch.key)))
+    }
+
+    /// Searches from the end, where readers usually are.
+    fn index_of(&self, offset: Offset) -> Option<usize> {
+        let at = self.0.iter().rposition(|batch| batch.base <= offset)?;
+        let at = if self.0[at].next <= offset { at + 1 } else { at };
+        (at < self.0.len()).then_some(at)
+    }
+
+    fn position_of(&self, index: usize, active_size: u64) -> u64 {
+        self.0.get(index).map_or(active_size, |batch| batch.position)
     }
 }
 

@@ -1,7 +1,8 @@
 //! The server side of connections: the runtime's connection task, run turn by turn.
 //!
 //! Invariant: a session is polled for exactly the same reasons as in the runtime (a wake-up, a frame that it
-//! can accept, a sent response, a timer), so a wake-up that is lost there is also lost here.
+//! can accept, a sent response, a timer), so a wake-up that is lost there is also lost here. Between any two turns,
+//! each parked fetch asserts that it has missed no change of its partitions.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -33,6 +34,7 @@ impl Connections {
     pub(super) fn busy(&self, network: &Network, now: Now) -> Vec<ConnectionId> {
         let is_busy = |(id, pipe): &(&ConnectionId, &Pipe)| {
             let Some(served) = self.0.get(id) else { return pipe.server_open };
+            served.session.assert_fetch_is_current();
             let handed_over =
                 !pipe.to_server.is_empty() && served.session.accepts() && pipe.sending.len() < SENDING_LIMIT;
             served.woken.is_set()

@@ -7,8 +7,12 @@ use broker::partition::Slot;
 use broker::removal::Removal;
 use broker::shard::{Effects, FileJob, JournalTrim, Op, Shard, ShardQueue};
 use storage::flush::SyncJob;
+use storage::log_start_job::LogStartJob;
 
 use super::Flag;
+
+/// So small that fetches both hit and miss it.
+const CACHE_BYTES: usize = 4 << 10;
 
 /// All shards, of every log directory.
 #[derive(Default)]
@@ -23,6 +27,7 @@ pub(super) struct Shards {
 pub(super) enum DiskJob {
     Sync(Slot, SyncJob),
     Files(FileJob),
+    LogStart(Slot, LogStartJob),
     Remove(Removal),
     Trim(JournalTrim),
 }
@@ -38,7 +43,7 @@ impl Shards {
     pub(super) fn add(&mut self) -> Arc<ShardQueue> {
         let woken = Flag::default();
         let queue = Arc::new(ShardQueue::new(woken.waker()));
-        self.shards.push(Driven { shard: Shard::default(), queue: queue.clone(), woken });
+        self.shards.push(Driven { shard: Shard::new(CACHE_BYTES), queue: queue.clone(), woken });
         queue
     }
 
@@ -62,6 +67,8 @@ impl Shards {
         effects.wake();
         self.pending.extend(effects.syncs.into_iter().map(|(slot, job)| (index, DiskJob::Sync(slot, job))));
         self.pending.extend(effects.file_jobs.into_iter().map(|job| (index, DiskJob::Files(job))));
+        let log_starts = effects.log_start_jobs.into_iter();
+        self.pending.extend(log_starts.map(|(slot, job)| (index, DiskJob::LogStart(slot, job))));
         self.pending.extend(effects.journal_trims.into_iter().map(|trim| (index, DiskJob::Trim(trim))));
         self.pending.extend(effects.removals.into_iter().map(|removal| (index, DiskJob::Remove(removal))));
     }
@@ -72,6 +79,7 @@ impl Shards {
         match job {
             DiskJob::Sync(slot, job) => queue.submit_one(Op::Synced(slot, job.run())),
             DiskJob::Files(job) => queue.submit_one(job.run()),
+            DiskJob::LogStart(slot, job) => queue.submit_one(Op::LogStartWritten(slot, job.run())),
             DiskJob::Trim(trim) => trim.run(),
             DiskJob::Remove(removal) => removal.run(&|_| {}),
         }

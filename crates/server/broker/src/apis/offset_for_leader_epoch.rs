@@ -48,7 +48,7 @@ fn lookup(
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
     let id = broker.image().topic_by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.id;
     let handle = broker.led(id, PartitionIndex(requested.partition))?;
-    handle.check_leader_epoch(LeaderEpoch(requested.current_leader_epoch))?;
+    handle.shared.check_leader_epoch(LeaderEpoch(requested.current_leader_epoch))?;
     Ok(end_offset_for_epoch(&handle, LeaderEpoch(requested.leader_epoch)))
 }
 

@@ -8,9 +8,13 @@ use std::sync::atomic::Ordering;
 use base::error_code::ErrorCode;
 use base::sync::{Mutex, MutexGuard};
 use base::time::{MonoTime, Now};
-use replication::fetch_session::{FetchSessions, OpenFetch, Outcome, SessionRequest};
+use replication::fetch_session::{FetchSessions, SessionRequest};
 
 use super::Broker;
+use crate::fetch::FetchTable;
+
+/// Boxed, because it moves between the cache and a connection with each request.
+type SessionTable = Box<FetchTable>;
 
 /// Values of `Broker::expedited_at`. The next fetch replaces `JUST_NOW` with its time.
 pub(super) const NEVER: u64 = u64::MAX;
@@ -21,7 +25,7 @@ const SHARDS: usize = 8;
 const SHARDED_SLOTS_MIN: usize = 256;
 
 /// The shards of the cache. Their number is a power of two.
-pub(super) struct SessionCache(Box<[Mutex<FetchSessions>]>);
+pub(super) struct SessionCache(Box<[Mutex<FetchSessions<SessionTable>>]>);
 
 impl SessionCache {
     pub(super) fn new(slots: usize) -> Self {
@@ -34,11 +38,11 @@ impl SessionCache {
         self.0.len() as i32 - 1
     }
 
-    fn shard(&self, id: i32) -> MutexGuard<'_, FetchSessions> {
+    fn shard(&self, id: i32) -> MutexGuard<'_, FetchSessions<SessionTable>> {
         self.0[(id & self.mask()) as usize].lock()
     }
 
-    fn shards(&self) -> impl Iterator<Item = MutexGuard<'_, FetchSessions>> {
+    fn shards(&self) -> impl Iterator<Item = MutexGuard<'_, FetchSessions<SessionTable>>> {
         (0..=self.mask()).map(|id| self.shard(id))
     }
 }
@@ -74,31 +78,34 @@ impl Broker {
         Some(MonoTime(now.mono.0 + now.mono.0.saturating_sub(at)).plus_ms(5))
     }
 
-    /// Applies a fetch request to its session; see [`FetchSessions::open`].
-    ///
-    /// # Errors
-    /// FETCH_SESSION_ID_NOT_FOUND and the other session errors of [`FetchSessions::open`].
-    pub fn open_fetch_session(&self, request: SessionRequest, now: Now) -> Result<OpenFetch, ErrorCode> {
-        let (random, mask) = (|| (self.random)() as i32, self.fetch_sessions.mask());
+    /// Applies a full fetch to the cache; see [`FetchSessions::open`].
+    pub(crate) fn open_fetch_session(&self, request: SessionRequest, table: &SessionTable, now: Now) -> i32 {
+        if request.id == 0 && request.epoch < 0 {
+            return 0;
+        }
+        let random = || (self.random)() as i32;
+        let mask = self.fetch_sessions.mask();
         // A session that replaces another stays in its shard.
-        let shard = if request.id == 0 && request.epoch == 0 { random() } else { request.id } & mask;
-        self.fetch_sessions.shard(shard).open(request, now.mono, || (random() & !mask) | shard)
+        let shard = if request.id == 0 { random() } else { request.id } & mask;
+        self.fetch_sessions.shard(shard).open(request, table, now.mono, || (random() & !mask) | shard)
     }
 
-    /// Adds the partitions that changed meanwhile to a fetch; see [`FetchSessions::look_again`].
-    pub fn look_again(&self, fetch: &mut OpenFetch) {
-        if fetch.changes.is_some() {
-            self.fetch_sessions.shard(fetch.session_id).look_again(fetch);
-        }
+    /// See [`FetchSessions::check_out`].
+    pub(crate) fn check_out_fetch_session(
+        &self,
+        request: SessionRequest,
+        now: Now,
+    ) -> Result<SessionTable, ErrorCode> {
+        self.fetch_sessions.shard(request.id).check_out(request, now.mono)
     }
 
-    /// Updates the session and returns, per partition, whether the response must include it; see
-    /// [`FetchSessions::answer`].
-    pub fn answer_fetch_session(&self, fetch: &OpenFetch, outcomes: &[Outcome]) -> Vec<bool> {
-        if fetch.session_id == 0 {
-            return vec![true; outcomes.len()];
-        }
-        self.fetch_sessions.shard(fetch.session_id).answer(fetch, outcomes)
+    /// See [`FetchSessions::check_in`].
+    pub(crate) fn check_in_fetch_session(&self, id: i32, table: SessionTable) {
+        self.fetch_sessions.shard(id).check_in(id, table);
+    }
+
+    pub(crate) fn close_fetch_session(&self, id: i32) {
+        self.fetch_sessions.shard(id).close(id);
     }
 
     /// Returns the number of open incremental fetch sessions.

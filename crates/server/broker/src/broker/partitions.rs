@@ -5,11 +5,11 @@
 //! `ReplicaManager::host` checks the table before a log is created or adopted, and `insert_partition` asserts it in
 //! debug builds only.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use base::error_code::ErrorCode;
-use base::ids::{LeaderEpoch, PartitionIndex, TopicId};
+use base::ids::{PartitionIndex, TopicId};
 use base::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use storage::log::Checkpoint;
 
@@ -24,7 +24,7 @@ pub(super) struct Partitions(Box<[Stripe]>);
 
 #[derive(Default)]
 #[repr(align(64))]
-struct Stripe(RwLock<HashMap<TopicIdPartition, PartitionHandle>>);
+struct Stripe(RwLock<BTreeMap<TopicIdPartition, PartitionHandle>>);
 
 impl Default for Partitions {
     fn default() -> Self {
@@ -39,11 +39,11 @@ impl Partitions {
 }
 
 impl Stripe {
-    fn read(&self) -> RwLockReadGuard<'_, HashMap<TopicIdPartition, PartitionHandle>> {
+    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<TopicIdPartition, PartitionHandle>> {
         self.0.read()
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, HashMap<TopicIdPartition, PartitionHandle>> {
+    fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<TopicIdPartition, PartitionHandle>> {
         self.0.write()
     }
 }
@@ -97,6 +97,7 @@ impl Broker {
         let (replica, leads) = (handle.shared.replica(), handle.shared.leads());
         let before = self.partitions.stripe(replica).write().insert(replica, handle);
         debug_assert!(before.is_none(), "a partition is hosted once");
+        self.advance_metadata_generation();
         if leads {
             self.expedite_follower_fetches();
         }
@@ -108,7 +109,10 @@ impl Broker {
         topic: TopicId,
         index: PartitionIndex,
     ) -> Option<PartitionHandle> {
-        self.partitions.stripe((topic, index)).write().remove(&(topic, index))
+        let handle = self.partitions.stripe((topic, index)).write().remove(&(topic, index))?;
+        self.advance_metadata_generation();
+        handle.shared.wake_all();
+        Some(handle)
     }
 
     /// Returns the checkpoint entries of all logs, by log directory.
@@ -127,21 +131,5 @@ impl Broker {
         let mut all = Vec::new();
         self.partitions.0.iter().for_each(|stripe| all.extend(stripe.read().values().cloned()));
         all
-    }
-}
-
-impl PartitionHandle {
-    /// Checks a request's `current_leader_epoch` against the partition's. -1 skips the check.
-    ///
-    /// # Errors
-    /// FENCED_LEADER_EPOCH if the request's epoch is older, UNKNOWN_LEADER_EPOCH if it is newer.
-    pub fn check_leader_epoch(&self, requested: LeaderEpoch) -> Result<(), ErrorCode> {
-        let current = self.shared.leader_epoch();
-        match requested {
-            LeaderEpoch::NONE => Ok(()),
-            requested if requested < current => Err(ErrorCode::FENCED_LEADER_EPOCH),
-            requested if requested > current => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
-            _ => Ok(()),
-        }
     }
 }

@@ -2,11 +2,11 @@
 
 use base::ids::NodeId;
 
-use super::read::Fetcher;
+use super::Fetcher;
 use crate::broker::Broker;
 use crate::partition::PartitionHandle;
 
-/// Returns the preferred read replica (KIP-392): an ISR member in the consumer's rack, if this leader is in
+/// Returns the preferred read replica (KIP-392): an ISR member in the consumer's rack, if this node is in
 /// another rack and `replica.selector.class` is rack-aware. An ISR member has every record below the high
 /// watermark.
 pub(super) fn preferred_read_replica(
@@ -17,7 +17,7 @@ pub(super) fn preferred_read_replica(
     let rack = fetcher.rack.as_deref().filter(|rack| !rack.is_empty())?;
     let config = broker.config();
     let selector = config.replica_selector_class.as_deref()?;
-    if !handle.shared.leads() || !selector.ends_with("RackAwareReplicaSelector") {
+    if !selector.ends_with("RackAwareReplicaSelector") {
         return None;
     }
     let image = broker.image();

@@ -220,7 +220,7 @@ fn missing_file_of_a_deleted_topic_does_not_fail_the_directory() {
         if is_deleted {
             node.publish([removal(1)]);
         }
-        let effects = run(&mut Shard::default(), &handle);
+        let effects = run(&mut Shard::new(1 << 20), &handle);
         assert_eq!((node.dirs[0].is_online(), effects.failures.is_empty()), (is_deleted, is_deleted));
     }
 }
@@ -248,7 +248,7 @@ fn replicated(node: &mut Node, isr: &[i32], min_in_sync: i32) -> (PartitionHandl
         log.write_staged(now)
     };
     handle.shard.submit_one(Op::WithLog(handle.slot, Box::new(append)));
-    let mut shard = Shard::default();
+    let mut shard = Shard::new(1 << 20);
     run(&mut shard, &handle);
     (handle, shard)
 }
@@ -273,7 +273,7 @@ fn a_parked_partition_keeps_its_order_and_holds_up_no_other() {
     node.publish(topic("t", 1).into_iter().chain(topic("u", 2)).chain(topic("v", 3)));
     let [parked, other] =
         [1, 3].map(|number| node.broker.hosted(TopicId(id(number)), PartitionIndex(0)).unwrap());
-    let mut shard = Shard::default();
+    let mut shard = Shard::new(1 << 20);
     run(&mut shard, &parked);
     let (sender, completed) = std::sync::mpsc::channel();
     let append = |handle: &PartitionHandle, name: &'static str| {

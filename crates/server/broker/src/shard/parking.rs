@@ -66,13 +66,13 @@ impl Shard {
     }
 
     /// Keeps an operation until its parked replica returns. Returns any other operation.
-    pub(super) fn defer_if_parked(&mut self, mut op: Op) -> Option<Op> {
+    pub(super) fn defer_if_parked(&mut self, op: Op) -> Option<Op> {
         if self.parked.is_empty() {
             return Some(op);
         }
         let Some(deferred) = op.slot().and_then(|slot| self.parked.get_mut(&slot)) else { return Some(op) };
-        if let Op::Follow(.., on_followed) = &mut op {
-            on_followed(Followed::Parked);
+        if let Op::Follow(.., on_followed) = &op {
+            on_followed.report(Followed::Parked);
         }
         deferred.push(Deferred::Op(op));
         None

@@ -45,7 +45,7 @@ use storage::journal::Journal;
 use storage::log::Log;
 
 use super::write_state::{BatchKind, Closed, WriteState};
-use super::{Adopt, Append, Appender, Effects, JournalTrim, LogOperation, OnLogStart};
+use super::{Adopt, Append, Appender, Effects, JournalTrim, LogOperation, OnLogStart, earliest};
 use crate::alter_partition_sender::AlterPartitionManager;
 use crate::broker::Broker;
 use crate::log_dirs::LogDirState;
@@ -57,7 +57,7 @@ use inventory::RecordedExtent;
 use isr::RepeatedFetch;
 use preallocation::Preallocation;
 
-pub use follower::{Follow, Followed, OnFollowed};
+pub use follower::{Follow, FollowListener, Followed, OnFollowed};
 pub use mirror::{MirrorError, MirrorOp, Mirrored, OnMirrored};
 
 /// A replica that its shard owns.
@@ -100,6 +100,10 @@ pub(super) struct HostedReplica {
     preallocation: Preallocation,
     /// Set while this node leads a partition whose records travel through the store.
     relayed: Option<Arc<RelayedLog>>,
+    /// The offsets that the partition's fetches were last told of.
+    announced: Ends,
+    /// The replica fetcher to tell when the log start offset that its leader has sent is durable.
+    awaits_log_start: Option<Arc<dyn FollowListener>>,
 }
 
 /// The result of [`HostedReplica::stage_in_place`].
@@ -133,6 +137,8 @@ impl HostedReplica {
             preallocation: Preallocation::new(now),
             slot: adopt.slot,
             leader_and_isr: adopt.leader_and_isr,
+            announced: adopt.log.ends(),
+            awaits_log_start: None,
             log: adopt.log,
             shared: adopt.shared,
             durability,
@@ -315,6 +321,7 @@ impl HostedReplica {
         if let Err(error) = self.record_extent(now) {
             return self.fail(&error, effects);
         }
+        self.announce_other_changes();
         self.track_stall(committed, now);
         self.acknowledge(effects);
         self.complete_log_start_waiters(now);
@@ -326,7 +333,34 @@ impl HostedReplica {
                 effects.syncs.push((slot, job));
             }
         }
-        effects.write_backs.extend(self.log.write_back());
+        if let Some(job) = self.log.log_start_job() {
+            effects.log_start_jobs.push((slot, job));
+        }
+        if let Some(write_back) = self.log.write_back() {
+            effects.write_backs.push(write_back);
+        }
+    }
+
+    /// Wakes the fetches after any change of the log's offsets that was not an append or a commit, such as a truncation.
+    fn announce_other_changes(&mut self) {
+        let ends = self.ends();
+        let announced = std::mem::replace(&mut self.announced, ends);
+        if ends.log_start != announced.log_start {
+            self.report_log_start();
+        }
+        // No fetch waits for the appends of a follower.
+        let has_other_end = if self.leader_and_isr.leads() {
+            ends.log_end != announced.log_end
+        } else {
+            ends.log_end < announced.log_end
+        };
+        if has_other_end
+            || ends.log_start != announced.log_start
+            || ends.high_watermark != announced.high_watermark
+            || ends.last_stable != announced.last_stable
+        {
+            self.shared.wake_all();
+        }
     }
 
     /// Handles a completed fsync. The shard calls [`HostedReplica::settle`] afterwards.
@@ -427,12 +461,8 @@ impl HostedReplica {
     }
 
     pub(super) fn apply_retention(&mut self, now: Now, effects: &mut Effects) {
-        let start_before = self.ends().log_start;
         let result =
             self.with_lowered_extent(LOG_END, now, |this| this.log.delete_old_segments(now).map(drop));
-        if self.ends().log_start != start_before {
-            self.shared.wake_all();
-        }
         match result {
             Ok(()) => self.release_idle(now, effects),
             Err(error) => self.fail(&error, effects),
@@ -465,33 +495,28 @@ impl HostedReplica {
     /// Returns the earliest of: the `flush.ms` deadline, a file removal, a DeleteRecords timeout, an
     /// inventory write and the end of a preallocation.
     pub(super) fn next_timeout(&self) -> Option<MonoTime> {
+        if self.log.is_offline() || self.shared.is_offline() {
+            return None;
+        }
         // The completion of an fsync in flight triggers a run anyway.
-        let flush_at = self.log.next_flush_at().filter(|_| !self.syncing);
-        let is_online = !self.log.is_offline() && !self.shared.is_offline();
-        let deadlines = self.log_start_waiters.iter().map(|(_, deadline, _)| *deadline);
-        flush_at
-            .into_iter()
-            .chain(self.log.next_removal_at())
-            .chain(deadlines)
-            .chain(self.recorded.due)
-            .chain(self.preallocation.expires_at())
-            .min()
-            .filter(|_| is_online)
+        let mut next = self.log.next_flush_at().filter(|_| !self.syncing);
+        next = earliest(next, self.log.next_removal_at());
+        next = earliest(next, self.recorded.due);
+        next = earliest(next, self.preallocation.expires_at());
+        self.log_start_waiters.iter().fold(next, |next, (_, deadline, _)| earliest(next, Some(*deadline)))
     }
 
     /// Hands the log back. Waiters fail with NOT_LEADER_OR_FOLLOWER.
     pub(super) fn release(mut self, effects: &mut Effects) -> Log {
         self.close_relay();
         self.fail_waiters(effects);
-        if let Some((_, mut on_followed)) = self.followed.take() {
-            on_followed(Followed::Refused);
-        }
+        self.refuse_followed();
         self.shared.wake_all();
         self.log
     }
 
     fn ends(&self) -> Ends {
-        self.shared.reader().ends()
+        self.log.ends()
     }
 
     fn wants_sync(&self, now: Now) -> bool {
@@ -501,6 +526,9 @@ impl HostedReplica {
     }
 
     fn acknowledge(&mut self, effects: &mut Effects) {
+        if self.waiting.iter().all(VecDeque::is_empty) {
+            return;
+        }
         let ends = self.ends();
         let ends = ReplicaEnds {
             log_end: ends.log_end,
@@ -532,9 +560,7 @@ impl HostedReplica {
         for waiting in self.waiting.iter_mut().flat_map(|queue| queue.drain(..)) {
             waiting.appender.refuse(AppendRefusal::new(ErrorCode::KAFKA_STORAGE_ERROR, &reason), effects);
         }
-        if let Some((_, mut on_followed)) = self.followed.take() {
-            on_followed(Followed::Refused);
-        }
+        self.refuse_followed();
         self.log_start_waiters
             .drain(..)
             .for_each(|(.., callback)| callback(Err(ErrorCode::KAFKA_STORAGE_ERROR)));

@@ -141,7 +141,7 @@ impl Shard {
         }
         // Batches of another producer epoch need their own verification.
         for (append, verification) in waiting.batches {
-            self.handle(Op::AppendInTransaction(append, verification), now, effects);
+            self.handle(Op::AppendInTransaction(append, Box::new(verification)), now, effects);
         }
     }
 

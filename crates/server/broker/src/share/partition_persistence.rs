@@ -40,7 +40,7 @@ use super::state_client::{StateCall, StateClient, is_retriable};
 use super::worker::{Event, Message};
 use super::{ShareQueue, dead_letters, read};
 use crate::broker::Broker;
-use crate::partition::{FetchWaiter, PartitionHandle, PartitionShared};
+use crate::partition::{PartitionHandle, PartitionShared, ShareWaiter};
 
 /// How long a ReadShareGroupState or WriteShareGroupState is retried before its failure is logged and it
 /// starts over.
@@ -121,7 +121,7 @@ pub(super) struct Delivery {
     dead_letter_after: Option<MonoTime>,
     /// The waiting dead letters that the log start offset has passed since the last flush.
     lost_dead_letters: i64,
-    watch: Option<Arc<FetchWaiter>>,
+    watch: Option<Arc<ShareWaiter>>,
     warn_after: MonoTime,
     /// The time at which the worker has a timer for it.
     pub(super) timer: Option<MonoTime>,
@@ -188,9 +188,7 @@ impl Delivery {
     /// Registers for the next change of the log. Call it before reading the log, so that no append is missed.
     pub(super) fn watch_log(&mut self) {
         if self.watch.as_ref().is_none_or(|watch| watch.is_done()) {
-            let watch = FetchWaiter::reentrant(Waker::from(self.address.clone()));
-            self.log.wait(watch.clone(), false);
-            self.watch = Some(watch);
+            self.watch = Some(self.log.wait_as_share_partition(Waker::from(self.address.clone())));
         }
     }
 

@@ -9,7 +9,7 @@
 //! Invariant: if a partition's fetch offset has changed, the next request either lists the partition or
 //! removes it from the session. Otherwise the leader would keep using the offset that it has cached. The
 //! caller therefore calls `Session::mark` when the offset changes, and `Session::forget` while the partition is
-//! throttled or backs off after an error. In debug builds, `ReplicaFetcher::on_applied` asserts the invariant
+//! throttled or backs off after an error. In debug builds, `ReplicaFetcher` asserts the invariant
 //! after each append or truncation.
 //!
 //! After a top-level error or a lost response, the next request is a full fetch of the partitions still in
@@ -30,6 +30,8 @@ pub(super) struct Session {
     epoch: i32,
     known: BTreeSet<TopicIdPartition>,
     to_list: BTreeSet<TopicIdPartition>,
+    /// Known partitions that are to be listed too. Most requests have only these, which need no set.
+    moved: Vec<TopicIdPartition>,
     to_forget: BTreeSet<TopicIdPartition>,
 }
 
@@ -50,8 +52,16 @@ impl Session {
         self.to_list.insert(replica);
     }
 
+    /// Like [`Session::mark`], but leaves a partition that is outside the session to be listed when it returns.
+    pub(super) fn mark_if_known(&mut self, replica: TopicIdPartition) {
+        if self.known.contains(&replica) {
+            self.moved.push(replica);
+        }
+    }
+
     /// Removes a partition from the session. An incremental request sends it in `forgotten_topics_data`.
     pub(super) fn forget(&mut self, replica: TopicIdPartition) {
+        self.to_list.extend(self.moved.drain(..));
         self.to_list.remove(&replica);
         if self.known.remove(&replica) {
             self.to_forget.insert(replica);
@@ -60,7 +70,10 @@ impl Session {
 
     /// Returns whether the next request would leave the leader with the fetch offset that it has cached.
     pub(super) fn keeps_offset_of(&self, replica: TopicIdPartition) -> bool {
-        self.epoch != 0 && self.known.contains(&replica) && !self.to_list.contains(&replica)
+        self.epoch != 0
+            && self.known.contains(&replica)
+            && !self.to_list.contains(&replica)
+            && !self.moved.contains(&replica)
     }
 
     /// Returns whether there is nothing to fetch.
@@ -70,8 +83,19 @@ impl Session {
 
     /// Returns the session fields of the next request, and treats them as sent.
     pub(super) fn next(&mut self) -> SessionUpdate {
-        let mut forgotten = std::mem::take(&mut self.to_forget);
         let is_full = self.epoch == 0;
+        if !is_full && self.to_list.is_empty() && self.to_forget.is_empty() {
+            let listed = self.moved.drain(..).collect();
+            return SessionUpdate {
+                id: self.id,
+                epoch: self.epoch,
+                listed,
+                forgotten: Vec::new(),
+                has_more_to_list: false,
+            };
+        }
+        self.to_list.extend(self.moved.drain(..));
+        let mut forgotten = std::mem::take(&mut self.to_forget);
         if is_full {
             forgotten.clear();
         }
@@ -143,6 +167,10 @@ mod tests {
         assert_eq!(next(&mut session), (8, 2, vec![3], vec![1]));
         session.on_response(8);
         assert_eq!(next(&mut session), (8, 3, vec![1], vec![]));
+        session.on_response(8);
+        [3, 2].into_iter().for_each(|index| session.mark_if_known(replica(index)));
+        assert_eq!(next(&mut session), (8, 4, vec![3], vec![]));
+        session.mark_if_known(replica(1));
         session.forget(replica(1));
         session.forget(replica(3));
         assert!(session.is_empty());

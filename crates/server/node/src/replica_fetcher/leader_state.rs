@@ -1,17 +1,21 @@
 //! What a replica fetcher fetches from one leader, and the next Fetch request to it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use base::config::BrokerConfig;
 use base::ids::{LeaderEpoch, Offset};
 use base::time::{MonoTime, Now};
 use broker::broker::Broker;
 use broker::partition::{PartitionHandle, TopicIdPartition};
+use net::peer::Peer;
 use protocol::messages::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
 
+use super::applied_response::AppliedResponse;
 use super::fetch_session::Session;
+use super::out_of_range::FoundOffset;
 
 /// A fetcher with more leaders than this lengthens the wait of idle fetches in proportion, so that an idle broker's
 /// cost does not grow with the cluster. A leader still responds as soon as it has records or a new partition.
@@ -19,6 +23,9 @@ const LEADERS_PER_WAIT: usize = 12;
 
 /// The longest wait of a fetch, in ms, while a parked partition is missing from it. The next one adds it again.
 const PARKED_WAIT_MS: i32 = 5;
+
+/// The room for partitions that a topic of a request begins with.
+const PARTITIONS_RESERVED: usize = 16;
 
 /// The fetch state for one leader.
 #[derive(Default)]
@@ -32,8 +39,14 @@ pub(super) struct LeaderState {
     pub(super) has_responded: bool,
     /// The bytes of the current response that were accepted for moving replicas.
     pub(super) moving_bytes: u64,
-    /// The number of shard operations and ListOffsets requests outstanding for the last response.
-    pub(super) pending_operations: usize,
+    /// The connection to it, until the metadata changes.
+    pub(super) peer: Option<Arc<Peer>>,
+    /// The response that the shards are applying.
+    pub(super) applying: Option<Arc<AppliedResponse>>,
+    /// The number of ListOffsets requests outstanding for the last response.
+    pub(super) pending_offsets: usize,
+    /// Their results, while `applying` is set.
+    pub(super) found_offsets: Vec<FoundOffset>,
     /// The number of shard operations that wait for the disk, and that the next Fetch does not wait for.
     pub(super) parked_operations: usize,
     /// The number of added partitions whose shard may not have applied the follower role yet.
@@ -60,7 +73,16 @@ pub(super) struct PartitionState {
 
 impl LeaderState {
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_fetch_in_flight && self.pending_operations == 0 && self.pending_roles == 0
+        !self.is_fetch_in_flight && !self.is_applying() && self.pending_roles == 0
+    }
+
+    /// Returns whether the last response still has operations in flight that the next Fetch must wait for.
+    pub(super) fn is_applying(&self) -> bool {
+        self.applying.is_some() || self.pending_offsets > 0
+    }
+
+    pub(super) fn is_delayed(&self, replica: TopicIdPartition) -> bool {
+        self.delayed.iter().any(|(_, delayed)| *delayed == replica)
     }
 
     /// Returns whether the next Fetch would make the leader read from an offset where the log no longer ends.
@@ -102,19 +124,24 @@ impl LeaderState {
     }
 
     /// Returns the next Fetch request, or `None` if there is no partition to fetch. The fetcher has `leaders`.
-    pub(super) fn fetch(&mut self, broker: &Broker, leaders: usize) -> Option<FetchRequest> {
+    pub(super) fn fetch(
+        &mut self,
+        broker: &Broker,
+        config: &BrokerConfig,
+        leaders: usize,
+    ) -> Option<FetchRequest> {
         if self.session.is_empty() {
             return None;
         }
-        let config = broker.config();
         let next = self.session.next();
         let max_wait_ms = match next.listed.is_empty() && self.delayed.is_empty() {
             _ if next.has_more_to_list => 0,
             _ if self.parked_operations > 0 => config.replica_fetch_wait_max_ms.min(PARKED_WAIT_MS),
-            true => idle_wait_ms(&config, leaders),
+            true => idle_wait_ms(config, leaders),
             false => config.replica_fetch_wait_max_ms,
         };
         let mut topics: Vec<FetchTopic> = Vec::new();
+        let listed_count = next.listed.len();
         for replica in next.listed {
             let partition =
                 self.partitions.get_mut(&replica).expect("the session lists only fetched partitions");
@@ -136,7 +163,9 @@ impl LeaderState {
                 Some(last) => last.partitions.push(data),
                 None => {
                     let name = partition.handle.shared.topic.to_string();
-                    topics.push(FetchTopic { topic: name, topic_id: topic.0, partitions: vec![data] });
+                    let mut partitions = Vec::with_capacity(listed_count.min(PARTITIONS_RESERVED));
+                    partitions.push(data);
+                    topics.push(FetchTopic { topic: name, topic_id: topic.0, partitions });
                 }
             }
         }

@@ -124,13 +124,14 @@ impl Log {
         batches: Bytes,
     ) -> Result<Option<Appended>, AppendRefusal> {
         self.check_online()?;
-        let sizes = self.check_replicated(leader_epoch, &batches)?;
+        let checked_bytes = self.check_replicated(leader_epoch, &batches)?;
         let mut appended: Option<Appended> = None;
         let mut position = 0;
-        for size in sizes {
-            let bytes = batches.slice(position..position + size);
-            position += size;
-            let header = Batch::parse(&bytes).expect("it was parsed before").header();
+        while position < checked_bytes {
+            let batch = Batch::parse(&batches[position..]).expect("it was parsed before");
+            let header = batch.header();
+            let bytes = batches.slice(position..position + batch.size());
+            position += bytes.len();
             let producer = producer_update(&header, &bytes)?;
             self.maybe_roll(now, &header)?;
             let one = self.enqueue(now, header, bytes.slice(BATCH_HEADER_SIZE..), producer);
@@ -146,14 +147,10 @@ impl Log {
         self.assign_epoch(epoch, self.next_offset);
     }
 
-    /// Validates replicated batches and returns the sizes of those to append. A trailing partial batch,
+    /// Validates replicated batches and returns the size of those to append. A trailing partial batch,
     /// truncated by the fetch size limit, is ignored.
-    fn check_replicated(
-        &self,
-        leader_epoch: LeaderEpoch,
-        batches: &Bytes,
-    ) -> Result<Vec<usize>, AppendRefusal> {
-        let mut sizes = Vec::new();
+    fn check_replicated(&self, leader_epoch: LeaderEpoch, batches: &Bytes) -> Result<usize, AppendRefusal> {
+        let mut checked_bytes = 0;
         let mut next = self.next_offset;
         for batch in Batches::new(batches) {
             let batch = match batch {
@@ -177,9 +174,9 @@ impl Log {
                 return Err(AppendRefusal::because(ErrorCode::UNKNOWN_SERVER_ERROR, reason));
             }
             next = last.next();
-            sizes.push(batch.size());
+            checked_bytes += batch.size();
         }
-        Ok(sizes)
+        Ok(checked_bytes)
     }
 
     /// Rolls the active segment if the batch requires it.

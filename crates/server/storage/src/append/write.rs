@@ -5,6 +5,7 @@ use std::io::IoSlice;
 use base::time::Now;
 
 use super::{StagedBatch, StagedBatches};
+use crate::batch_cache::{BATCH_BYTES_MAX, CacheKey, RUN_BYTES_MAX};
 use crate::error::Error;
 use crate::log::Log;
 
@@ -82,14 +83,29 @@ impl Log {
         Ok(())
     }
 
+    /// Copies small batches to the cache, if the log has readers.
+    fn cache_written(&self, staged: &StagedBatches, start: u64) -> CacheKey {
+        let Some(cache) = self.reader.cache_for_writes() else { return CacheKey::NONE };
+        if staged.bytes > RUN_BYTES_MAX || staged.batches.iter().any(|batch| batch.size() > BATCH_BYTES_MAX) {
+            return CacheKey::NONE;
+        }
+        let mut batches = Vec::with_capacity(staged.bytes);
+        for batch in &staged.batches {
+            batches.extend_from_slice(batch.header.as_bytes());
+            batches.extend_from_slice(&batch.payload);
+        }
+        cache.insert(start, batches.into())
+    }
+
     fn publish_written(&mut self, staged: &StagedBatches, start: u64, end: u64) {
         self.ends.last_stable = self.producers.last_stable(self.ends.high_watermark);
+        let key = self.cache_written(staged, start);
         let mut view = self.reader.view();
         view.ends = self.ends;
         view.active_size = end;
         let mut position = start;
         for batch in &staged.batches {
-            view.recent.push(batch.base_offset, batch.last_offset.next(), position);
+            view.recent.push(batch.base_offset, batch.last_offset.next(), position, key);
             position += batch.size() as u64;
         }
     }

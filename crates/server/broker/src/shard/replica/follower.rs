@@ -12,6 +12,7 @@
 //! - The last response had a stale leader epoch or caused a storage error, which is reported at once.
 //! - The last response listed a partition twice. The second entry triggers the report for the first.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::ids::{LeaderEpoch, Offset};
@@ -19,9 +20,11 @@ use base::time::Now;
 use bytes::Bytes;
 use replication::acks::leader_end;
 use storage::error::Error;
+use storage::log_start_job::LogStartWritten;
 use storage::remote::RemoteStart;
 
 use super::HostedReplica;
+use crate::partition::TopicIdPartition;
 use crate::repair_state::Repair;
 use crate::shard::Effects;
 
@@ -65,16 +68,34 @@ pub enum Followed {
     Parked,
 }
 
-/// The callback for the result of a [`Follow`].
-pub type OnFollowed = Box<dyn FnMut(Followed) + Send>;
+/// Receives the results for all partitions of one fetch response.
+pub trait FollowListener: Send + Sync {
+    /// Reports the result for the partition at `position`.
+    fn on_followed(&self, position: usize, followed: Followed);
+
+    /// Reports, some time after the result, that a replica's log start offset has followed the leader's.
+    fn on_log_start_advanced(&self, replica: TopicIdPartition);
+}
+
+/// The recipient of the result of a [`Follow`].
+pub struct OnFollowed {
+    /// The listener of the whole response.
+    pub listener: Arc<dyn FollowListener>,
+    /// The partition's position in it.
+    pub position: usize,
+}
+
+impl OnFollowed {
+    pub(in crate::shard) fn report(&self, followed: Followed) {
+        self.listener.on_followed(self.position, followed);
+    }
+}
 
 impl HostedReplica {
     /// Returns whether applying a fetch response only appends to files that exist.
     pub(in crate::shard) fn follows_in_place(&self, follow: &Follow, now: Now) -> bool {
-        let Follow::Append { batches, log_start, .. } = follow else { return false };
-        *log_start <= self.log.ends().log_start
-            && !matches!(self.shared.repair(), Repair::Truncating(_))
-            && self.log.replicates_in_place(now, batches)
+        let Follow::Append { batches, .. } = follow else { return false };
+        !matches!(self.shared.repair(), Repair::Truncating(_)) && self.log.replicates_in_place(now, batches)
     }
 
     /// Applies a fetch response from the leader of `epoch`.
@@ -82,16 +103,16 @@ impl HostedReplica {
         &mut self,
         epoch: LeaderEpoch,
         follow: Follow,
-        mut on_followed: OnFollowed,
+        on_followed: OnFollowed,
         now: Now,
         effects: &mut Effects,
     ) {
         if self.leader_and_isr.leads() || self.leader_and_isr.epoch != epoch || self.log.is_offline() {
-            return on_followed(Followed::Refused);
+            return on_followed.report(Followed::Refused);
         }
         let followed = match follow {
             Follow::Append { batches, high_watermark, log_start } => {
-                self.replicate(batches, high_watermark, log_start, now)
+                self.replicate(batches, high_watermark, log_start, &on_followed, now)
             }
             Follow::Truncate { epoch, end } => {
                 let to = match self.shared.reader().end_offset_for_epoch(epoch) {
@@ -115,13 +136,13 @@ impl HostedReplica {
         };
         match followed {
             Ok(followed) => {
-                // If a response lists a partition twice, the first callback runs now, so that none is lost.
-                if let Some((followed, mut earlier)) = self.followed.replace((followed, on_followed)) {
-                    earlier(followed);
+                // If a response lists a partition twice, the first result is reported now, so that none is lost.
+                if let Some((followed, earlier)) = self.followed.replace((followed, on_followed)) {
+                    earlier.report(followed);
                 }
             }
             Err(error) => {
-                on_followed(Followed::Refused);
+                on_followed.report(Followed::Refused);
                 self.fail(&error, effects);
             }
         }
@@ -132,6 +153,7 @@ impl HostedReplica {
         batches: Bytes,
         high_watermark: Offset,
         log_start: Offset,
+        on_followed: &OnFollowed,
         now: Now,
     ) -> Result<Followed, Error> {
         if let Repair::Truncating(offset) = self.shared.repair()
@@ -152,17 +174,16 @@ impl HostedReplica {
         }
         self.log.write_staged(now)?;
         let committed = high_watermark.min(self.ends().log_end);
-        let before = self.ends().high_watermark;
-        if committed > before {
-            self.log.set_high_watermark(committed);
-            self.shared.advanced(before, committed);
+        if committed > self.ends().high_watermark {
+            self.commit(committed);
         }
         let ends = self.ends();
         if ends.log_end >= high_watermark && self.shared.advance_repair(Repair::Refetching, Repair::Intact) {
             tracing::info!(partition = %self.log.topic_partition(), "the replica is repaired");
         }
         if log_start > ends.log_start && log_start <= ends.high_watermark {
-            self.log.advance_log_start(log_start)?;
+            self.log.request_log_start(log_start);
+            self.awaits_log_start = Some(on_followed.listener.clone());
         }
         Ok(match (has_space, is_moved) {
             (false, _) => Followed::Refused,
@@ -206,8 +227,30 @@ impl HostedReplica {
         if leader_end(self.durability, ends.log_end, ends.durable_end) < ends.log_end {
             return;
         }
-        if let Some((followed, mut on_followed)) = self.followed.take() {
-            on_followed(followed);
+        if let Some((followed, on_followed)) = self.followed.take() {
+            on_followed.report(followed);
+        }
+    }
+
+    pub(super) fn refuse_followed(&mut self) {
+        if let Some((_, on_followed)) = self.followed.take() {
+            on_followed.report(Followed::Refused);
+        }
+    }
+
+    /// Publishes a log start offset that has become durable.
+    pub(in crate::shard) fn on_log_start_written(&mut self, written: LogStartWritten, effects: &mut Effects) {
+        if let Err(error) = self.log.log_start_written(written) {
+            self.fail(&error, effects);
+        }
+    }
+
+    /// Tells the replica fetcher that the log start offset has moved, so that its next Fetch has it.
+    pub(super) fn report_log_start(&mut self) {
+        let Some(listener) = &self.awaits_log_start else { return };
+        listener.on_log_start_advanced(self.shared.replica());
+        if !self.log.has_requested_log_start() {
+            self.awaits_log_start = None;
         }
     }
 }

@@ -25,13 +25,24 @@ impl HostedReplica {
     pub(super) fn advance_high_watermark(&mut self) {
         let ends = self.ends();
         let own = leader_end(self.durability, ends.log_end, ends.durable_end);
+        if own <= ends.high_watermark {
+            return;
+        }
         if let Some(committed) =
             self.high_watermark_candidate(own).filter(|committed| *committed > ends.high_watermark)
         {
             assert!(committed <= own, "the high watermark covers only what the leader has stored");
-            self.log.set_high_watermark(committed);
-            self.shared.advanced(ends.high_watermark, committed);
+            self.commit(committed);
         }
+    }
+
+    /// Raises the high watermark, and announces that to the fetches.
+    pub(super) fn commit(&mut self, high_watermark: Offset) {
+        let before = self.ends().high_watermark;
+        self.log.set_high_watermark(high_watermark);
+        self.announced.high_watermark = self.ends().high_watermark;
+        self.announced.last_stable = self.ends().last_stable;
+        self.shared.advanced(before, high_watermark);
     }
 
     /// Returns the high watermark candidate: the minimum of `own` and the fetch offsets of the maximal ISR.

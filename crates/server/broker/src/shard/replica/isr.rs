@@ -42,7 +42,7 @@ impl HostedReplica {
             if previous.is_some_and(|previous| fetched.offset < previous) {
                 // It may be a late request of another connection. The follower's current session would not report
                 // an idle partition again.
-                self.shared.notify_sessions(false);
+                self.shared.request_follower_positions();
             }
             self.followers.fetched(fetched, released, now);
             self.maybe_expand_isr();

@@ -50,6 +50,7 @@ impl HostedReplica {
     /// Makes the batches that were written at `start` available to the followers, now or after their upload.
     pub(super) fn on_written(&mut self, start: Offset, content: Content, now: Now) {
         let end = self.ends().log_end;
+        self.announced.log_end = end;
         if let Some(log) = &self.relayed {
             let relay = self.shared.relay.get().expect("only a broker with a relay has relayed partitions");
             self.followers.written(log.released(), now);

@@ -16,10 +16,10 @@ use storage::log::{Log, LogSpec};
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
-use super::{Follow, HostedReplica};
+use super::{Follow, FollowListener, Followed, HostedReplica, OnFollowed};
 use crate::alter_partition_sender::AlterPartitionManager;
 use crate::log_dirs::LogDirState;
-use crate::partition::{LeaderAndIsr, PartitionShared, Role, Slot};
+use crate::partition::{LeaderAndIsr, PartitionShared, Role, Slot, TopicIdPartition};
 use crate::shard::{Adopt, Effects};
 
 const NOW: Now = Now { mono: MonoTime(0), wall: WallTime(0) };
@@ -73,8 +73,17 @@ fn follower(epochs: &[i32], committed: i64) -> HostedReplica {
     replica
 }
 
+fn ignored() -> OnFollowed {
+    struct Ignore;
+    impl FollowListener for Ignore {
+        fn on_followed(&self, _: usize, _: Followed) {}
+        fn on_log_start_advanced(&self, _: TopicIdPartition) {}
+    }
+    OnFollowed { listener: Arc::new(Ignore), position: 0 }
+}
+
 fn follow(replica: &mut HostedReplica, follow: Follow) {
-    replica.follow(LeaderEpoch(9), follow, Box::new(|_| {}), NOW, &mut Effects::default());
+    replica.follow(LeaderEpoch(9), follow, ignored(), NOW, &mut Effects::default());
 }
 
 #[test]
@@ -98,13 +107,7 @@ fn follower_truncates_to_the_diverging_epoch() {
 #[test]
 fn response_from_a_stale_leader_epoch_is_ignored() {
     let mut replica = follower(&[1, 1], 0);
-    replica.follow(
-        LeaderEpoch(8),
-        Follow::TruncateTo(Offset(1)),
-        Box::new(|_| {}),
-        NOW,
-        &mut Effects::default(),
-    );
+    replica.follow(LeaderEpoch(8), Follow::TruncateTo(Offset(1)), ignored(), NOW, &mut Effects::default());
     assert_eq!(replica.ends().log_end, Offset(2));
 }
 

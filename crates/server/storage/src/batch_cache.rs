@@ -1,0 +1,168 @@
+//! A cache of the batches that a group of logs has just written, so that followers and consumers at the log end
+//! offset are served without a system call.
+//!
+//! The cache is a queue of writes, numbered by [`CacheKey`]. It never needs to be told that a log has changed: a log
+//! reaches its writes only through the keys in its `RecentBatches`, which it drops whenever it changes written bytes
+//! (`a_cached_read_equals_a_file_read`).
+//!
+//! Invariant: the writes take at most the cache's capacity, and none after two calls of [`BatchCache::expire`] without
+//! an insertion (`the_oldest_writes_leave_when_it_is_full_or_idle`).
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use base::sync::Mutex;
+use bytes::Bytes;
+
+/// A larger batch is sent from its file, which costs less than the copy.
+pub(crate) const BATCH_BYTES_MAX: usize = 64 << 10;
+/// The limit of one cached write, and of one cached read.
+pub(crate) const RUN_BYTES_MAX: usize = 256 << 10;
+/// What an entry takes beside its batches.
+const ENTRY_OVERHEAD_BYTES: usize = 128;
+
+/// The most recent writes of some logs, up to a size limit.
+pub struct BatchCache {
+    capacity: usize,
+    state: Mutex<State>,
+}
+
+/// Identifies a write in its cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CacheKey(u64);
+
+#[derive(Default)]
+struct State {
+    /// Oldest first.
+    writes: VecDeque<CachedWrite>,
+    /// The key of the oldest write.
+    first_key: u64,
+    bytes: usize,
+    /// The next call of `expire` removes the writes with a lower key.
+    expiring_below: u64,
+}
+
+struct CachedWrite {
+    /// Its position in the segment file.
+    position: u64,
+    batches: Bytes,
+}
+
+impl CacheKey {
+    /// The key of a write that was not cached.
+    pub(crate) const NONE: Self = Self(u64::MAX);
+}
+
+impl BatchCache {
+    /// Returns an empty cache of at most `capacity` bytes. It allocates only for what it holds.
+    pub fn new(capacity: usize) -> Self {
+        Self { capacity, state: Mutex::default() }
+    }
+
+    /// Returns whether it holds no write.
+    pub fn is_empty(&self) -> bool {
+        self.state.lock().writes.is_empty()
+    }
+
+    /// Removes the writes that were already here at the previous call.
+    pub fn expire(&self) {
+        let mut state = self.state.lock();
+        while state.first_key < state.expiring_below {
+            state.evict();
+        }
+        state.expiring_below = state.next_key();
+        if state.writes.is_empty() {
+            state.writes = VecDeque::new();
+        }
+    }
+
+    /// Adds the batches that were written at `position`.
+    pub(crate) fn insert(&self, position: u64, batches: Bytes) -> CacheKey {
+        let mut state = self.state.lock();
+        let key = CacheKey(state.next_key());
+        state.bytes += batches.len() + ENTRY_OVERHEAD_BYTES;
+        state.writes.push_back(CachedWrite { position, batches });
+        while state.bytes > self.capacity {
+            state.evict();
+        }
+        key
+    }
+
+    /// Returns the bytes at `range` of a segment file, if they are all here. `keys` has the key of each batch from the
+    /// start of the range on.
+    pub(crate) fn read(&self, range: Range<u64>, mut keys: impl Iterator<Item = CacheKey>) -> Option<Bytes> {
+        let state = self.state.lock();
+        let mut key = keys.next()?;
+        let first = state.get(key)?;
+        if range.end <= first.end() {
+            return Some(first.batches.slice(first.part(&range)));
+        }
+        let mut joined = Vec::with_capacity((range.end - range.start) as usize);
+        loop {
+            let write = state.get(key)?;
+            joined.extend_from_slice(&write.batches[write.part(&range)]);
+            if range.end <= write.end() {
+                assert_eq!(joined.len() as u64, range.end - range.start, "a log's writes are contiguous");
+                return Some(joined.into());
+            }
+            key = keys.find(|next| *next != key)?;
+        }
+    }
+}
+
+impl State {
+    fn next_key(&self) -> u64 {
+        self.first_key + self.writes.len() as u64
+    }
+
+    fn get(&self, key: CacheKey) -> Option<&CachedWrite> {
+        let index = key.0.checked_sub(self.first_key)?;
+        self.writes.get(usize::try_from(index).ok()?)
+    }
+
+    fn evict(&mut self) {
+        let oldest = self.writes.pop_front().expect("only writes are counted");
+        self.bytes -= oldest.batches.len() + ENTRY_OVERHEAD_BYTES;
+        self.first_key += 1;
+    }
+}
+
+impl CachedWrite {
+    fn end(&self) -> u64 {
+        self.position + self.batches.len() as u64
+    }
+
+    /// Returns the part of its batches that lies within a range of the file.
+    fn part(&self, range: &Range<u64>) -> Range<usize> {
+        let start = range.start.max(self.position) - self.position;
+        let end = range.end.min(self.end()) - self.position;
+        start as usize..end as usize
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_writes_leave_when_it_is_full_or_idle() {
+        let cache = BatchCache::new(2 * (3 + ENTRY_OVERHEAD_BYTES));
+        let first = cache.insert(0, Bytes::from("abc"));
+        let second = cache.insert(3, Bytes::from("def"));
+        assert_eq!(cache.read(1..5, [first, first, second].into_iter()).unwrap(), "bcde");
+        assert_eq!(cache.read(1..5, [first, CacheKey::NONE].into_iter()), None);
+
+        let third = cache.insert(6, Bytes::from("ghi"));
+        assert_eq!(cache.read(0..3, [first].into_iter()), None, "it was evicted");
+        cache.expire();
+        assert_eq!(cache.read(3..9, [second, third].into_iter()).unwrap(), "defghi");
+
+        let fourth = cache.insert(9, Bytes::from("jkl"));
+        cache.expire();
+        assert_eq!(cache.read(6..9, [third].into_iter()), None, "it has expired");
+        assert_eq!(cache.read(9..12, [fourth].into_iter()).unwrap(), "jkl");
+        cache.expire();
+        assert!(cache.is_empty());
+        assert_eq!(cache.state.lock().writes.capacity(), 0);
+    }
+}
