@@ -3,8 +3,9 @@
 
     OTTLA=BINARY tests/speed/counts.py [--record]
 
-One request of one record is in flight. Each load runs three times. A count that repeats within 2 % fails at 10 % growth; the others
-are only reported. The recorded counts are the highest of three runs of the unoptimized build on x86-64. --record replaces them.
+One request of one record is in flight. The last load has 200 replicated partitions, and fetches all of them without a session.
+Each load runs three times. A count that repeats within 2 % fails at 10 % growth; the others are only reported. The recorded counts
+are the highest of three runs of the unoptimized build on x86-64. --record replaces them.
 Under Valgrind, reading the clock is a system call too.
 """
 import json
@@ -33,6 +34,7 @@ from raw_producer import RawProducer
 
 RECORDED = HERE / "counts.json"
 REQUESTS, ROUNDS = 500, 3
+MANY_PARTITIONS = 200
 REPEATS_WITHIN, GROWTH_MAX = 1.02, 1.10
 EVENTS = {"instructions": "Ir", "system calls": "sysCount"}
 SETTINGS = ["num.network.threads=1", "ottla.scrub.bytes.per.second=0", "broker.session.timeout.ms=120000"]
@@ -75,19 +77,26 @@ def measure(ottla: str, home: Path) -> dict[str, list[float]]:
     ports = [free_port() for _ in range(3)]
     pids = start_nodes(ottla, home, ports)
     producers = {}
-    for topic, replicas in (("t", "1"), ("r", "1:2")):
+    for topic, replicas in (("t", "1"), ("r", "1:2"), ("m", ",".join(["1:2"] * MANY_PARTITIONS))):
         subprocess.run([ottla, "kafka-topics", "--bootstrap-server", f"127.0.0.1:{ports[1]}", "--create", "--topic", topic,
-                        "--replica-assignment", replicas, "--config", f"min.insync.replicas={len(replicas.split(':'))}"], check=True)
+                        "--replica-assignment", replicas, "--config", f"min.insync.replicas={2 if ':' in replicas else 1}"], check=True)
         producers[topic] = RawProducer(ports[1], topic)
         producers[topic].first_ack()
 
-    def fetch() -> bool:
-        """Appends a record and reads it with Fetch v4."""
-        offset = struct.unpack_from(">q", producers["t"].call(0, 3, producers["t"].request), 21)[0]
-        request = struct.pack(">iiiibih", -1, 500, 1, 1 << 20, 0, 1, 1) + b"t" + struct.pack(">iiqi", 1, 0, offset, 1 << 20)
-        return producers["t"].call(1, 4, request).endswith(b"x\0")
+    def fetch(topic: str, partitions: int) -> bool:
+        """Appends a record to partition 0, and reads it with a Fetch v4 that lists it after the empty partitions."""
+        producer = producers[topic]
+        offset = struct.unpack_from(">q", producer.call(0, 3, producer.request), 21)[0]
+        listed = b"".join(struct.pack(">iqi", index, 0 if index else offset, 1 << 20) for index in reversed(range(partitions)))
+        request = struct.pack(">iiiibih", -1, 500, 1, 1 << 20, 0, 1, 1) + producer.topic + struct.pack(">i", partitions) + listed
+        return producer.call(1, 4, request).endswith(b"x\0")
 
-    loads = {"produce": (pids[:1], producers["t"].send), "produce and fetch": (pids[:1], fetch), "replicated produce": (pids, producers["r"].send)}
+    loads: dict[str, tuple[list[int], Callable[[], bool]]] = {
+        "produce": (pids[:1], producers["t"].send),
+        "produce and fetch": (pids[:1], lambda: fetch("t", 1)),
+        "replicated produce": (pids, producers["r"].send),
+        "many partitions": (pids, lambda: fetch("m", MANY_PARTITIONS)),
+    }
     found: dict[str, list[float]] = {}
     for load, (measured, request) in loads.items():
         # The first round warms up.

@@ -52,6 +52,9 @@ pub enum Command {
     Compare(CompareArguments),
     /// Serve the bare loop of system calls until standard input closes.
     Limit(LimitArguments),
+    /// Serve as one node of the floor, for `bench traffic --floor`.
+    #[command(hide = true)]
+    Floor(FloorArguments),
 }
 
 /// A broker that is already running.
@@ -263,6 +266,9 @@ pub struct TrafficArguments {
     /// Start Ottla with ottla.log.journal.enable.
     #[arg(long)]
     pub journal: bool,
+    /// Also measure a minimal replicator, as the limit of the loads that report CPU time.
+    #[arg(long)]
+    pub floor: bool,
     /// How long the baseline runs the loads before it is measured.
     #[arg(long, default_value_t = 10)]
     pub warm_minutes: u32,
@@ -312,6 +318,17 @@ pub struct LimitArguments {
     /// The address to listen on.
     #[arg(value_parser = address)]
     pub address: SocketAddr,
+    /// The directory for the log files. It must exist.
+    pub dir: PathBuf,
+}
+
+/// `bench floor`
+#[derive(Debug, Args)]
+#[non_exhaustive]
+pub struct FloorArguments {
+    /// The node's number.
+    #[arg(value_parser = clap::value_parser!(u8).range(0..3))]
+    pub id: u8,
     /// The directory for the log files. It must exist.
     pub dir: PathBuf,
 }

@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod compare;
 pub mod control;
 pub mod error;
+pub mod floor;
 pub mod frames;
 pub mod groups;
 pub mod histogram;

@@ -42,6 +42,7 @@ fn main() -> ExitCode {
         Command::Traffic(arguments) => traffic(&arguments).map(|report| print!("{report}")),
         Command::Idle(arguments) => idle(&arguments),
         Command::Compare(arguments) => compare::compare(&arguments).map(|report| print!("{report}")),
+        Command::Floor(arguments) => bench::floor::serve(arguments.id.into(), &arguments.dir),
         Command::Limit(arguments) => limit(&arguments),
     };
     match done {

@@ -1,6 +1,7 @@
 //! Loads like those of production on three nodes: many partitions, small batches, a consumer at the tail, and retention.
 //!
-//! Both clusters stay up, and take turns after the baseline's warm-up. Each pass has a new topic.
+//! Both clusters stay up, and take turns after the baseline's warm-up. Each pass has a new topic, or a new
+//! [`Floor`].
 
 mod generator;
 mod loads;
@@ -26,6 +27,7 @@ use crate::cluster::{connect, create, leaders};
 use crate::compare::report::{Line, Report, Series};
 use crate::control::Control;
 use crate::error::{Error, Result, Tried};
+use crate::floor::Floor;
 
 /// Segments expire and are deleted within a pass.
 const SETTINGS: [(&str, &str); 3] = [
@@ -69,17 +71,37 @@ pub fn traffic(arguments: &TrafficArguments) -> Result<Report> {
     let mut lines = Vec::new();
     for load in loads {
         let mut series = [Series::default(), Series::default()];
+        let mut limit = Series::default();
         for _ in 0..arguments.rounds {
+            if arguments.floor && load.reports_cpu() {
+                limit.0.push(measure_floor(*load, arguments)?);
+            }
             for (site, series) in sites.iter_mut().zip(&mut series) {
                 series.0.push(site.measure(*load)?);
             }
         }
         let [a, b] = series;
         let goal = load.goal();
-        lines.push(Line::of_brokers(goal.title.to_owned(), goal.unit, a, b, goal.bounds));
+        lines.push(Line { limit, ..Line::of_brokers(goal.title.to_owned(), goal.unit, a, b, goal.bounds) });
     }
     let b = contenders.b.as_ref().map_or("–".to_owned(), |baseline| baseline.name.clone());
     Ok(Report { a: contenders.a.name.clone(), b, lines, conditions: Vec::new() })
+}
+
+/// Returns the floor's CPU time per record.
+fn measure_floor(load: TrafficLoad, arguments: &TrafficArguments) -> Result<f64> {
+    let dir = arguments.contenders.dir.join("floor-traffic");
+    let floor = Floor::start(&dir)?;
+    let mut topic = LedTopic::of_floor(&floor.addresses);
+    load.shape().run(&mut topic, LEAD_IN.min(arguments.seconds))?;
+    rustix::fs::sync();
+    let before = floor.cpu()?;
+    let outcome = load.shape().run(&mut topic, arguments.seconds)?;
+    let figures = Figures::of(&outcome, floor.cpu()?.saturating_sub(before));
+    eprintln!("floor {load:?}: {figures:.2?}");
+    drop(floor);
+    std::fs::remove_dir_all(&dir).tried(|| format!("remove {}", dir.display()))?;
+    Ok(figures.cpu_us_per_record)
 }
 
 impl<'a> Site<'a> {
@@ -107,9 +129,11 @@ impl<'a> Site<'a> {
     /// Returns the figure of the load's goal.
     fn measure(&mut self, load: TrafficLoad) -> Result<f64> {
         match load {
-            TrafficLoad::Small | TrafficLoad::Steady | TrafficLoad::Large | TrafficLoad::Lz4 => {
-                Ok(self.run(load)?.cpu_us_per_record)
-            }
+            TrafficLoad::Small
+            | TrafficLoad::Steady
+            | TrafficLoad::Single
+            | TrafficLoad::Large
+            | TrafficLoad::Lz4 => Ok(self.run(load)?.cpu_us_per_record),
             TrafficLoad::Sustained | TrafficLoad::Saturated => Ok(self.run(load)?.p999_ms),
             TrafficLoad::Durable => {
                 let ordinary = self.run(TrafficLoad::Small)?;
@@ -200,6 +224,8 @@ fn has_partitions(dir: &Path) -> bool {
 struct Figures {
     records_per_second: f64,
     cpu_us_per_record: f64,
+    #[expect(dead_code, reason = "it is printed with each pass")]
+    p99_ms: f64,
     p999_ms: f64,
     slowest_ms: f64,
 }
@@ -209,6 +235,7 @@ impl Figures {
         Self {
             records_per_second: outcome.records as f64 / outcome.elapsed.as_secs_f64(),
             cpu_us_per_record: cpu.as_secs_f64() * 1e6 / outcome.records as f64,
+            p99_ms: outcome.latency.percentile(99.0).as_secs_f64() * 1e3,
             p999_ms: outcome.latency.percentile(99.9).as_secs_f64() * 1e3,
             slowest_ms: outcome.latency.longest().as_secs_f64() * 1e3,
         }

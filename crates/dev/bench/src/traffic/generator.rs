@@ -14,6 +14,7 @@ use wire::compress::Compression;
 
 use crate::control::Control;
 use crate::error::{Error, Result};
+use crate::floor;
 use crate::frames::many_partitions::{self, SessionFetch};
 use crate::histogram::Histogram;
 
@@ -50,6 +51,19 @@ struct Schedule {
     start: Instant,
     end: Instant,
     interval: Option<Duration>,
+}
+
+impl LedTopic {
+    /// Returns the empty topic of a floor with these nodes.
+    pub(super) fn of_floor(nodes: &[SocketAddr]) -> Self {
+        let led = |node: usize| {
+            (node..floor::PARTITIONS).step_by(floor::NODES).map(|index| (index as i32, 0)).collect()
+        };
+        Self {
+            id: Uuid::ONE,
+            ends: nodes.iter().enumerate().map(|(node, address)| (*address, led(node))).collect(),
+        }
+    }
 }
 
 impl Shape {
@@ -227,5 +241,18 @@ mod tests {
         }
         produce_one(0);
         assert!(run(TrafficLoad::Small).is_err_and(|error| error.to_string().contains("were read of")));
+    }
+
+    #[test]
+    fn the_floor_delivers_what_it_acknowledges_and_has_it_on_three_nodes() {
+        let dir = tempfile::tempdir().unwrap();
+        let (addresses, _lifelines) = floor::start_threads(dir.path());
+        let mut topic = LedTopic::of_floor(&addresses);
+        for load in [TrafficLoad::Small, TrafficLoad::Large] {
+            assert!(load.shape().run(&mut topic, Duration::from_millis(100)).unwrap().records > 0);
+        }
+        let [leader, second, third] =
+            [0, 1, 2].map(|node| std::fs::read(dir.path().join(format!("{node}-0.log"))).unwrap());
+        assert!(!leader.is_empty() && leader == second && leader == third);
     }
 }

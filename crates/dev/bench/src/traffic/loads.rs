@@ -14,6 +14,8 @@ pub enum TrafficLoad {
     Small,
     /// The same at 8,000 records a second.
     Steady,
+    /// One such batch in a request, at 2,000 records a second.
+    Single,
     /// Batches of 16 KiB, as fast as possible.
     Large,
     /// The same, compressed.
@@ -58,6 +60,7 @@ impl TrafficLoad {
         match self {
             Self::Small | Self::Durable => small,
             Self::Steady => Shape { records_per_second: Some(8000.0), ..small },
+            Self::Single => Shape { records_per_second: Some(2000.0), ..single },
             Self::Large => large,
             Self::Lz4 => {
                 Shape { compression: Compression::with_default_level(CompressionType::Lz4), ..large }
@@ -68,10 +71,15 @@ impl TrafficLoad {
         }
     }
 
+    /// Returns whether its figure is the CPU time per record.
+    pub(super) fn reports_cpu(self) -> bool {
+        matches!(self, Self::Small | Self::Steady | Self::Single | Self::Large | Self::Lz4)
+    }
+
     pub(super) fn topic(self) -> TopicShape {
         let usual = TopicShape { partitions: 100, replicas: 3, configs: &[] };
         match self {
-            Self::Small | Self::Steady | Self::Large | Self::Lz4 => usual,
+            Self::Small | Self::Steady | Self::Single | Self::Large | Self::Lz4 => usual,
             Self::Durable => TopicShape { configs: &[("flush.messages", "1")], ..usual },
             Self::Sustained | Self::Saturated => {
                 TopicShape { partitions: 1, replicas: 1, configs: &[("retention.bytes", "2147483648")] }
@@ -86,6 +94,7 @@ impl TrafficLoad {
         match self {
             Self::Small => below_baseline("small batches", "CPU µs/record", 9.0, 15.0),
             Self::Steady => below_baseline("small batches, 8,000 records/s", "CPU µs/record", 4.0, 10.0),
+            Self::Single => below_baseline("single batches, 2,000 records/s", "CPU µs/record", 4.0, 10.0),
             Self::Large => below_baseline("large batches", "CPU µs/record", 3.5, 6.0),
             Self::Lz4 => below_baseline("large batches, lz4", "CPU µs/record", 4.5, 8.0),
             Self::Sustained => below_baseline("250 MB/s with retention, p99.9", "ms", 10.0, 100.0),
