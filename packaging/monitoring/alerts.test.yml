@@ -210,3 +210,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: ottla, mirror: east}
             exp_annotations: {summary: "A failover would lose more than five minutes of records."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_finding{job="ottla",instance="a",kind="view",name="totals",code="view_stopped",severity="problem"}', values: _x20 1+0x20}
+      - {series: 'ottla_finding{job="ottla",instance="b",kind="view",name="totals",code="view_stopped",severity="problem"}', values: _x20 1+0x20}
+      - {series: 'ottla_finding{job="ottla",instance="a",kind="connector",name="lake",code="records_skipped",severity="warning"}', values: _x20 1+0x20}
+      - {series: 'ottla_finding{job="ottla",instance="a",kind="cluster",name="",code="under_replicated",severity="problem"}', values: 1+0x40}
+    alert_rule_test:
+      - {alertname: OttlaPipelineProblem, eval_time: 19m}
+      - alertname: OttlaPipelineProblem
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ottla, kind: view, name: totals, code: view_stopped}
+            exp_annotations: {summary: "Data does not flow; ottla status has the cause and a remedy."}
+      - {alertname: OttlaPipelineWarning, eval_time: 19m}
+      - alertname: OttlaPipelineWarning
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla, kind: connector, name: lake, code: records_skipped}
+            exp_annotations: {summary: "Records were left out, or a connector has nothing to read; ottla status says why."}

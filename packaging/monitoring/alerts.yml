@@ -91,6 +91,16 @@ groups:
         expr: sum by (job, instance, service) (increase(ottla_service_restarts_total[10m])) > 2
         labels: {severity: warning}
         annotations: {summary: "A service restarts repeatedly; its node's /readyz says why."}
+      - alert: OttlaPipelineProblem
+        expr: max by (job, kind, name, code) (ottla_finding{severity="problem",kind!~"cluster|broker",code!="mirror_failing"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Data does not flow; ottla status has the cause and a remedy."}
+      - alert: OttlaPipelineWarning
+        expr: max by (job, kind, name, code) (ottla_finding{severity="warning",kind!~"cluster|broker"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "Records were left out, or a connector has nothing to read; ottla status says why."}
       - alert: OttlaConnectorTaskFailed
         expr: max by (job, connector) (connect_task_status{status="FAILED"}) > 0
         for: 2m

@@ -356,7 +356,6 @@ const onServices = {
     }
     assert.equal(await user.page.locator(".cm-content").innerText(), "SELECT CENTS FROM PAYMENTS");
     await user.page.keyboard.insertText(" UNION SELECT 6 * 7007");
-    await user.page.getByLabel("Dialect of queries").selectOption("standard");
     await user.click("Run");
     await user.page.getByRole("cell", { name: "42042" }).waitFor();
   },

@@ -29,6 +29,6 @@ run({
     }
     await user.page.locator("svg text", { hasText: "billing" }).first().waitFor();
     await user.open("/");
-    await user.sees(/The brokers are in order. Not checked\s+Connectors: Kafka Connect does not respond/);
+    await user.sees(/The brokers are in order. Not checked\s+service connect: its connectors were not checked: Kafka Connect does not respond/);
   },
 });

@@ -143,13 +143,37 @@ run({
     await user.click("Run");
     await user.sees(`a dot or a hyphen needs quotes: "${ORDERS}"`);
     await user.page.getByRole("button", { name: ORDERS }).waitFor();
-    await user.page.getByLabel("Dialect of queries").selectOption("standard");
+    await user.open(`/sql?${new URLSearchParams({ dialect: "standard", text: `SELECT * FROM ${ORDERS};` })}`);
     await user.click("Run");
     await user.sees(`this topic needs quotes: "${ORDERS}"`);
     await user.click(ORDERS);
     await user.sees("48 rows");
     await user.page.getByRole("cell", { name: "OrderCancelled" }).first().waitFor();
     await user.audit("sql-topics");
+  },
+
+  async "a view works in the editor, and is listed with its error"(user) {
+    const execute = async (text) => {
+      await user.open(`/sql?${new URLSearchParams({ text })}`);
+      await user.click("Run");
+    };
+    await producer.send({ topic: "divisors", messages: [{ value: '{"n":4}' }] });
+    await execute("CREATE MATERIALIZED VIEW shares AS SELECT 1000 / n AS share FROM divisors; SELECT * FROM shares; SHOW VIEWS");
+    for (const name of ["250", "view.public.shares"]) await user.page.getByRole("cell", { name, exact: true }).waitFor();
+    await user.page.locator("summary", { hasText: "shares" }).waitFor();
+    await producer.send({ topic: "divisors", messages: [{ value: '{"n":0}' }] });
+    await user.open("/");
+    await user.sees("view_unreadable");
+    await user.audit("overview-view");
+    await user.follow("shares");
+    await user.page.getByRole("row", { name: /shares.*Running.*division by zero/ }).waitFor();
+    await user.audit("queries-view");
+    await user.open("/lineage?search=shares");
+    await user.page.getByRole("link", { name: "view shares, running · lag 0" }).waitFor();
+    await user.open("/groups?search=_confluent");
+    await user.sees("Nothing matches");
+    await user.page.getByLabel("Show internal groups").check();
+    await user.sees("_confluent-ksql-default_views");
   },
 
   async "a guess is a warning, not a refusal"(user) {

@@ -180,9 +180,9 @@ run({
     const send = (value) => producer.send({ topic: "readings", messages: [{ partition: 0, value }] });
     for (const value of ["not JSON", '{"n":1}']) await send(value);
     await read("DOUBLED", 1);
-    const [{ group }] = await call("queries.list", {});
+    const [{ group, name }] = await call("queries.list", {});
     await user.job(async () => {
-      await user.follow("Pause or terminate it");
+      await user.follow(name);
       await user.click("Pause");
     });
     await user.page.getByRole("button", { name: "Resume" }).waitFor();

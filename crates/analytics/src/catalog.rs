@@ -79,6 +79,8 @@ pub struct Listing {
     pub definition: Option<String>,
     /// What cannot be dropped without it.
     pub depends_on: Vec<Name>,
+    /// The user who has created a view, if the server has logins.
+    pub owner: Option<String>,
     /// That of a materialized view, if the statement reads it.
     pub status: Option<ViewStatus>,
     /// Empty if they are unknown or not needed.
@@ -104,6 +106,7 @@ impl Listing {
             column_descriptions: BTreeMap::new(),
             definition: None,
             depends_on: Vec::new(),
+            owner: None,
             status: None,
             key_columns: 0,
             columns: TypedColumn::of_source(columns),

@@ -275,7 +275,7 @@ pub(crate) const OTTLA: &[ConfigKey] = &[
         "task.restart.delay.max.ms",
         Type::Long,
         Importance::Low,
-        "Maximum delay before a failed task restarts.",
+        "Maximum delay before a failed task restarts. Unless it is set, a task that has written no record since its last start waits at most 30 seconds.",
     )
     .default("300000")
     .validator(Validator::AtLeast(0))

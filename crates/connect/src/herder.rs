@@ -8,6 +8,7 @@
 //! A standalone worker is assigned everything. Invariant: nothing is started directly. After any event, the
 //! runner reconciles the running connectors and tasks with the whole desired state.
 
+mod health;
 mod offsets;
 mod ownership;
 mod pinned_defaults;
@@ -126,6 +127,7 @@ struct Shared {
     done: watch::Sender<Assignment>,
     /// The running tasks, for metrics and progress.
     observed: Mutex<BTreeMap<TaskId, Arc<RunningTask>>>,
+    onsets: Mutex<findings::Onsets>,
 }
 
 /// An internal request to the leader about a connector.
@@ -170,6 +172,7 @@ impl Herder {
             orders,
             done: watch::channel(Assignment::default()).0,
             observed: Mutex::default(),
+            onsets: Mutex::default(),
         });
         let herder = Self { shared };
         let (end, ended) = watch::channel(false);
@@ -178,6 +181,7 @@ impl Herder {
             tokio::select! {
                 () = reconciler::run(own.clone(), forward, queue, ended) => {}
                 () = own.shared.owners.maintain() => {}
+                never = own.sample_findings() => match never {},
             }
         });
         (herder, Running { end, task })

@@ -96,6 +96,7 @@ pub fn router(service: Service) -> Router {
         .route("/connector-plugins/{plugin}/config/preview", put(plugins::preview))
         .route("/admin/loggers", get(loggers::list))
         .route("/admin/loggers/{logger}", get(loggers::get).put(loggers::put))
+        .route(findings::ROUTE, get(connectors::findings))
         .route("/metrics", get(metrics::page));
     let routes = reads
         .merge(writes)

@@ -22,6 +22,7 @@ pub use configs::{Change, Configs, RestartRequest, SessionKey, Snapshot, Target}
 pub use memory::MemoryLog;
 pub use offset_file::FileLog;
 pub use source_offsets::Offsets;
+pub(crate) use statuses::Remarks;
 pub use statuses::Statuses;
 pub use topic::{TopicLog, TopicSettings};
 

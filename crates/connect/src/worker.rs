@@ -12,6 +12,7 @@ mod config;
 mod connector;
 mod converter_choice;
 mod error_tolerance_and_dlq;
+mod flow;
 mod format_detection;
 mod isolation_and_deadline;
 mod metrics;
@@ -28,6 +29,7 @@ mod topic_creation;
 pub use config::WorkerConfig;
 #[doc(hidden)]
 pub use converter_choice::LEGACY_PREFIX;
+pub(crate) use flow::{Flow, now_ms};
 pub use metrics::TaskMetrics;
 pub use offset_store::{OffsetStore, SourceOffset};
 

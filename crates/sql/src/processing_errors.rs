@@ -27,6 +27,8 @@ pub(crate) struct Problems {
     count: AtomicU64,
     /// The records for which an inner join found no row in its table. They are no errors: a join can be meant as a filter.
     unmatched: AtomicU64,
+    /// The records that were skipped whole.
+    rejected: AtomicU64,
     last: Mutex<VecDeque<String>>,
     unlogged: Mutex<Vec<Problem>>,
     /// Whether the query has failed in a way that a restart would repeat.
@@ -50,6 +52,14 @@ impl Problems {
     pub(crate) fn stop(&self, text: String) -> Box<streams::Error> {
         self.is_stopped.store(true, Ordering::Relaxed);
         Box::new(streams::Error::Config(text))
+    }
+
+    pub(crate) fn add_rejected(&self) {
+        self.rejected.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn rejected(&self) -> u64 {
+        self.rejected.load(Ordering::Relaxed)
     }
 
     pub(crate) fn add_unmatched(&self) {

@@ -4,7 +4,7 @@
 //! ottla sql [URL]                     asks for statements; without a server one is started, with a node if need be
 //! ottla sql --execute 'SHOW TABLES;'  runs them and ends; also --file FILE, --output JSON, --define name=value
 //! ```
-//! Statements are parsed locally first, so syntax errors are reported before anything is sent.
+//! Statements in ksqlDB's dialect are parsed locally first, so their syntax errors are reported before anything is sent.
 
 /// Like `println!`, but a closed pipe ends the process quietly, with the status that SIGPIPE gives.
 macro_rules! outln {
@@ -33,9 +33,8 @@ use serde_json::{Value as Json, json};
 
 use crate::error::{Error, Result};
 use crate::http_client::Address;
-use crate::script::Dialect;
+use crate::script::{Dialect, Effect, split_in};
 use crate::syntax::parser::{Parsed, statements};
-use crate::syntax::standard;
 use crate::syntax::statement::{Show, Statement};
 use crate::syntax::variables::substitute;
 use export::{Export, Output};
@@ -48,7 +47,7 @@ pub struct Arguments {
     pub server: Option<String>,
     execute: Option<String>,
     output: Output,
-    dialect: Dialect,
+    dialect: Option<Dialect>,
     variables: BTreeMap<String, String>,
 }
 
@@ -57,7 +56,7 @@ pub const USAGE: &str = "\
 ottla sql [URL]                    open an interactive prompt; if no server is running, start one on http://127.0.0.1:8088
 ottla sql --execute 'STATEMENTS'   run the statements and exit
 ottla sql --file FILE              run the statements in a file and exit
-    --dialect ksql | standard      the language of queries: ksqlDB's (default), or standard SQL
+    --dialect ksql | standard      force the language of queries; by default it is ksqlDB's, or standard SQL if only that can run one
     --output FORMAT                TABULAR (default) or JSON; CSV, RAW-CSV or PARQUET for the rows of one query
     --user NAME --password TEXT    log in to the server at URL
     --profile NAME, --sql-url URL  choose the server as other commands do
@@ -85,7 +84,7 @@ impl Arguments {
                     parsed.output = Output::parse(&value()?)
                         .ok_or("--output is TABULAR, JSON, CSV, RAW-CSV or PARQUET")?
                 }
-                "--dialect" => parsed.dialect = value()?.parse().map_err(|error: Error| error.message)?,
+                "--dialect" => parsed.dialect = Some(value()?.parse().map_err(|error: Error| error.message)?),
                 "-d" | "--define" => {
                     let pair = value()?;
                     let (name, value) = pair.split_once('=').ok_or("--define wants NAME=VALUE")?;
@@ -122,7 +121,8 @@ struct Prompt {
     server: Address,
     is_interactive: bool,
     output: Output,
-    dialect: Dialect,
+    /// `None` lets each query find its engine.
+    dialect: Option<Dialect>,
     properties: BTreeMap<String, String>,
     variables: BTreeMap<String, String>,
     has_exported: bool,
@@ -189,8 +189,9 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
             "version" => outln!("{}", env!("CARGO_PKG_VERSION")),
             "output json" => prompt.output = Output::Json,
             "output tabular" | "output" => prompt.output = Output::Tabular,
+            "dialect any" => prompt.dialect = None,
             line if let Some(name) = line.strip_prefix("dialect ") => match name.trim().parse() {
-                Ok(dialect) => prompt.dialect = dialect,
+                Ok(dialect) => prompt.dialect = Some(dialect),
                 Err(error) => outln!("{error}"),
             },
             "server" => outln!("{}", prompt.server),
@@ -215,7 +216,7 @@ Statements end with a semicolon. To get started:
   CREATE STREAM s (id INT KEY, name STRING) WITH (KAFKA_TOPIC='topic', VALUE_FORMAT='JSON', PARTITIONS=1);
   SELECT * FROM s EMIT CHANGES;                  stream new rows until Ctrl-C
   SET 'auto.offset.reset' = 'earliest';          read from the earliest offset
-Prompt commands: help, run script FILE, dialect ksql | standard, output json | tabular, server, clear, version, exit";
+Prompt commands: help, run script FILE, dialect ksql | standard | any, output json | tabular, server, clear, version, exit";
 
 impl Prompt {
     async fn greet(&self) {
@@ -289,33 +290,18 @@ impl Prompt {
 
     async fn statements(&mut self, text: &str) -> Result<()> {
         let sql = substitute(text, &self.variables)?;
-        let pieces = if self.dialect == Dialect::Standard {
-            standard::split(&sql).into_iter().map(|piece| format!("{};", &sql[piece])).collect()
-        } else {
-            vec![sql.to_string()]
-        };
-        // A query in standard SQL is parsed by the server.
-        let mut all = Vec::new();
-        for piece in pieces {
-            let is_about_views = standard::is_definition(&piece) || standard::lists_views(&piece);
-            if is_about_views || self.dialect == Dialect::Standard && standard::is_query(&piece) {
-                all.push((None, piece));
-                continue;
-            }
-            let parsed = statements(&piece).map_err(|error| Error::statement(error.explain(&piece)))?;
-            all.extend(
-                parsed
-                    .into_iter()
-                    .map(|Parsed { statement, text }| (Some(statement), format!("{};", &piece[text]))),
-            );
-        }
-        for (statement, text) in all {
-            match statement {
-                Some(statement) => self.one(&statement, &text).await?,
-                None if standard::is_definition(&text) => self.define(&text).await?,
-                None => {
-                    self.rows("/standard-query", json!({"sql": text, "properties": self.properties}), false)
-                        .await?
+        let all = split_in(self.dialect, &sql).map_err(|error| Error::statement(error.explain(&sql)))?;
+        for (text, effect) in all {
+            match effect {
+                Effect::StandardChange | Effect::StandardDestroy => self.define(&text).await?,
+                Effect::StandardQuery => {
+                    let request = json!({"sql": text, "properties": self.properties});
+                    self.rows("/standard-query", request, false).await?
+                }
+                _ => {
+                    for Parsed { statement, .. } in statements(&text)? {
+                        self.one(&statement, &text).await?;
+                    }
                 }
             }
         }
@@ -400,7 +386,12 @@ impl Prompt {
     }
 
     fn query(&self, text: &str) -> Json {
-        json!({"sql": text, "properties": self.properties, "sessionVariables": self.variables})
+        let mut request =
+            json!({"sql": text, "properties": self.properties, "sessionVariables": self.variables});
+        if self.dialect.is_none() {
+            request["dialect"] = "any".into();
+        }
+        request
     }
 
     /// Prints the rows of a query as they arrive. Ctrl-C ends a push query.

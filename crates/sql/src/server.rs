@@ -23,6 +23,7 @@ mod internal_topics;
 mod join_backlog;
 mod key_framing;
 mod listeners;
+mod monitor;
 mod owners;
 mod permissions;
 mod persistent_queries;
@@ -171,6 +172,7 @@ struct Inner {
     statements: Statements,
     tables: Arc<Tables>,
     queries: Queries,
+    monitor: monitor::Monitor,
     clients: Clients,
     processing_log: ProcessingLog,
     owners: Arc<Owners>,
@@ -302,12 +304,14 @@ impl Server {
             has_transactions: AtomicBool::new(false),
             tasks: Mutex::default(),
             queries,
+            monitor: Default::default(),
             clients: Clients::default(),
         };
         let server = Self(Arc::new(inner));
         server.spawn(server.0.tables.clone().maintain(server.0.state.clone()));
         server.spawn(server.0.tables.halts.clone().maintain(server.0.state.clone(), server.0.owners.clone()));
         server.spawn(server.0.tenants.clone().maintain());
+        server.spawn(monitor::run(Arc::downgrade(&server.0)));
         server.spawn(topic_ids::maintain(Arc::downgrade(&server.0)));
         #[cfg(feature = "analytics")]
         server.start_views();

@@ -83,25 +83,83 @@ pub fn split(script: &str) -> Result<Vec<(String, Effect)>> {
 /// # Errors
 /// A syntax error in a statement other than a query.
 pub fn split_standard(script: &str) -> Result<Vec<(String, Effect)>> {
+    split_in(Some(Dialect::Standard), script)
+}
+
+/// Like [`split`], with an engine for each statement. Those about views are always in standard SQL, and queries are in `dialect`.
+/// Without one, a query is in ksqlDB's dialect if that can parse it.
+///
+/// # Errors
+/// A syntax error in a statement that is not in standard SQL.
+pub fn split_in(dialect: Option<Dialect>, script: &str) -> Result<Vec<(String, Effect)>> {
+    // The dialects differ in their quotes and comments, so a script that is all ksqlDB's is split by its rules.
+    if dialect != Some(Dialect::Standard)
+        && let Ok(all) = split(script)
+    {
+        return Ok(all);
+    }
     let mut all = Vec::new();
     for piece in standard::split(script) {
         let text = format!("{};", &script[piece.clone()]);
-        if standard::is_query(&text) || standard::lists_views(&text) {
+        let is_query = standard::is_query(&text);
+        if standard::lists_views(&text) || is_query && dialect == Some(Dialect::Standard) {
             all.push((text, Effect::StandardQuery));
         } else if standard::is_definition(&text) {
             let drops = text.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case("drop"));
             all.push((text, if drops { Effect::StandardDestroy } else { Effect::StandardChange }));
         } else {
-            all.extend(
-                split(&text)
-                    .map_err(|error| Error { offset: error.offset.map(|at| at + piece.start), ..error })?,
-            );
+            match split(&text) {
+                Ok(statements) => all.extend(statements),
+                Err(_) if is_query && dialect.is_none() && !has_ksql_clause(&text) => {
+                    all.push((text, Effect::StandardQuery));
+                }
+                Err(error) => {
+                    let offset = error.offset.map(|at| (at + piece.start).min(piece.end));
+                    return Err(Error { offset, ..error });
+                }
+            }
         }
     }
     Ok(all)
 }
 
+/// Whether a query has something that only ksqlDB's dialect has, so that its error is the one to show.
+fn has_ksql_clause(sql: &str) -> bool {
+    let words = Vec::from_iter(standard::tokens(sql).map(|token| sql[token].to_lowercase()));
+    let is_clause = |pair: &[String]| {
+        matches!((&*pair[0], &*pair[1]), ("emit", _) | ("window", "tumbling" | "hopping" | "session"))
+    };
+    words.iter().any(|word| word.starts_with('`')) || words.windows(2).any(is_clause)
+}
+
 /// The names of all functions.
 pub fn function_names() -> Vec<&'static str> {
     crate::functions::names().chain(crate::aggregates::names()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_statement_finds_its_engine() {
+        use Effect::{Change, Describe, Query, StandardChange, StandardDestroy, StandardQuery};
+        let check = |dialect, script: &str, expect: Option<&[Effect]>| {
+            let effects =
+                split_in(dialect, script).ok().map(|all| Vec::from_iter(all.into_iter().map(|one| one.1)));
+            assert_eq!(effects.as_deref(), expect, "{script}");
+        };
+        let mixed = "CREATE STREAM s (a INT) WITH (KAFKA_TOPIC='s'); CREATE MATERIALIZED VIEW v AS SELECT a::text FROM s; \
+                     SHOW VIEWS; SHOW STREAMS; SELECT a FROM s; DROP VIEW w";
+        let effects = [Change, StandardChange, StandardQuery, Describe, Query, StandardDestroy];
+        check(None, mixed, Some(&effects));
+        check(Some(Dialect::Ksql), mixed, Some(&effects));
+        check(Some(Dialect::Standard), "SELECT a FROM s", Some(&[StandardQuery]));
+        check(None, "SELECT a::text FROM s", Some(&[StandardQuery]));
+        check(Some(Dialect::Ksql), "SELECT a::text FROM s", None);
+        check(None, "SELECT a::text FROM s EMIT CHANGES", None);
+        check(None, "SHOW STREAM LIST", None);
+        // In standard SQL, this comment would have no end.
+        check(None, "/* /* */ SELECT a FROM s; SHOW STREAMS", Some(&[Query, Describe]));
+    }
 }

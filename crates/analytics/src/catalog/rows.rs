@@ -123,6 +123,7 @@ fn view_status(view: &Listing) -> Row {
         errors: status.and_then(|status| status.errors),
         topic: status.map(|status| &*status.topic),
         message: status.and_then(|status| status.message.as_deref()),
+        owner: view.owner.as_deref(),
     }
 }
 
@@ -170,7 +171,7 @@ pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
                 row! {
                     schemaname: &*view.name.schema,
                     viewname: &*view.name.name,
-                    viewowner: &*own.user,
+                    viewowner: view.owner.as_deref().unwrap_or(&own.user),
                     definition: view.definition.as_deref(),
                 }
             })
@@ -180,7 +181,7 @@ pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
                 row! {
                     schemaname: &*view.name.schema,
                     matviewname: &*view.name.name,
-                    matviewowner: &*own.user,
+                    matviewowner: view.owner.as_deref().unwrap_or(&own.user),
                     ispopulated: true,
                     definition: view.definition.as_deref(),
                 }

@@ -124,6 +124,8 @@ pub struct SourceReports {
     pub rejected: Vec<(ConnectRecord, Error)>,
     /// From [`SourceTaskContext::advance`].
     pub offsets: Vec<(Arc<OffsetMap>, OffsetMap)>,
+    /// From [`SourceTaskContext::report_silence`].
+    pub silence: Option<(Duration, String)>,
 }
 
 /// The progress of a finite operation, such as a snapshot.
@@ -194,6 +196,12 @@ impl SourceTaskContext {
     /// Stores an offset without a record, once all records up to and including those of the current poll are delivered.
     pub fn advance(&self, partition: Arc<OffsetMap>, offset: OffsetMap) {
         self.reports.lock().offsets.push((partition, offset));
+    }
+
+    /// Reports, during a poll, how long ago the source last heard from its system, and what it makes of that. After a minute
+    /// that is a problem in `ottla status`. A poll that succeeds without this call counts as contact.
+    pub fn report_silence(&self, duration: Duration, cause: impl Into<String>) {
+        self.reports.lock().silence = Some((duration, cause.into()));
     }
 
     /// Takes the reports so far. The worker calls this after each poll.

@@ -9,7 +9,7 @@ use crate::owners::{Owner, Owners, needs};
 
 type Result<T> = std::result::Result<T, Refusal>;
 
-const HIDDEN: &str =
+pub(super) const HIDDEN: &str =
     "The message is hidden, because it can quote records and settings that you may not read.";
 
 impl Herder {
@@ -42,7 +42,7 @@ impl Herder {
     }
 
     /// Whether a user may read a connector's settings and its input. Only those who may preview a source can read its input.
-    fn may_see_errors(&self, caller: &Caller, name: &str) -> bool {
+    pub(super) fn may_see_errors(&self, caller: &Caller, name: &str) -> bool {
         let (now, may_alter) = (self.configs_now(), caller.allows_on_cluster(Operation::Alter));
         let may_read = |topic: &str| caller.allows(Operation::Read, ResourceType::Topic, topic.trim());
         let mut configs = now.connectors.get(name).into_iter().chain(now.applied.get(name));

@@ -2,7 +2,7 @@
 
 mod permits;
 mod restart_backoff;
-mod task_warnings;
+mod task_history;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use crate::config::Properties;
 use crate::error::{Error, Result};
 use crate::plugin::{Plugin, find_plugin};
 use crate::status::{State, Status, TaskId};
-use crate::store::{RestartRequest, Snapshot, Target};
-use crate::warnings::{Warning, Warnings};
+use crate::store::{Remarks, RestartRequest, Snapshot, Target};
 use crate::worker::{
     ConnectorEvent, Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector, start_task,
 };
 use permits::{Clearance, Permits};
+use task_history::TaskHistory;
 
 /// An event or request that does not come through the config store.
 pub(super) enum Order {
@@ -37,7 +37,7 @@ pub(super) enum Order {
     RestartTask(TaskId, oneshot::Sender<()>),
     /// A task's status. It goes through this queue so that statuses are written in order.
     Say(TaskId, u64, Status),
-    /// The warnings of a task have changed.
+    /// The warnings or findings of a task have changed.
     Warned(TaskId, u64),
     /// A task used a topic.
     Topic(TaskId, String),
@@ -72,8 +72,7 @@ struct Runner {
     forward: Forward,
     connectors: BTreeMap<String, Entry<RunningConnector, ConnectorSpec>>,
     tasks: BTreeMap<TaskId, Entry<Arc<RunningTask>, TaskSpec>>,
-    /// The warnings of each task. They outlast a failure and the automatic restart after it.
-    warnings: BTreeMap<TaskId, Warnings>,
+    histories: BTreeMap<TaskId, TaskHistory>,
     connector_permits: Permits,
     task_permits: Permits,
     /// The last restart request that was applied, by connector.
@@ -106,7 +105,7 @@ pub(super) async fn run(
         forward,
         connectors: BTreeMap::new(),
         tasks: BTreeMap::new(),
-        warnings: BTreeMap::new(),
+        histories: BTreeMap::new(),
         connector_permits: Permits::default(),
         task_permits: Permits::default(),
         restarts,
@@ -253,7 +252,7 @@ impl Runner {
             }
         }
         for (entry, id) in ending {
-            self.warnings.remove(&id);
+            self.histories.remove(&id);
             self.observed(|observed| drop(observed.remove(&id)));
             if let Phase::Up(_, mut ended) = entry.phase {
                 if tokio::time::timeout_at(deadline, &mut ended).await.is_err() {
@@ -390,11 +389,13 @@ impl Runner {
         let fence = self.herder.fence_of(&self.forward, &id, &configs).filter(|_| plugin.is_source());
         let listener = Voice { herder: self.herder.clone(), number, plugin, generation };
         let connector = self.herder.with_release(&id.connector, connector);
-        let warnings =
-            self.warnings.entry(id.clone()).or_insert_with(|| Warnings::of_connector(&connector)).clone();
+        let new_history = || TaskHistory::new(&id.connector, &connector);
+        let history = self.histories.entry(id.clone()).or_insert_with(new_history).clone();
         // Between its failures, such a task looks healthy.
         if failures > 1 {
-            warnings.warn("restarts", "the task has failed repeatedly; the worker's log has the causes");
+            history
+                .warnings
+                .warn("restarts", "the task has failed repeatedly; the worker's log has the causes");
         }
         let setup = TaskSetup {
             id: id.clone(),
@@ -406,15 +407,17 @@ impl Runner {
             fence,
             permit: self.task_permits.of(&id.connector),
             listener: Arc::new(listener),
-            warnings: warnings.clone(),
+            warnings: history.warnings.clone(),
+            flow: history.flow.clone(),
         };
+        let at_start = history.remarks(&str::to_owned);
         let (running, ended) = start_task(setup, wanted);
         let (orders, own) = (herder.orders.clone(), id.clone());
         let ended = tokio::spawn(async move {
             let publish = || drop(orders.send(Order::Warned(own.clone(), number)));
             let result = tokio::select! {
                 result = ended => result,
-                never = task_warnings::watch(warnings, publish) => match never {},
+                never = history.watch(at_start, publish) => match never {},
             };
             let _ = orders.send(Order::TaskEnded(own, number, result));
         });
@@ -453,7 +456,7 @@ impl Runner {
                 else {
                     return;
                 };
-                if let Some(trace) = entry.failed(result, &entry.made_of.0.clone()) {
+                if let Some(trace) = entry.failed(result, &entry.made_of.0.clone(), false) {
                     let trace = self.herder.shared.providers.redactor(&entry.made_of.0)(&trace);
                     tracing::error!(connector = name, "the connector failed: {trace}");
                     self.say_connector(&name, State::Failed, Some(trace));
@@ -466,9 +469,9 @@ impl Runner {
                 if self.task_permits.of(&id.connector).denial().is_some() {
                     // It has not failed: the next pass shows it as paused.
                     self.tasks.remove(&id);
-                    self.warnings.remove(&id);
+                    self.histories.remove(&id);
                     self.observed(|observed| drop(observed.remove(&id)));
-                } else if let Some(trace) = entry.failed(result, &entry.made_of.0.clone()) {
+                } else if let Some(trace) = entry.task_failed(result, self.histories.get(&id)) {
                     let trace = self.herder.shared.providers.redactor(&entry.made_of.0)(&trace);
                     tracing::error!(task = %id, "the task failed: {trace}");
                     self.observed(|observed| drop(observed.remove(&id)));
@@ -561,17 +564,13 @@ impl Runner {
         self.said.tasks.insert(id.clone(), self.herder.status(&id.connector, state, trace, generation));
     }
 
-    fn redacted_warnings(&self, id: &TaskId) -> Vec<Warning> {
-        let mut warnings = self.warnings.get(id).map(Warnings::list).unwrap_or_default();
-        if !warnings.is_empty()
-            && let Some(entry) = self.tasks.get(id)
-        {
-            let redact = self.herder.shared.providers.redactor(&entry.made_of.0);
-            for warning in &mut warnings {
-                warning.message = redact(&warning.message);
-            }
-        }
-        warnings
+    fn remarks(&self, id: &TaskId) -> Remarks {
+        let (Some(history), Some(entry)) = (self.histories.get(id), self.tasks.get(id)) else {
+            return Remarks::default();
+        };
+        // Most tasks have no message, and resolving their secrets can read files.
+        let redactor = std::cell::LazyCell::new(|| self.herder.shared.providers.redactor(&entry.made_of.0));
+        history.remarks(&|message| redactor(message))
     }
 
     /// Writes the pending statuses, except those of deleted connectors and tasks.
@@ -585,14 +584,13 @@ impl Runner {
             let status = now.connectors.contains_key(&name).then_some(status);
             (name, status)
         });
-        let warnings = tasks.keys().map(|id| (id.clone(), self.redacted_warnings(id))).collect();
+        let remarks = tasks.keys().map(|id| (id.clone(), self.remarks(id))).collect();
         let tasks = tasks.into_iter().map(|(id, status)| {
             let status = (id.task < now.tasks_of(&id.connector).len()).then_some(status);
             (id, status)
         });
         let statuses = &self.herder.shared.statuses;
-        if let Err(error) = statuses.set_with_warnings(connectors.collect(), tasks.collect(), &warnings).await
-        {
+        if let Err(error) = statuses.set_with_remarks(connectors.collect(), tasks.collect(), &remarks).await {
             tracing::warn!(%error, "statuses cannot be written");
         }
     }
@@ -651,6 +649,10 @@ struct Voice {
 }
 
 impl Listener for Voice {
+    fn has_topic(&self, task: &TaskId, topic: &str) -> bool {
+        self.herder.shared.statuses.topics(&task.connector).iter().any(|used| used == topic)
+    }
+
     fn state(&self, task: &TaskId, state: State, trace: Option<String>) {
         let worker_id = self.herder.shared.worker_id.clone();
         let trace = trace.map(|trace| {

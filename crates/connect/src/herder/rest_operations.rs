@@ -135,7 +135,7 @@ impl Herder {
 
     fn task_json(&self, id: &TaskId, status: &Status) -> Json {
         let mut json = with_id(id.task, state_json(status));
-        let warnings = self.shared.statuses.warnings(id);
+        let warnings = self.shared.statuses.remarks(id).warnings;
         if !warnings.is_empty() {
             json["warnings"] = json!(warnings);
         }

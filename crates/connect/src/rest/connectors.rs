@@ -49,6 +49,10 @@ pub(super) async fn list(State(service): Context, viewer: Viewer, RawQuery(query
     Ok(Json(all.into()))
 }
 
+pub(super) async fn findings(State(service): Context, viewer: Viewer) -> Json<findings::Report> {
+    Json(viewer.report(&service.herder))
+}
+
 /// Reads a configuration from a request body. Numbers and booleans become strings.
 fn properties(json: &Value) -> Answer<BTreeMap<String, Option<String>>> {
     let map = json.as_object().ok_or_else(|| Refusal::new(400, "the configuration is not a JSON object"))?;

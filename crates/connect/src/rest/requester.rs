@@ -85,6 +85,10 @@ impl FromRequestParts<Service> for Author {
 pub(super) struct Viewer(Option<Caller>);
 
 impl Viewer {
+    pub(super) fn report(&self, herder: &Herder) -> findings::Report {
+        herder.report(self.0.as_ref())
+    }
+
     pub(super) fn view(&self, herder: &Herder, connector: &str, status: Json) -> Json {
         herder.hide_errors(self.0.as_ref(), connector, status)
     }

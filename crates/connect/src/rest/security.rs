@@ -68,7 +68,7 @@ pub(super) async fn authorize(caller: Caller, request: Request, next: Next) -> R
         }
         ["connectors", _, "status" | "topics" | "owner"]
         | ["connectors", _, "tasks", _, "status"]
-        | ["metrics"]
+        | ["metrics" | "findings"]
         | ["connector-plugins", ..] => Some(Operation::Describe),
         // Configurations contain passwords.
         _ => Some(Operation::DescribeConfigs),

@@ -4,13 +4,15 @@
 //! status-connector-N, status-task-N-i   {"state", "trace", "worker_id", "generation", "version"}
 //! status-topic-T:connector-N            {"topic": {"name", "connector", "task", "discoverTimestamp"}}
 //! ```
-//! A task's status may also have `"warnings": [{"message", "count", "lossy"}]`, which Apache Kafka's workers ignore.
+//! A task's status may also have `"warnings": [{"message", "count", "lossy"}]` and `"findings"`, a list of [`Finding`]. Apache
+//! Kafka's workers ignore both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::sync::RwLock;
 use bytes::Bytes;
+use findings::Finding;
 use serde_json::{Value as Json, json};
 
 use super::{Entry, Log, Replay};
@@ -24,11 +26,27 @@ pub struct Statuses {
     log: Box<dyn Log>,
 }
 
+/// What a task's status has beyond Apache Kafka's fields.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Remarks {
+    pub(crate) warnings: Vec<Warning>,
+    pub(crate) findings: Vec<Finding>,
+}
+
+impl Remarks {
+    fn parse(status: &Json) -> Self {
+        Self {
+            warnings: serde_json::from_value(status["warnings"].clone()).unwrap_or_default(),
+            findings: serde_json::from_value(status["findings"].clone()).unwrap_or_default(),
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Known {
     connectors: BTreeMap<String, Status>,
     tasks: BTreeMap<TaskId, Status>,
-    warnings: BTreeMap<TaskId, Vec<Warning>>,
+    remarks: BTreeMap<TaskId, Remarks>,
     /// By connector.
     topics: BTreeMap<String, BTreeSet<String>>,
 }
@@ -44,9 +62,9 @@ impl Known {
             key.strip_prefix("status-task-").and_then(|task| task.rsplit_once('-'))
         {
             let Ok(task) = task.parse() else { return };
-            match value.and_then(|value| serde_json::from_value(value.get("warnings")?.clone()).ok()) {
-                Some(warnings) => drop(self.warnings.insert(TaskId::new(name, task), warnings)),
-                None => drop(self.warnings.remove(&TaskId::new(name, task))),
+            match value.map(Remarks::parse) {
+                Some(remarks) => drop(self.remarks.insert(TaskId::new(name, task), remarks)),
+                None => drop(self.remarks.remove(&TaskId::new(name, task))),
             }
             match value.and_then(parse) {
                 Some(status) => drop(self.tasks.insert(TaskId::new(name, task), status)),
@@ -79,7 +97,7 @@ fn parse(value: &Json) -> Option<Status> {
     })
 }
 
-fn entry(key: String, status: Option<&Status>, warnings: &[Warning]) -> Entry {
+fn entry(key: String, status: Option<&Status>, remarks: Option<&Remarks>) -> Entry {
     let value = status.map(|status| {
         let mut value = json!({
             "state": status.state.to_string(),
@@ -88,8 +106,11 @@ fn entry(key: String, status: Option<&Status>, warnings: &[Warning]) -> Entry {
             "generation": status.generation,
             "version": status.version,
         });
-        if !warnings.is_empty() {
-            value["warnings"] = json!(warnings);
+        if let Some(remarks) = remarks.filter(|remarks| !remarks.warnings.is_empty()) {
+            value["warnings"] = json!(remarks.warnings);
+        }
+        if let Some(remarks) = remarks.filter(|remarks| !remarks.findings.is_empty()) {
+            value["findings"] = json!(remarks.findings);
         }
         value
     });
@@ -150,9 +171,9 @@ impl Statuses {
         self.look(|known| known.tasks.get(id).cloned())
     }
 
-    /// Returns the warnings in a task's status.
-    pub(crate) fn warnings(&self, id: &TaskId) -> Vec<Warning> {
-        self.look(|known| known.warnings.get(id).cloned().unwrap_or_default())
+    /// Returns the warnings and findings in a task's status.
+    pub(crate) fn remarks(&self, id: &TaskId) -> Remarks {
+        self.look(|known| known.remarks.get(id).cloned().unwrap_or_default())
     }
 
     /// Returns a connector's active topics.
@@ -169,21 +190,21 @@ impl Statuses {
         connectors: BTreeMap<String, Option<Status>>,
         tasks: BTreeMap<TaskId, Option<Status>>,
     ) -> Result<()> {
-        self.set_with_warnings(connectors, tasks, &BTreeMap::new()).await
+        self.set_with_remarks(connectors, tasks, &BTreeMap::new()).await
     }
 
-    pub(crate) async fn set_with_warnings(
+    pub(crate) async fn set_with_remarks(
         &self,
         connectors: BTreeMap<String, Option<Status>>,
         tasks: BTreeMap<TaskId, Option<Status>>,
-        warnings: &BTreeMap<TaskId, Vec<Warning>>,
+        remarks: &BTreeMap<TaskId, Remarks>,
     ) -> Result<()> {
         let connectors = connectors
             .iter()
-            .map(|(name, status)| entry(format!("status-connector-{name}"), status.as_ref(), &[]));
-        let tasks = tasks.iter().map(|(id, status)| {
-            entry(format!("status-task-{id}"), status.as_ref(), warnings.get(id).map_or(&[], Vec::as_slice))
-        });
+            .map(|(name, status)| entry(format!("status-connector-{name}"), status.as_ref(), None));
+        let tasks = tasks
+            .iter()
+            .map(|(id, status)| entry(format!("status-task-{id}"), status.as_ref(), remarks.get(id)));
         self.log.append(connectors.chain(tasks).collect()).await
     }
 
@@ -212,9 +233,9 @@ impl Statuses {
     /// # Errors
     /// Those of the log.
     pub async fn forget(&self, name: &str) -> Result<()> {
-        let mut entries = vec![entry(format!("status-connector-{name}"), None, &[])];
+        let mut entries = vec![entry(format!("status-connector-{name}"), None, None)];
         entries.extend(
-            self.tasks(name).keys().map(|task| entry(format!("status-task-{name}-{task}"), None, &[])),
+            self.tasks(name).keys().map(|task| entry(format!("status-task-{name}-{task}"), None, None)),
         );
         entries.extend(self.topics(name).iter().map(|topic| (topic_key(topic, name), None)));
         self.log.append(entries).await

@@ -6,6 +6,7 @@ use client::{Admin, Producer, Record, TopicPartition};
 use tokio::time::Instant;
 
 use super::client_configs;
+use super::flow::{Flow, now_ms};
 use super::metrics::TaskMetrics;
 use super::task::TaskSetup;
 use crate::config::Config;
@@ -51,6 +52,7 @@ pub(super) struct Errors {
     log_messages: bool,
     dead_letters: Option<DeadLetters>,
     warnings: Warnings,
+    flow: Flow,
 }
 
 struct DeadLetters {
@@ -82,6 +84,7 @@ impl Errors {
             log_messages: config.boolean("errors.log.include.messages"),
             dead_letters,
             warnings: setup.warnings.clone(),
+            flow: setup.flow.clone(),
         })
     }
 
@@ -125,6 +128,7 @@ impl Errors {
             return Err(error);
         }
         TaskMetrics::add(&metrics.records_skipped, 1);
+        self.flow.reject(&error, now_ms());
         self.warnings.skipped(self.dead_letters.as_ref().map(|queue| queue.topic.as_str()));
         let skipped = metrics.records_skipped.load(std::sync::atomic::Ordering::Relaxed);
         if !self.log && skipped.is_power_of_two() {

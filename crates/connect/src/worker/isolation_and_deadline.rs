@@ -41,6 +41,11 @@ impl Heart {
         result
     }
 
+    /// Returns the name of the connector call in progress.
+    pub(super) fn pending_call(&self) -> Option<&'static str> {
+        self.call.lock().map(|(name, _)| name)
+    }
+
     /// Returns whether this thread has been abandoned. If so, it must not write anything.
     pub(super) fn is_given_up(&self) -> bool {
         self.given_up.load(Ordering::Acquire)

@@ -4,10 +4,12 @@
 //! an offset is committed only after its records went through `put` and then `pre_commit`.
 
 mod positions;
+mod progress;
 mod topic_check;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -57,6 +59,9 @@ struct Core {
     checked_destinations: HashSet<String>,
     /// Whether the user has set `auto.offset.reset`.
     has_reset_policy: bool,
+    /// Whether the last flush has failed. Until one succeeds, records that the sink accepts are no progress.
+    has_failed_flush: bool,
+    topics_checked_at: Instant,
 }
 
 /// The poll timeout. `put` is called even without records, so that a sink can act on elapsed time.
@@ -103,6 +108,8 @@ pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
         used: BTreeSet::new(),
         checked_destinations: HashSet::new(),
         has_reset_policy,
+        has_failed_flush: false,
+        topics_checked_at: Instant::now(),
     };
     let core = Arc::new(Mutex::new(core));
     consumer.on_rebalance(Listener(core.clone()))?;
@@ -208,6 +215,7 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
         };
         let mut core = core.lock().await;
         let records = records.map_err(|error| core.explain(consumer, error))?;
+        let is_starved = records.is_empty() && !hold;
         if records.is_empty() {
             core.pass_markers(consumer).await;
         }
@@ -228,6 +236,9 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
         if asked || Instant::now() >= commit_at {
             core.commit(consumer, None).await?;
             commit_at = Instant::now() + interval;
+        }
+        if retry.is_none() {
+            core.report_progress(consumer, is_starved);
         }
     }
 }
@@ -257,6 +268,7 @@ impl Core {
         self.task.setup.permit.charge(QuotaType::Fetch, || records.iter().map(size).sum());
         self.batch.reserve(records.len());
         let mut last: Option<(TopicPartition, i64)> = None;
+        let mut has_filtered = false;
         for record in records {
             let origin = TopicPartition { topic: record.topic.clone(), partition: record.partition };
             // Records are grouped by partition, and only the last offset of each is needed.
@@ -294,6 +306,7 @@ impl Core {
                 }
                 Ok(None) => {
                     TaskMetrics::add(&self.task.metrics.records_filtered, 1);
+                    has_filtered = true;
                 }
                 Err((stage, error)) => {
                     let (errors, metrics) = (&self.task.errors, &self.task.metrics);
@@ -303,6 +316,9 @@ impl Core {
             }
         }
         self.read.extend(last);
+        if has_filtered {
+            self.task.setup.flow.accept();
+        }
         let batch: usize = self.batch.iter().map(|one| one.record.memory_bytes()).sum();
         self.task.check_memory(batch + self.sink.kept_bytes())
     }
@@ -347,10 +363,15 @@ impl Core {
         &mut self,
         retry: Option<(Instant, Instant, u32)>,
     ) -> Result<Option<(Instant, Instant, u32)>> {
+        let offered = self.batch.len() as u64;
+        let skipped_before = self.task.metrics.records_skipped.load(Ordering::Relaxed);
         let result = self.task.heart.call("put", self.sink.put(&self.batch)).await;
         self.note_written();
         let error = match result {
             Ok(()) => {
+                if offered > self.task.metrics.records_skipped.load(Ordering::Relaxed) - skipped_before {
+                    self.task.setup.flow.accept();
+                }
                 TaskMetrics::add(&self.task.metrics.records_written, self.batch.len());
                 self.taken.append(&mut self.read);
                 self.batch.clear();
@@ -370,6 +391,7 @@ impl Core {
         let at = wished.or_else(|| self.task.errors.retry_at(since, tries));
         let at = at.unwrap_or_else(|| Instant::now() + TURN * 2);
         tracing::warn!(task = %self.task.setup.id, %error, "put will be retried");
+        self.task.setup.flow.block(&error);
         if tries == 0 {
             let place = self.batch.first().map(|first| format!(" at {}@{}", first.origin, first.offset));
             self.task.say(
@@ -411,6 +433,7 @@ impl Core {
             .filter(|(partition, _)| mine(partition))
             .map(|(a, b)| (a.clone(), *b))
             .collect();
+        self.has_failed_flush = false;
         if taken.is_empty() || self.task.heart.is_given_up() {
             return Ok(());
         }
@@ -420,6 +443,8 @@ impl Core {
             Err(error) => {
                 TaskMetrics::add(&self.task.metrics.commit_failures, 1);
                 tracing::warn!(task = %self.task.setup.id, %error, "the sink failed to flush; rewinding to the last committed offsets");
+                self.has_failed_flush = true;
+                self.task.setup.flow.block(format_args!("its flush fails: {error}"));
                 return self.rewind(consumer);
             }
         };
@@ -439,6 +464,7 @@ impl Core {
         match consumer.commit_offsets(offsets).await {
             Ok(()) => {
                 TaskMetrics::add(&self.task.metrics.commits, 1);
+                self.task.setup.flow.commit();
                 self.committed.extend(news);
             }
             Err(error) => {

@@ -12,6 +12,7 @@ use service::http::Operation;
 use tokio::time::Instant;
 
 use super::error_tolerance_and_dlq::{Stage, is_record_error};
+use super::flow::now_ms;
 use super::metrics::TaskMetrics;
 use super::schema_headers::SchemaHeaders;
 use super::source_producer::{Outlet, produce_error};
@@ -53,6 +54,10 @@ struct Source {
     transaction_deadline: Option<Instant>,
     producer: client::ProducerOptions,
     context: SourceTaskContext,
+    /// The records that were handed to the producer, and that it has not rejected.
+    sent: u64,
+    /// The records that were written or filtered, as of the last turn.
+    accepted: u64,
 }
 
 /// Send failures, reported by the producer's callbacks.
@@ -102,6 +107,8 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
         is_retrying: false,
         is_between_offsets: false,
         transaction_deadline: None,
+        sent: 0,
+        accepted: 0,
         producer: super::client_configs::producer(&task.setup.worker, &task.setup.connector, "")?.options,
         context: context.with_offsets(stored).tolerating(task.errors.tolerates()),
         task,
@@ -177,6 +184,7 @@ impl Source {
                     Some(time) => {
                         tokio::time::sleep(time.min(THROTTLE_CHECK_INTERVAL)).await;
                         self.settle().await?;
+                        self.report_progress(None);
                     }
                 },
             }
@@ -238,7 +246,29 @@ impl Source {
             (self.is_between_offsets, self.commit_at) = (false, Instant::now());
         }
         self.task.setup.permit.charge(QuotaType::Produce, || std::mem::take(&mut self.uncharged));
-        self.settle().await
+        self.settle().await?;
+        self.report_progress(reports.silence);
+        Ok(())
+    }
+
+    /// A poll is progress if the source has reached its system, and Kafka takes its records.
+    fn report_progress(&mut self, silence: Option<(Duration, String)>) {
+        let flow = &self.task.setup.flow;
+        let written = self.task.metrics.records_written.load(Ordering::Relaxed);
+        let accepted = written + self.task.metrics.records_filtered.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.accepted, accepted) != accepted {
+            flow.accept();
+        } else if written < self.sent {
+            flow.block("the brokers do not acknowledge its records");
+            return;
+        }
+        match silence {
+            Some((duration, cause)) => {
+                flow.advance(now_ms().saturating_sub_unsigned(duration.as_millis() as u64));
+                flow.block(cause);
+            }
+            None => flow.advance(now_ms()),
+        }
     }
 
     async fn back_off(&mut self, error: &Error) -> Result<()> {
@@ -246,6 +276,7 @@ impl Source {
             tracing::warn!(task = %self.task.setup.id, %error, "poll will be retried");
             self.task.say(State::Running, Some(format!("the task is retrying: {error}")));
         }
+        self.task.setup.flow.block(error);
         TaskMetrics::add(&self.task.metrics.retries, 1);
         tokio::time::sleep(RETRY_DELAY).await;
         self.settle().await
@@ -264,6 +295,7 @@ impl Source {
     async fn skip_rejected(&mut self) -> Result<()> {
         let rejected = std::mem::take(&mut *self.lost.rejected.lock());
         for (record, error, pending) in rejected {
+            self.sent = self.sent.saturating_sub(1);
             self.skip(record, produce_error(error)).await?;
             pending.done();
         }
@@ -310,7 +342,10 @@ impl Source {
                 }
                 (Err(error), _) => lost.tell(error),
             });
-        let Err(error) = sent.await else { return Ok(()) };
+        let Err(error) = sent.await else {
+            self.sent += 1;
+            return Ok(());
+        };
         let Some(record) = skippable.filter(|_| !error.is_retriable() && !is_transactional) else {
             return Err(error.within("failed to produce a record"));
         };
@@ -406,6 +441,7 @@ impl Source {
                     }
                     if !std::mem::replace(&mut is_shown, true) {
                         let trace = format!("the task is waiting for the topic {topic}: {error}");
+                        self.task.setup.flow.block(&trace);
                         self.task.say(State::Running, Some(trace));
                     }
                 }
@@ -472,6 +508,7 @@ impl Source {
             return Ok(());
         }
         TaskMetrics::add(&self.task.metrics.commits, 1);
+        self.task.setup.flow.commit();
         self.context.add_delivered_polls(self.submitted.take_delivered());
         if let Err(error) = self.task.heart.call("commit", self.source.commit(&offsets)).await {
             tracing::error!(task = %id, %error, "the source's commit callback failed");

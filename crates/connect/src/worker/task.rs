@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use super::config::WorkerConfig;
 use super::converter_choice::converter;
 use super::error_tolerance_and_dlq::Errors;
+use super::flow::{Flow, now_ms};
 use super::isolation_and_deadline::{Heart, Isolated};
 use super::metrics::TaskMetrics;
 use super::offset_store::OffsetStore;
@@ -35,6 +36,8 @@ pub(crate) enum Wanted {
 pub(crate) trait Listener: Send + Sync {
     fn state(&self, task: &TaskId, state: State, trace: Option<String>);
     fn topic(&self, task: &TaskId, topic: &str);
+    /// Returns whether the topic was reported for this connector, by any of its tasks.
+    fn has_topic(&self, task: &TaskId, topic: &str) -> bool;
 }
 
 /// Fences the tasks of previous configurations, and earlier instances of this task (KIP-618).
@@ -65,6 +68,7 @@ pub(crate) struct TaskSetup {
     pub(crate) permit: Arc<Permit>,
     pub(crate) listener: Arc<dyn Listener>,
     pub(crate) warnings: Warnings,
+    pub(crate) flow: Flow,
 }
 
 /// A handle on a running task.
@@ -72,6 +76,7 @@ pub(crate) struct RunningTask {
     wanted: watch::Sender<Wanted>,
     pub(crate) metrics: Arc<TaskMetrics>,
     pub(crate) warnings: Warnings,
+    flow: Flow,
     context: Option<SourceTaskContext>,
 }
 
@@ -92,6 +97,7 @@ pub(super) struct Task {
 impl RunningTask {
     /// Sets the task's target state.
     pub(crate) fn want(&self, wanted: Wanted) {
+        self.flow.set_paused(wanted == Wanted::Pause, now_ms());
         self.wanted.send_if_modified(|now| std::mem::replace(now, wanted) != wanted);
     }
 
@@ -113,10 +119,14 @@ pub(crate) fn start_task(
         wanted,
         metrics: metrics.clone(),
         warnings: setup.warnings.clone(),
+        flow: setup.flow.clone(),
         context: context.clone(),
     };
+    setup.flow.start(now_ms());
+    running.want(first);
     let deadline = deadline(&setup.connector);
     let mut isolated = Isolated::start(&setup.id.connector.clone(), deadline, move |heart| async move {
+        setup.flow.attach(heart.clone());
         let task = Task::new(setup, want, heart, metrics).await?;
         match (task.setup.plugin.tasks, context) {
             (Tasks::Source(make), Some(context)) => source_task::run(task, make(), context).await,
@@ -207,6 +217,7 @@ impl Task {
             };
             let Some(at) = self.errors.retry_at(since, tries) else { return Err(error) };
             tracing::warn!(task = %self.setup.id, %error, "{what} will be retried");
+            self.setup.flow.block(&error);
             TaskMetrics::add(&self.metrics.retries, 1);
             tries += 1;
             let mut wanted = self.wanted.clone();

@@ -1,15 +1,23 @@
 //! Drives the health checks that judge progress over time.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use broker::broker::Broker;
 use net::clock::SystemClock;
 
+/// Findings get their times even while nobody asks for them.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Samples until the runtime shuts down.
 pub async fn run(broker: Arc<Broker>, clock: SystemClock) {
+    let mut reported_at = Instant::now();
     loop {
         broker::health::sample(&broker, clock.now());
+        if reported_at.elapsed() >= REPORT_INTERVAL {
+            broker::health::report(&broker, clock.now());
+            reported_at = Instant::now();
+        }
         // A move is judged over twice this time.
         let pause_ms = (broker.config().replica_lag_time_max_ms / 2).clamp(250, 2_500);
         tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;

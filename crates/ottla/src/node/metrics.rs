@@ -58,6 +58,7 @@ pub async fn scrape(observed: Observed, format: Format) -> String {
         topics::add(&mut page, &observed.broker);
         mirrors::add(&mut page, &observed.broker.mirrors().reports());
         health::add(&mut page, &observed.broker, observed.clock.now());
+        health::add_findings(&mut page, &observed);
         relay::add(&mut page, &observed.broker);
         tiered_storage::add(&mut page, &observed.broker, observed.clock.now());
         coordinated.add(&mut page, observed.clock.now().wall);

@@ -192,6 +192,7 @@ impl Node {
             }
             None => None,
         };
+        broker.health().set_services(for_services.monitor.clone());
         runtime.spawn(super::health_sampler::run(broker.clone(), clock));
         runtime.spawn(super::housekeeping::run(broker.clone()));
         service.observe(&runtime, settings.http, &for_services, cleaned)?;

@@ -159,6 +159,8 @@ impl Service for Connect {
             let worker = connect::embedded::start(&properties, surroundings, listener, self.access.clone())
                 .await
                 .map_err(|error| error.to_string())?;
+            let herder = worker.herder.clone();
+            super::process::report_findings(move || herder.findings());
             Ok(Box::pin(worker.stop()) as Step<'static, ()>)
         })
     }

@@ -1,14 +1,21 @@
-//! The state of the services' processes, which their supervisors write and `/metrics` and `/readyz` read.
+//! The state of the services' processes, which their supervisors write and `/metrics`, `/readyz` and `ottla status` read.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::sync::Mutex;
+use findings::{Code, Finding, Kind, Subject};
 
 use super::memory::{self, Allowance};
 
 /// How long `/readyz` mentions a failure.
 const RECENT: Duration = Duration::from_secs(3600);
+
+/// A restarted service counts as repaired once it has run for so long.
+const PROBATION: Duration = Duration::from_secs(10);
+/// A service that has answered no ping for so long hangs.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Why a service's process ended.
 #[derive(Clone, Copy)]
@@ -32,7 +39,7 @@ impl Reason {
 }
 
 /// The state of one service.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Status {
     pub name: &'static str,
     pub is_running: bool,
@@ -42,10 +49,29 @@ pub struct Status {
     pub restarts: [u64; Reason::ALL.len()],
     memory_weight: u64,
     last_failure: Option<(Instant, String)>,
+    /// Of its current or last process.
+    started_at: Option<Instant>,
+    /// The first of the failures from which it has not recovered.
+    failing_since: Option<Instant>,
+    /// For how long it has not answered pings.
+    silence: Duration,
+    /// What it has last reported about its connectors, queries and views.
+    findings: Arc<[Finding]>,
+}
+
+impl Status {
+    /// Returns why it is down, and for how long.
+    fn outage(&self) -> Option<(String, Duration)> {
+        if self.silence >= SILENCE_MAX {
+            return Some(("its process does not respond".to_owned(), self.silence));
+        }
+        let (_, message) = self.last_failure.as_ref()?;
+        Some((format!("its process has failed: {message}"), self.failing_since?.elapsed()))
+    }
 }
 
 /// The state of all services. A service's index is the result of [`Self::add`].
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Monitor {
     memory_limit: AtomicU64,
     is_stopping: AtomicBool,
@@ -74,6 +100,27 @@ impl Monitor {
             ))
         };
         self.services.lock().iter().filter_map(line).collect()
+    }
+
+    /// Returns what the services have last reported.
+    pub fn findings(&self) -> Vec<Finding> {
+        self.services.lock().iter().flat_map(|service| service.findings.iter().cloned()).collect()
+    }
+
+    pub(super) fn record_findings(&self, index: usize, findings: Vec<Finding>) {
+        self.services.lock()[index].findings = findings.into();
+    }
+
+    pub(super) fn record_start(&self, index: usize) {
+        self.services.lock()[index].started_at = Some(Instant::now());
+    }
+
+    pub(super) fn record_silence(&self, index: usize, silence: Duration) {
+        let service = &mut self.services.lock()[index];
+        service.silence = silence;
+        if silence.is_zero() && service.started_at.is_some_and(|at| at.elapsed() >= PROBATION) {
+            service.failing_since = None;
+        }
     }
 
     pub(super) fn set_memory_limit(&self, bytes: u64) {
@@ -106,9 +153,27 @@ impl Monitor {
     pub(super) fn record_exit(&self, index: usize, failure: Option<&(Reason, String)>) {
         let service = &mut self.services.lock()[index];
         (service.is_running, service.memory) = (false, 0);
+        service.silence = Duration::ZERO;
+        service.findings = Arc::default();
+        service.failing_since = failure.map(|_| service.failing_since.unwrap_or_else(Instant::now));
         if let Some((reason, message)) = failure {
             service.restarts[*reason as usize] += 1;
             service.last_failure = Some((Instant::now(), message.clone()));
         }
+    }
+}
+
+impl broker::health::Services for Monitor {
+    fn has_started(&self, name: &str) -> bool {
+        self.services.lock().iter().any(|service| service.name == name && service.started_at.is_some())
+    }
+
+    fn failures(&self, now_ms: i64) -> Vec<Finding> {
+        let failure = |service: &Status| {
+            let (cause, duration) = service.outage()?;
+            let finding = Finding::new(Subject::new(Kind::Service, service.name), Code::ServiceDown, cause);
+            Some(finding.since(now_ms - duration.as_millis() as i64))
+        };
+        self.services.lock().iter().filter_map(failure).collect()
     }
 }

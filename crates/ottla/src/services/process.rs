@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 use base::config::Properties;
 
 use crate::error::SettingsError;
+#[cfg(feature = "services")]
+pub(super) use child::report_findings;
 pub use child::run_child;
 pub use parent::ChildProcess;
 pub use thread_events::Event as ThreadEvent;

@@ -131,6 +131,8 @@ impl Service for Sql {
                 server.close().await;
                 return Err(error.to_string());
             }
+            let watched = server.clone();
+            super::process::report_findings(move || watched.findings());
             Ok(Box::pin(async move { server.close().await }) as Step<'static, ()>)
         })
     }

@@ -1,4 +1,4 @@
-//! The health model of a node. `/readyz`, the metrics, `ottla status` and the console all show its [`findings`].
+//! The health model of a node. `/readyz`, the metrics, `ottla status` and the console all show its [`findings()`].
 //!
 //! Invariant: of the findings, only those with [`Scope::Node`] make the node unready. They are about its
 //! contact with the controller, fencing, its log directories, the ISRs that it has not rejoined, and a
@@ -13,14 +13,17 @@
 mod backup;
 mod moves;
 mod rejoin;
+mod report;
 
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::config::replication_mode::ReplicationMode;
 use base::ids::NodeId;
 use base::sync::Mutex;
 use base::time::{Now, WallTime};
+use findings::Code;
 use metadata::image::{Image, Partition};
 use storage::file_names::TopicPartition;
 use storage::quarantine;
@@ -32,6 +35,8 @@ use crate::repair_state::Repair;
 use crate::shard::Closed;
 use crate::share::{DeadLetterHealth, LostState};
 pub use backup::max_age_ms as backup_max_age_ms;
+pub(crate) use report::used_service_urls;
+pub use report::{Services, report};
 
 /// A high watermark that has not moved for this long, with records waiting, is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
@@ -99,7 +104,7 @@ pub enum Scope {
     Metadata,
 }
 
-/// One problem.
+/// One problem. [`report`] adds its code, its time and a remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
@@ -118,6 +123,8 @@ pub struct HealthState {
     moves: Mutex<moves::Moves>,
     backup: Mutex<backup::BackupAge>,
     balancer_problems: Mutex<Vec<String>>,
+    history: Mutex<report::History>,
+    services: OnceLock<Arc<dyn Services>>,
     pub(crate) dead_letters: DeadLetterHealth,
     pub(crate) lost_share_state: LostState,
 }
@@ -140,6 +147,11 @@ impl HealthState {
     /// Records what the balancer could not do in its last round, one sentence each.
     pub fn set_balancer_problems(&self, problems: Vec<String>) {
         *self.balancer_problems.lock() = problems;
+    }
+
+    /// Names the services that run beside this node. Only the first call counts.
+    pub fn set_services(&self, services: Arc<dyn Services>) {
+        self.services.get_or_init(|| services);
     }
 
     pub(crate) fn on_metadata_update(&self, image: &Image, node: NodeId) {
@@ -167,19 +179,33 @@ pub fn findings(broker: &Broker, now: Now) -> Vec<Finding> {
     add(Check::Moves, Scope::Cluster, moves::blocked(&image).collect());
     add(Check::Moves, Scope::Cluster, Vec::from_iter(moves::unfinished_repairs(&image)));
     add(Check::Moves, Scope::Cluster, state.balancer_problems.lock().clone());
-    add(Check::Mirrors, Scope::Cluster, broker.mirrors().problems());
+    let of_mirrors = broker.mirrors().problems().into_iter();
+    add(
+        Check::Mirrors,
+        Scope::Cluster,
+        of_mirrors.map(|(name, text)| format!("mirror {name}: {text}")).collect(),
+    );
     add(Check::Schemas, Scope::Replica, broker.schema_checks().problems(now));
     add(Check::DeadLetters, Scope::Cluster, state.dead_letters.problems(broker));
     add(Check::Integrity, Scope::Cluster, state.lost_share_state.problems(now.mono));
-    let partitions = [
-        name_examples(partitions_where(&image, |one| one.leader == NodeId::NONE), "no leader"),
-        name_examples(
-            partitions_where(&image, |one| one.isr.len() < one.replicas.len()),
-            "replicas are out of sync",
-        ),
-    ];
-    add(Check::Replication, Scope::Metadata, partitions.into_iter().flatten().collect());
+    add(Check::Replication, Scope::Metadata, partition_problems(&image).map(|(_, text)| text).collect());
     all
+}
+
+fn partition_problems(image: &Image) -> impl Iterator<Item = (Code, String)> {
+    let leaderless = partitions_where(image, |one| one.leader == NodeId::NONE);
+    let lacking = partitions_where(image, |one| one.isr.len() < one.replicas.len());
+    let leaderless = name_examples(leaderless, "no leader").map(|text| (Code::NoLeader, text));
+    let lacking =
+        name_examples(lacking, "replicas are out of sync").map(|text| (Code::UnderReplicated, text));
+    leaderless.into_iter().chain(lacking)
+}
+
+/// Returns the values of [`findings::BROKER_CONFIG`].
+pub(crate) fn report_rows(broker: &Broker, now: Now) -> Vec<String> {
+    let mut all = report(broker, now);
+    all.extend(report::of_disks(broker));
+    all.iter().map(mirror_api::encode).collect()
 }
 
 /// Returns the faults of this node, one sentence each. Each makes it unready.
@@ -327,21 +353,37 @@ pub fn cluster_problems(image: &Image) -> Vec<String> {
     problems.collect()
 }
 
-/// Returns conditions that need attention but do not affect clients. Lists the log directories on disk.
-pub fn notices(broker: &Broker) -> Vec<String> {
-    let mut notices = broker.tiered_storage().map_or_else(Vec::new, |tiers| tiers.backup_problems());
-    notices.truncate(EXAMPLES);
-    notices.extend(broker.mirrors().notices());
-    notices.extend(broker.relay().and_then(|relay| relay.cleanup_notice()));
-    notices.extend(unrelayed_partitions(broker));
+/// Returns conditions that need attention but do not affect clients, and the lag of each mirror. Lists the log directories on disk.
+pub(crate) fn notices(broker: &Broker, now: Now) -> Vec<String> {
+    let warnings = warnings(broker, now).into_iter().chain(disk_warnings(broker));
+    warnings.map(|(_, text)| text).chain(broker.mirrors().notices()).collect()
+}
+
+/// Returns the warnings that need no I/O.
+fn warnings(broker: &Broker, now: Now) -> Vec<(Code, String)> {
+    let mut all = Vec::new();
+    let mut add = |code, texts: Vec<String>| all.extend(texts.into_iter().map(|text| (code, text)));
+    let mut of_backup = broker.tiered_storage().map_or_else(Vec::new, |tiers| tiers.backup_problems());
+    of_backup.truncate(EXAMPLES);
+    add(Code::BackupIncomplete, of_backup);
+    add(Code::StoreReplication, Vec::from_iter(broker.relay().and_then(|relay| relay.cleanup_notice())));
+    add(Code::StoreReplication, Vec::from_iter(unrelayed_partitions(broker)));
     let lost = "every replica has lost files, and the partition continues without their records";
-    notices
-        .extend(finding(&broker.partitions(), lost, |one| one.serves_incomplete_log.load(Ordering::Relaxed)));
-    notices.extend(broker.health().dead_letters.losses().into_iter().map(|(_, sentence)| sentence));
+    let lost = finding(&broker.partitions(), lost, |one| one.serves_incomplete_log.load(Ordering::Relaxed));
+    add(Code::RecordsLost, Vec::from_iter(lost));
+    add(Code::RecordsLost, broker.health().dead_letters.losses().into_iter().map(|(_, text)| text).collect());
+    add(Code::InvalidRecords, broker.schema_checks().notices(now));
+    all
+}
+
+/// Lists the log directories on disk.
+fn disk_warnings(broker: &Broker) -> Vec<(Code, String)> {
+    let mut warnings = Vec::new();
     for dir in broker.log_dirs().iter().filter(|dir| dir.is_online() && dir.disk().is_some()) {
         let (path, facts) = (dir.path().display(), broker.log_dir_facts(dir.path()));
         if !dir.is_full() && (0..facts.total_bytes / 10).contains(&facts.usable_bytes) {
-            notices.push(format!("log directory {path} has less than 10 % free space"));
+            warnings
+                .push((Code::LowDiskSpace, format!("log directory {path} has less than 10 % free space")));
         }
         let strays = dir.disk().and_then(|disk| quarantine::list(disk, dir.path()).ok()).unwrap_or_default();
         let (quarantined, other): (Vec<_>, Vec<_>) =
@@ -349,14 +391,12 @@ pub fn notices(broker: &Broker) -> Vec<String> {
         for (kind, folders) in [("quarantined records", quarantined), ("stray partitions", other)] {
             let Some(first) = folders.first() else { continue };
             let bytes: u64 = folders.iter().map(|folder| folder.size_bytes).sum();
-            notices.push(format!(
-                "{bytes} bytes of {kind} in {} folders, such as {}",
-                folders.len(),
-                first.path.display()
-            ));
+            let example = first.path.display();
+            let text = format!("{bytes} bytes of {kind} in {} folders, such as {example}", folders.len());
+            warnings.push((Code::StrayData, text));
         }
     }
-    notices
+    warnings
 }
 
 /// Names the replicas whose topic asks for replication through the store in vain.

@@ -60,8 +60,8 @@ impl Mirrors {
         chunks
     }
 
-    /// Returns a sentence for each problem. Partitions with the same cause share one.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    /// Returns the mirror and a sentence for each problem. Partitions with the same cause share one.
+    pub(crate) fn problems(&self) -> Vec<(String, String)> {
         let mut all = Vec::new();
         for report in self.reports().iter() {
             let mut causes = BTreeMap::<_, Vec<_>>::new();
@@ -73,7 +73,7 @@ impl Mirrors {
             let of_partitions =
                 causes.into_iter().filter_map(|(cause, names)| crate::health::name_examples(names, &cause));
             let texts = report.coordinator.iter().flat_map(|one| one.problems.clone()).chain(of_partitions);
-            all.extend(texts.take(PROBLEMS_MAX).map(|text| format!("mirror {}: {text:.1000}", report.name)));
+            all.extend(texts.take(PROBLEMS_MAX).map(|text| (report.name.clone(), format!("{text:.1000}"))));
         }
         all
     }

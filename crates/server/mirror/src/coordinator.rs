@@ -261,6 +261,7 @@ impl Coordinator {
         report.uncopied_topics = uncopied_topics;
         report.problems = missed;
         report.notes = notes;
+        report.notes.extend(view.topics.values().filter_map(|topic| log_starts::skipped_note(&view, topic)));
         if view.definition.state != State::Stopped {
             report.problems.extend(problems.into_iter().map(sentence));
         }

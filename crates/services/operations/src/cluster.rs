@@ -1,10 +1,10 @@
 //! The cluster as a whole: health, brokers, quorum, disks and transactions.
 
-use client::admin::Health;
 use client::{NodeId, TopicPartition};
 use serde::Serialize;
 
-use crate::{Error, ErrorKind, Result, Session, mirrors, time};
+use crate::status::{self, Status};
+use crate::{Result, Session, mirrors, time};
 
 /// The result of [`overview`].
 #[derive(Clone, Debug, Serialize)]
@@ -117,13 +117,14 @@ pub struct Transaction {
 /// # Errors
 /// An unreachable cluster.
 pub async fn overview(session: &Session) -> Result<Overview> {
-    let (admin, mut health) = (session.admin().await?, Health::default());
-    let troubles = match admin.gather_health(&mut health).await.map_err(Error::from) {
-        Ok(()) => Some(health.troubles()),
-        Err(error) if error.kind == ErrorKind::Denied => None,
-        Err(error) if health.brokers.is_empty() => return Err(error),
-        Err(error) => Some([error.message].into_iter().chain(health.troubles()).collect()),
-    };
+    let (admin, mut status) = (session.admin().await?, Status::default());
+    Box::pin(status::check_cluster(admin, &mut status)).await?;
+    let Status { is_cluster_healthy, report, notes, cluster: health } = status;
+    let (problems, others): (Vec<_>, Vec<_>) =
+        report.findings.iter().partition(|one| one.makes_cluster_unhealthy());
+    let troubles = is_cluster_healthy.map(|_| Vec::from_iter(problems.iter().map(|one| one.sentence())));
+    let warnings = others.iter().filter(|one| one.subject.kind == findings::Kind::Broker);
+    let notices = warnings.map(|one| one.sentence()).chain(notes).collect();
     // An error here is also among the troubles.
     let mirrors =
         if troubles.is_some() { mirrors::list(admin).await.unwrap_or_default() } else { Vec::new() };
@@ -157,7 +158,7 @@ pub async fn overview(session: &Session) -> Result<Overview> {
     Ok(Overview {
         cluster_id: admin.cluster().metadata().cluster_id.clone(),
         troubles: troubles.clone(),
-        notices: health.notices.clone(),
+        notices,
         topics: health.topics.iter().filter(|topic| !topic.name.starts_with('_')).count(),
         partitions: health.partitions().count(),
         internal_partitions: health

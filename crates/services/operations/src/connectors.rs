@@ -32,7 +32,7 @@ pub struct Summary {
     pub running_tasks: usize,
     /// The number of their warnings.
     pub warnings: usize,
-    /// Why it or a task is down.
+    /// Why it or a task is down, or the error that one is retrying.
     pub error: Option<String>,
     /// The principal that owns it.
     pub owner: Json,
@@ -74,6 +74,7 @@ fn summary(name: &str, status: &Json, config: &Json, owner: &Json) -> Summary {
     let is_down =
         |one: &&Json| one["state"] == "FAILED" || (one["state"] == "PAUSED" && one["trace"].is_string());
     let failed = [&status["connector"]].into_iter().chain(tasks).find(is_down);
+    let with_trace = || [&status["connector"]].into_iter().chain(tasks).find(|one| one["trace"].is_string());
     Summary {
         name: name.to_owned(),
         kind: status["type"].clone(),
@@ -82,7 +83,11 @@ fn summary(name: &str, status: &Json, config: &Json, owner: &Json) -> Summary {
         tasks: tasks.len(),
         running_tasks: tasks.iter().filter(|task| task["state"] == "RUNNING").count(),
         warnings: tasks.iter().map(|task| items(&task["warnings"]).len()).sum(),
-        error: failed.and_then(|one| one["trace"].as_str()).map(without_class).map(str::to_owned),
+        error: failed
+            .or_else(with_trace)
+            .and_then(|one| one["trace"].as_str())
+            .map(without_class)
+            .map(str::to_owned),
         owner: owner.clone(),
     }
 }

@@ -35,6 +35,8 @@ pub struct Summary {
     pub deleted_unread: Option<i64>,
     /// Why `lag` is not the whole truth.
     pub warnings: Vec<String>,
+    /// Whether a service uses it for its own work.
+    pub is_internal: bool,
 }
 
 /// The result of [`describe`].
@@ -153,6 +155,12 @@ async fn add_members(admin: &Admin, groups: &mut [Group]) -> HashMap<String, Vec
     all
 }
 
+/// Whether it belongs to SQL's queries and views, to Connect's workers or to the schema registry.
+pub(crate) fn is_internal(group: &Group) -> bool {
+    group.listing.group_id.starts_with("_confluent-ksql-")
+        || ["connect", "sr"].contains(&&*group.listing.protocol_type)
+}
+
 pub(crate) fn is_empty(group: &Group) -> bool {
     group.listing.state == Some(GroupState::Empty)
 }
@@ -171,6 +179,7 @@ fn summary(group: &Group, members: Option<&Vec<MemberDescription>>, topics: &Top
         lag_at_most: total.and_then(|total| total.at_most()),
         deleted_unread: total.map(|total| total.deleted),
         warnings: total.unwrap_or_default().warnings(),
+        is_internal: is_internal(group),
     }
 }
 

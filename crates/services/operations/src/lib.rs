@@ -5,8 +5,6 @@
 //!
 //! Invariant: an operation uses only the [`Session`] that it is given, so the cluster's ACLs for that session's principal apply to it.
 
-#[cfg(feature = "services")]
-pub mod attention;
 pub mod balance;
 pub mod cluster;
 pub mod configs;
@@ -27,6 +25,7 @@ mod rest;
 pub mod schema_validation;
 #[cfg(feature = "services")]
 pub mod schemas;
+pub mod status;
 pub mod topics;
 
 pub use position::Position;

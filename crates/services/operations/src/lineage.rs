@@ -1,4 +1,4 @@
-//! The graph of where records flow: connectors, topics, queries and groups.
+//! The graph of where records flow: connectors, topics, queries, views and groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ pub struct Lineage {
 pub struct Node {
     /// `KIND:NAME`.
     pub id: String,
-    /// `connector`, `topic`, `query` or `group`.
+    /// `connector`, `topic`, `query`, `view` or `group`.
     pub kind: &'static str,
     /// Its name.
     pub name: String,
@@ -57,6 +57,8 @@ struct Graph {
     nodes: BTreeMap<String, Node>,
     /// With the lag of the reader.
     edges: BTreeMap<(String, String), Option<Backlog>>,
+    /// The node of each view, by its group.
+    views: BTreeMap<String, String>,
 }
 
 impl Graph {
@@ -80,12 +82,16 @@ impl Graph {
         }
     }
 
-    /// Returns the connector or query that consumes in this group.
+    /// Returns the connector, query or view that consumes in this group.
     fn owner(&self, group: &Group) -> Option<String> {
         let id = &group.listing.group_id;
         let connector = id.strip_prefix("connect-").map(|name| format!("connector:{name}"));
         let query = queries::query_of_group(id).map(|name| format!("query:{name}"));
-        connector.or(query).filter(|id| self.nodes.contains_key(id))
+        connector
+            .into_iter()
+            .chain(self.views.get(id).cloned())
+            .chain(query)
+            .find(|id| self.nodes.contains_key(id))
     }
 
     async fn add_connectors(&mut self, session: &Session) -> Result<()> {
@@ -126,6 +132,22 @@ impl Graph {
                 }
             }
         }
+        self.add_views(session, problems).await
+    }
+
+    async fn add_views(&mut self, session: &Session, problems: &mut Vec<String>) -> Result<()> {
+        for view in queries::views(session).await?.iter().filter(|view| view["is_materialized"] == true) {
+            let name = view["name"].as_str().unwrap_or_default();
+            let id = self.add("view", name, &json!(view["state"].as_str().map(str::to_uppercase)));
+            if let Some(count @ 1..) = view["errors"].as_u64() {
+                problems.push(format!("View {name} has left out rows: {count}. SHOW VIEWS shows why."));
+            }
+            for topic in items(&view["input_topics"]).iter().filter_map(Json::as_str) {
+                self.connect(&id, topic, false, None);
+            }
+            self.connect(&id, view["topic"].as_str().unwrap_or_default(), true, None);
+            self.views.extend(view["group"].as_str().map(|group| (group.to_owned(), id)));
+        }
         Ok(())
     }
 }
@@ -154,6 +176,9 @@ pub async fn graph(session: &Session) -> Result<Lineage> {
         problems.extend(added.err().map(|error| format!("Queries are not shown. {error}")));
     }
     for group in &groups {
+        if crate::groups::is_internal(group) && graph.owner(group).is_none() {
+            continue;
+        }
         for (topic, lag) in group.backlogs(&topics) {
             let state = json!(group.listing.state.map(|state| state.to_string()));
             let id =

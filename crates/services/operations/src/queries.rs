@@ -2,43 +2,39 @@
 
 use serde_json::{Value as Json, json};
 use service::http::{Method, Response};
-use sql_core::script::Dialect;
 pub use sql_core::script::Effect;
 
 use crate::Service::Sql;
 use crate::rest::items;
-use crate::{Error, Result, Session};
+use crate::{Error, ErrorKind, Result, Session};
 
-/// Splits a script into statements. The last one needs no semicolon.
+/// Splits a script into statements, and chooses the engine of each. `dialect` names the one for queries. The last statement
+/// needs no semicolon.
 ///
 /// # Errors
-/// A syntax error, with its line.
-pub fn split(script: &str) -> Result<Vec<(String, Effect)>> {
-    sql_core::script::split(script).or_else(|_| {
-        sql_core::script::split(&format!("{script}\n;"))
-            .map_err(|error| Error::invalid(error.explain(script)))
-    })
-}
-
-/// Like [`split`], with the queries in the dialect of this name.
-///
-/// # Errors
-/// An unknown dialect, or a syntax error.
+/// An unknown dialect, or a syntax error with its line.
 pub fn split_in(dialect: Option<&str>, script: &str) -> Result<Vec<(String, Effect)>> {
     let invalid = |error: sql_core::Error| Error::invalid(error.explain(script));
-    match dialect.map(str::parse).transpose().map_err(invalid)? {
-        Some(Dialect::Standard) => sql_core::script::split_standard(script).map_err(invalid),
-        _ => split(script),
-    }
+    sql_core::script::split_in(dialect.map(str::parse).transpose().map_err(invalid)?, script).map_err(invalid)
 }
 
-/// Runs one statement. The body of the response is JSON lines for a query, and a JSON array otherwise.
+/// Runs one statement. The body of the response is JSON lines for a query, and a JSON array otherwise. Unless `dialect` forces
+/// ksqlDB's, the server runs a query in standard SQL if only that can, as for a view.
 ///
 /// # Errors
 /// The server's reason to refuse it.
-pub async fn run(session: &Session, statement: &str, effect: &Effect, properties: &Json) -> Result<Response> {
+pub async fn run(
+    session: &Session,
+    statement: &str,
+    effect: &Effect,
+    properties: &Json,
+    dialect: Option<&str>,
+) -> Result<Response> {
+    let dialect = dialect.unwrap_or("any");
     let (path, body) = match effect {
-        Effect::Query => ("/query-stream", json!({"sql": statement, "properties": properties})),
+        Effect::Query => {
+            ("/query-stream", json!({"sql": statement, "properties": properties, "dialect": dialect}))
+        }
         Effect::StandardQuery | Effect::StandardChange | Effect::StandardDestroy => {
             ("/standard-query", json!({"sql": statement, "properties": properties}))
         }
@@ -53,7 +49,7 @@ pub(crate) async fn show(session: &Session, statements: &str, field: &str) -> Re
     Ok(items(&response).iter().flat_map(|one| items(&one[field])).cloned().collect())
 }
 
-/// Returns the streams and tables with their columns, and the names of topics and functions.
+/// Returns the streams, tables and views with their columns, and the names of topics and functions.
 ///
 /// # Errors
 /// An unavailable server.
@@ -62,34 +58,60 @@ pub async fn catalog(session: &Session) -> Result<Json> {
         let columns = items(&source["fields"]).iter().map(|field| json!({"name": field["name"], "type": field["schema"]["type"]}));
         json!({"name": source["name"], "type": source["type"], "topic": source["topic"], "columns": columns.collect::<Json>()})
     });
-    let sources: Json = sources.collect();
+    let views = views(session).await?.into_iter().map(|view| {
+        let columns: Json =
+            items(&view["columns"]).iter().map(|name| json!({"name": name, "type": ""})).collect();
+        json!({"name": view["name"], "type": "VIEW", "topic": view["topic"], "columns": columns})
+    });
+    let sources: Json = sources.chain(views).collect();
     let layout = crate::offset_snapshot::layout(session.admin().await?, None).await?;
     let topics: Vec<&str> =
         layout.iter().filter(|(_, topic)| !topic.is_internal).map(|(name, _)| &**name).collect();
     Ok(json!({"sources": sources, "topics": topics, "functions": sql_core::script::function_names()}))
 }
 
-/// Lists the persistent queries with their state and last error.
-pub(crate) async fn persistent(session: &Session) -> Result<Vec<Json>> {
+/// Lists the plain and the materialized views. ksqlDB has none.
+pub(crate) async fn views(session: &Session) -> Result<Vec<Json>> {
+    match session.get(Sql, "/views").await {
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(Vec::new()),
+        views => Ok(items(&views?).to_vec()),
+    }
+}
+
+/// Lists the persistent queries and the materialized views, with their state and last error.
+async fn persistent(session: &Session) -> Result<Vec<Json>> {
+    let (queries, views) = tokio::try_join!(of_ksql(session), views(session))?;
+    let rows = views.into_iter().filter(|view| view["is_materialized"] == true).map(|view| {
+        json!({
+            "kind": "view", "name": view["name"], "state": view["state"].as_str().map(str::to_uppercase), "statement": view["statement"],
+            "sources": view["sources"], "sinks": [view["topic"]], "error": view["message"], "left_out": view["errors"], "owner": view["owner"],
+            "group": view["group"], "lag": view["lag"], "lag_at_most": view["lag"],
+        })
+    });
+    Ok(queries.into_iter().chain(rows).collect())
+}
+
+/// Lists the persistent queries of ksqlDB's dialect.
+pub(crate) async fn of_ksql(session: &Session) -> Result<Vec<Json>> {
     let all = show(session, "SHOW QUERIES EXTENDED;", "queryDescriptions").await?;
     let rows = all.iter().filter(|query| query["queryType"] != "PUSH").map(|query| {
         let error = &query["queryErrors"][0]["errorMessage"];
         let is_failing = query["state"] == "ERROR" || query["pauseReason"].is_string() || query["state"] != "PAUSED" && error.is_string();
         json!({
-            "name": query["id"], "state": query["state"], "statement": query["statementText"], "sources": query["sources"], "sinks": query["sinks"],
+            "kind": "query", "name": query["id"], "state": query["state"], "statement": query["statementText"], "sources": query["sources"], "sinks": query["sinks"],
             "error": error, "is_failing": is_failing, "left_out": query["recordsSetAside"], "owner": query["owner"],
         })
     });
     Ok(rows.collect())
 }
 
-/// Lists the persistent queries, each with its group and lag.
+/// Lists the persistent queries and the materialized views, each with its group and lag.
 ///
 /// # Errors
 /// An unavailable server or cluster.
 pub async fn list(session: &Session) -> Result<Vec<Json>> {
     let (mut rows, groups) = tokio::try_join!(persistent(session), crate::groups::list(session))?;
-    for row in &mut rows {
+    for row in rows.iter_mut().filter(|row| row["kind"] == "query") {
         if let Some(group) = groups.iter().find(|group| query_of_group(&group.name) == row["name"].as_str()) {
             row["group"] = json!(group.name);
             row["lag"] = json!(group.lag);

@@ -15,8 +15,8 @@ use client::{Offset, TopicPartition};
 use operations::balance::{Goal, Plan};
 use operations::records::{Destination, parse_partitions};
 use operations::{
-    Error, ErrorKind, Position, Result, Service, Session, access, attention, cluster, configs, connectors,
-    groups, lineage, queries, schema_validation, schemas, topics,
+    Error, ErrorKind, Position, Result, Service, Session, access, cluster, configs, connectors, groups,
+    lineage, queries, schema_validation, schemas, status, topics,
 };
 use serde::Serialize;
 use serde_json::{Value as Json, json};
@@ -195,7 +195,8 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
                 .for_each(add_rate);
             graph
         }
-        "attention" => without_secrets(attention::list(session).await),
+        "status" => without_secrets(status::check(session, status::Services::Named).await?),
+        "attention" => without_secrets(attention(status::check(session, status::Services::Named).await?)),
         "moves.list" => json!(cluster::moves(session).await?),
         "moves.plan" => {
             json!(Plan::new(session.admin().await?, &Goal::Balance, Duration::ZERO).await?.report())
@@ -221,7 +222,11 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         "topics.configs" => json!(topics::configs(session, name()?).await?),
         "topics.validation" => json!(schema_validation::report(session, name()?).await?),
         "records.get" => streamed_responses::one(session, params).await?,
-        "groups.list" => paging::page(paging::to_rows(&groups::list(session).await?), params)?,
+        "groups.list" => {
+            let mut groups = groups::list(session).await?;
+            groups.retain(|group| !group.is_internal || params.flag("internal"));
+            paging::page(paging::to_rows(&groups), params)?
+        }
         "groups.describe" => json!(groups::describe(session, name()?).await?),
         "groups.plan_reset" => {
             json!(
@@ -373,6 +378,20 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
         "quotas.set" => access::set_quota(session, &params.0, params.number("value")?).await?.into(),
         _ => return Err(Error::new(ErrorKind::NotFound, format!("There is no operation {operation}."))),
     })
+}
+
+/// Returns the findings that are not about the brokers, in the form of earlier releases.
+fn attention(status: status::Status) -> Vec<Json> {
+    let mut items = Vec::new();
+    for finding in status.report.findings {
+        let kind = match (finding.code.name(), finding.subject.kind.name()) {
+            ("not_checked" | "service_unchecked", _) => "unchecked",
+            (_, "cluster" | "broker" | "controller" | "mirror") => continue,
+            (_, kind) => kind,
+        };
+        items.push(json!({"kind": kind, "name": finding.subject.name, "problem": finding.cause, "remedy": finding.remedy}));
+    }
+    items
 }
 
 /// Lists the topics that a pattern matches, with their figures.

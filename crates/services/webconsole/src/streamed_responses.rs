@@ -152,7 +152,9 @@ pub(crate) async fn sql(session: &Session, params: &Params, read_only: bool) -> 
     if read_only && !matches!(effect, Effect::Query | Effect::StandardQuery | Effect::Describe) {
         return Err(crate::api::read_only());
     }
-    let mut response = queries::run(session, statement, effect, &json!(params.map("properties"))).await?;
+    let properties = json!(params.map("properties"));
+    let mut response =
+        queries::run(session, statement, effect, &properties, params.optional("dialect")).await?;
     let body = streamed::body(async move |out: BodyWriter| {
         loop {
             match response.chunk().await {

@@ -42,6 +42,8 @@ pub(super) struct Health {
     pub(super) reason: Option<String>,
     /// Whether it has failed and is not restarted.
     pub(super) is_stopped: bool,
+    /// The records that it has read on this server since its last start.
+    pub(super) processed: u64,
 }
 
 impl Health {
@@ -188,6 +190,11 @@ impl Running {
         if let Err(error) = self.streams.close().await {
             tracing::warn!(query = id, error = error.to_string(), "the query did not end cleanly");
         }
+    }
+
+    fn processed(&self) -> u64 {
+        let total = self.streams.metrics().into_iter().find(|metric| metric.name == "process-total");
+        total.map_or(0, |metric| metric.value.unsigned_abs())
     }
 
     fn is_paced_by(&self, quotas: Option<&Arc<Quotas>>) -> bool {
@@ -429,6 +436,7 @@ impl Runner {
                 _ => "REBALANCING",
             },
             error: failure.map(|last| last.error.clone()),
+            processed: self.running.get(&query.id).map_or(0, Running::processed),
             ..Health::default()
         };
         if state.is_some() || failure.is_some_and(|last| Instant::now() < last.retry_at) {
@@ -551,6 +559,7 @@ pub(super) async fn start(
         })
         .on_error(move |failed| {
             let text = format!("{} in {}: {}", failed.record, failed.node, failed.error);
+            problems.add_rejected();
             match failed.stage {
                 streams::Stage::Deserialization => problems.add_unreadable(&failed.record.topic, text),
                 _ => problems.add(text),

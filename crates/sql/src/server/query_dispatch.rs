@@ -15,7 +15,7 @@ use crate::pull_plan::Plan;
 use crate::schema::Schema;
 use crate::stored_plan::Step;
 use crate::streaming_query::Target;
-use crate::syntax::statement::Query;
+use crate::syntax::statement::{Query, Statement};
 
 /// A query in standard SQL.
 #[cfg_attr(not(feature = "analytics"), expect(dead_code, reason = "it is refused unread"))]
@@ -68,6 +68,21 @@ impl Server {
         self.declare_topics(query.sources(), &mut engine, session).await?;
         super::permissions::authorize_query(query, &engine, session)?;
         Ok(engine)
+    }
+
+    /// Whether a statement is a pull query whose names or constructs ksqlDB's dialect does not know. One that is denied, or that
+    /// fails for a limit or the state of its tables, is not.
+    pub(super) async fn cannot_plan(&self, statement: &Statement, session: &Session) -> bool {
+        let Statement::Select(query) = statement else { return false };
+        if query.emit.is_some() {
+            return false;
+        }
+        let Ok(engine) = self.engine_for(query, session).await else {
+            return false;
+        };
+        let tenant = self.0.tenants.of_session(session).await;
+        let _turn = tenant.turn().await;
+        plan_pull(query, &engine, session).is_err()
     }
 
     pub(super) async fn query(

@@ -24,6 +24,8 @@ pub(super) fn router(server: Server) -> Router {
         .route("/", get(info::home))
         .route("/info", get(info::info))
         .route("/metrics", get(metrics))
+        .route(findings::ROUTE, get(info::findings))
+        .route("/views", get(info::views))
         .route("/healthcheck", get(info::health))
         .route("/status", get(info::statuses))
         .route("/status/{kind}/{name}/{action}", get(info::status))
@@ -74,6 +76,20 @@ async fn metrics(
             &[("query", &id), ("status", server.0.queries.health(&id).state)],
             1,
         );
+    }
+    let checked = server.0.monitor.checked();
+    for finding in &checked.findings {
+        page.gauge(findings::METRIC, findings::METRIC_HELP, &finding.labels(), 1);
+    }
+    for view in server.watched_views() {
+        let Some(figures) = checked.views.get(&view.part.subject) else { continue };
+        let name = ("view", view.part.subject.name.as_str());
+        let labels = [name, ("status", figures.state), ("owner", view.owner.as_deref().unwrap_or_default())];
+        page.gauge("ksql_view_status", "The state of a materialized view", &labels, 1);
+        page.gauge("ksql_view_errors", "The rows that it has left out", &[name], figures.errors);
+        if let Some(lag) = figures.lag {
+            page.gauge("ksql_view_lag", "The offsets of its inputs that it has not read", &[name], lag);
+        }
     }
     for (table, (shards, bytes)) in server.0.tables.usage() {
         page.gauge(

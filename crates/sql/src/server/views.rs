@@ -9,6 +9,7 @@
 
 mod changelog;
 mod election;
+mod health;
 mod inputs;
 mod statements;
 mod status;
@@ -17,7 +18,7 @@ mod task;
 mod topics;
 mod transaction;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::sync::Mutex;
@@ -25,6 +26,7 @@ use base::sync::Mutex;
 use super::session::Session;
 use super::{Server, internal_topics};
 use crate::catalog::Source;
+use crate::syntax::standard;
 use crate::views::{StoredSource, View, ViewId, Views};
 
 /// What a server knows about views apart from their catalog.
@@ -65,6 +67,17 @@ impl Server {
     /// The consumer group and transactional id of a view. The ids of queries are in upper case, so none has the same.
     fn view_application(&self, id: ViewId) -> String {
         internal_topics::application(&self.0.options.service_id, &format!("view_{id}"))
+    }
+
+    /// Whether a word of a query is the name of a view that the session sees.
+    pub(super) fn names_view(&self, sql: &str, session: &Session) -> bool {
+        let views = self.views();
+        let words = BTreeSet::from_iter(
+            standard::tokens(sql).map(|token| sql[token].trim_matches('"').to_lowercase()),
+        );
+        views
+            .iter()
+            .any(|view| words.contains(&view.name.name.to_lowercase()) && session.sees_view(view, &views))
     }
 
     pub(super) fn load_source(&self, stored: &StoredSource) -> Source {

@@ -1,6 +1,7 @@
 //! Stands in for `standard_query` in a build without the feature `analytics`.
 
 use super::Server;
+use super::monitor::{Round, Watched};
 use super::permissions::Rejection;
 use super::query_dispatch::StandardRequest;
 use super::results::Results;
@@ -34,6 +35,20 @@ impl TimeZone {
 }
 
 impl Server {
+    pub(super) fn watched_views(&self) -> Vec<Watched> {
+        Vec::new()
+    }
+
+    pub(super) fn check_views(&self, _: &mut Round<'_>) {}
+
+    pub(super) fn list_views(&self, _: &Session) -> Vec<serde_json::Value> {
+        Vec::new()
+    }
+
+    pub(super) fn names_view(&self, _: &str, _: &Session) -> bool {
+        false
+    }
+
     pub(super) async fn define(&self, _: &str, _: &mut Session) -> Result<(String, Vec<String>), Rejection> {
         refused()
     }

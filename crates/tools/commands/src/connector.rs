@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use operations::{Error, Result, Session, connectors};
+use operations::{Error, Result, Service, Session, connectors, status};
 use serde_json::{Value as Json, json};
 
-use crate::output::{DryRun, Output, fields, printable, table};
+use crate::output::{DryRun, Output, fields, printable, table, warn};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -79,6 +79,30 @@ fn warnings(tasks: &[Json]) -> String {
     lines
 }
 
+/// Prints what is wrong with these connectors, which their states do not show.
+async fn warn_of_findings(session: &Session, connectors: &[connectors::Summary]) {
+    // The states have just been read, so a failure here is not worth a message.
+    let findings = status::report_of(session, Service::Connect).await.unwrap_or_default().findings;
+    for connector in connectors {
+        let problem = findings.iter().find(|one| one.is_problem() && one.subject.name == connector.name);
+        match (problem, &connector.error) {
+            (Some(problem), _) => {
+                warn(format!("{} ({})", problem.sentence(), crate::status::details(problem)))
+            }
+            (None, Some(error)) => {
+                warn(format!("connector {}: {}", connector.name, error.lines().next().unwrap_or_default()))
+            }
+            (None, None) => {}
+        }
+    }
+}
+
+async fn describe(session: &Session, name: &str) -> Result<connectors::Description> {
+    let description = connectors::describe(session, name).await?;
+    warn_of_findings(session, std::slice::from_ref(&description.summary)).await;
+    Ok(description)
+}
+
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let control = async |name: &str, action, done: &str| {
         connectors::control(session, name, action).await?;
@@ -87,10 +111,11 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     match command {
         Command::List => {
             let rows = connectors::list(session).await?;
+            warn_of_findings(session, &rows).await;
             let warnings = if rows.iter().any(|row| row.warnings > 0) { " warnings" } else { "" };
             output.rows(rows, &format!("name type state running_tasks tasks class owner{warnings}"))
         }
-        Command::Describe { name } => output.print(connectors::describe(session, &name).await?, |found| {
+        Command::Describe { name } => output.print(describe(session, &name).await?, |found| {
             let error = found
                 .summary
                 .error

@@ -15,6 +15,9 @@ pub(crate) enum Command {
         /// Only those that read this topic
         #[arg(short, long)]
         topic: Option<String>,
+        /// Include the groups that SQL, Connect and the schema registry use for their own work
+        #[arg(short, long)]
+        all: bool,
     },
     /// Show a group's offsets, lag and members
     Describe { name: String },
@@ -57,12 +60,13 @@ const PLAN: &str = "topic partition offset new_offset new_lag";
 
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
-        Command::List { topic } => {
+        Command::List { topic, all } => {
             let mut groups = groups::list(session).await?;
+            groups.retain(|group| all || !group.is_internal);
             if let Some(topic) = &topic {
                 groups.retain(|group| group.topics.contains(topic));
             }
-            groups.iter().for_each(print_warnings);
+            groups.iter().filter(|group| !group.is_internal).for_each(print_warnings);
             output.rows(groups, "name type state members lag topics")
         }
         Command::Describe { name } => output.print(groups::describe(session, &name).await?, |group| {

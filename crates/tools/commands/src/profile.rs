@@ -137,7 +137,12 @@ pub(crate) fn client_options(
     arguments: &Arguments,
     console: &mut Console,
 ) -> Result<client::Secured, Failure> {
-    let names = ["bootstrap-server", "command-config", "profile", "set"];
+    Ok(target(arguments, console)?.kafka().clone())
+}
+
+/// Like [`client_options`], with the addresses of the services.
+pub(crate) fn target(arguments: &Arguments, console: &mut Console) -> Result<Target, Failure> {
+    let names = ["bootstrap-server", "command-config", "profile", "set", "connect-url", "sql-url"];
     let flags =
         names.into_iter().flat_map(|name| arguments.each(name).map(move |value| format!("--{name}={value}")));
     let failure = |error: Error| Failure::Error(error.message);
@@ -153,7 +158,7 @@ pub(crate) fn client_options(
     // Most of a node's own file is not meant for a client.
     let is_node_file = properties.contains_key("process.roles");
     terminal::configuration::apply(&Vec::from_iter(properties), console, |_, _| Ok(is_node_file))?;
-    Ok(target.kafka().clone())
+    Ok(target)
 }
 
 /// The connection flags of `ottla sql`.

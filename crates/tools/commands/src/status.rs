@@ -1,4 +1,4 @@
-//! A one-screen cluster summary: health, running nodes, leader counts and under-replicated partitions.
+//! A one-screen summary: the verdict, the findings with their causes, running nodes, leader counts and under-replicated partitions.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -6,25 +6,39 @@ use std::time::Duration;
 use base::ids::NodeId;
 use client::admin::Health;
 use client::{Admin, TopicPartition};
-use terminal::bootstrap_check::connect;
+use findings::{Code, Finding, Kind, Subject};
+use operations::status::{self, Services, Status};
+use operations::{Session, time};
+use serde_json::json;
+use terminal::bootstrap_check::reach;
 use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on};
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
-use terminal::flags::{Arguments, Flags, letter};
+use terminal::flags::{Arguments, Flags, letter, switch, value};
 use terminal::tool::{Tool, run_tool};
 use tokio::time::timeout;
 
-use crate::profile::{PROFILE, SETTING, client_options};
+use crate::output::printable;
+use crate::profile::{self, PROFILE, SETTING};
 
-/// `ottla status`. Its exit code is that of the cluster's health.
+/// `ottla status`. Its exit code is that of the cluster's health, because rolling restarts wait for it.
 const TOOL: Tool = Tool {
     name: "status",
-    about: "Shows a one-screen cluster summary, health first; exits with 0 if the cluster is healthy.",
-    flags: Flags::asking_nothing(&[letter('b', BOOTSTRAP), COMMAND_CONFIG, PROFILE, SETTING]),
+    about: "Lists the problems of a cluster and its pipelines, causes first; exits with 0 if the brokers are healthy.",
+    flags: Flags::asking_nothing(&[
+        switch("all", "Also fail for a problem of a connector, query, view or service."),
+        letter('o', value("output", "String: text|json", "How the result is printed.")),
+        letter('b', BOOTSTRAP),
+        COMMAND_CONFIG,
+        PROFILE,
+        SETTING,
+        value("connect-url", "String: URL", "Kafka Connect, if no broker publishes it."),
+        value("sql-url", "String: URL", "The SQL server, if no broker publishes it."),
+    ]),
     run: show,
 };
 
-/// The maximum number of under-replicated partitions that are listed.
+/// The maximum number of under-replicated partitions, of warnings, and of subjects on one line.
 const ROWS: usize = 10;
 /// After this timeout, the summary shows what has been gathered so far.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -43,6 +57,7 @@ pub(crate) struct Node {
 struct Facts {
     nodes: Vec<Node>,
     cluster: Health,
+    status: Status,
 }
 
 /// Runs `ottla status …` and returns the exit code.
@@ -55,33 +70,85 @@ fn show(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if let Some(word) = arguments.words.first() {
         return usage(format!("Unexpected argument '{word}'. Name the cluster with --bootstrap-server."));
     }
-    let options = client_options(arguments, console)?;
-    let facts = block_on(async {
-        let admin = connect(options, console).await?;
-        let mut health = Health::default();
-        admin.gather_health(&mut health).await?;
-        Ok(Facts::new(Vec::new(), health))
+    let is_json = match arguments.get("output") {
+        None | Some("text") => false,
+        Some("json") => true,
+        Some(other) => return usage(format!("The output is text or json, not '{other}'.")),
+    };
+    let session = Session::new(profile::target(arguments, console)?);
+    let status = block_on(async {
+        reach(&mut session.target().kafka().clone(), console).await?;
+        status::check(&session, Services::Discovered).await.map_err(|error| Failure::Error(error.message))
     })?;
-    console.line(format_args!("{}", facts.draw().trim_end()));
+    let facts = Facts::new(Vec::new(), status);
+    let text = if is_json { format!("{:#}", facts.to_json()) } else { facts.draw() };
+    console.line(format_args!("{}", text.trim_end()));
     console.flush();
-    if crate::HAS_SERVICES {
-        console.error(format_args!(
-            "Connectors, queries and groups were not checked; see the console's overview."
-        ));
+    let fails_for_pipeline = arguments.has("all") && facts.findings().any(Finding::is_problem);
+    if facts.status.is_cluster_healthy == Some(true) && !fails_for_pipeline {
+        Ok(())
+    } else {
+        Err(Failure::Said)
     }
-    if facts.cluster.troubles().is_empty() { Ok(()) } else { Err(Failure::Said) }
 }
 
-/// Queries the cluster and renders the summary for these nodes.
+/// Queries the brokers and renders the summary for these nodes.
 pub(crate) async fn draw(admin: &Admin, nodes: Vec<Node>) -> String {
-    let mut health = Health::default();
-    // On timeout, the partial result is shown.
-    let _ = timeout(PATIENCE, admin.gather_health(&mut health)).await;
-    Facts::new(nodes, health).draw()
+    let mut status = Status::default();
+    if !matches!(timeout(PATIENCE, status::check_cluster(admin, &mut status)).await, Ok(Ok(()))) {
+        status.judge_cluster();
+    }
+    Facts::new(nodes, status).draw()
+}
+
+/// Returns a finding's code and times: `connector_failed, for 2 min, next retry in 12 s`.
+pub(crate) fn details(finding: &Finding) -> String {
+    let now_ms = time::now_ms();
+    let mut text = finding.code.name().to_owned();
+    text.extend(finding.since_ms.map(|since_ms| format!(", for {}", duration(now_ms - since_ms))));
+    text.extend(finding.retry_at_ms.map(|at_ms| format!(", next retry in {}", duration(at_ms - now_ms))));
+    text
+}
+
+fn duration(ms: i64) -> String {
+    match ms.max(0) / 1000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+fn counted(count: usize, one: &str, several: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { several })
+}
+
+fn names<'a>(subjects: impl IntoIterator<Item = &'a Subject>) -> String {
+    let mut names = Vec::from_iter(subjects.into_iter().map(Subject::to_string));
+    if let more @ 1.. = names.len().saturating_sub(ROWS) {
+        names.splice(ROWS.., [format!("and {more} more")]);
+    }
+    names.join(", ")
+}
+
+fn finding_lines(finding: &Finding) -> Vec<String> {
+    // Scripts look for the notes of brokers under this word.
+    let is_note = finding.subject.kind == Kind::Broker && !finding.is_problem();
+    let label = if is_note { "note" } else { finding.severity.name() };
+    let mut lines =
+        vec![format!("{label}: {}", finding.sentence()), format!("  code:   {}", details(finding))];
+    if !finding.stale.is_empty() {
+        lines.push(format!("  stale:  {}", names(&finding.stale)));
+    }
+    if !finding.remedy.is_empty() {
+        lines.push(format!("  remedy: {}", finding.remedy));
+    }
+    lines
 }
 
 impl Facts {
-    fn new(mut nodes: Vec<Node>, cluster: Health) -> Self {
+    fn new(mut nodes: Vec<Node>, mut status: Status) -> Self {
+        let cluster = std::mem::take(&mut status.cluster);
         if nodes.is_empty() {
             nodes.extend(cluster.brokers.iter().map(|one| Node {
                 id: one.id,
@@ -89,24 +156,83 @@ impl Facts {
                 process: None,
             }));
         }
-        Self { nodes, cluster }
+        Self { nodes, cluster, status }
     }
 
-    fn health(&self) -> String {
-        let troubles = self.cluster.troubles();
-        let leader = self.cluster.quorum.as_ref().map(|quorum| quorum.leader);
-        match (troubles.is_empty(), leader) {
-            (true, Some(leader)) => {
-                let all = self.cluster.partitions().count();
-                format!("healthy: {all} partitions with all replicas in sync; controller {leader} leads\n")
+    fn findings(&self) -> impl Iterator<Item = &Finding> {
+        self.status.report.findings.iter()
+    }
+
+    fn to_json(&self) -> serde_json::Value {
+        let mut json = json!(self.status);
+        json["summary"] = self.verdict().into();
+        json["brokers"] =
+            self.nodes.iter().map(|node| json!({"id": node.id.0, "address": node.address})).collect();
+        json
+    }
+
+    /// Returns the first line. It begins with `healthy:` only if no problem is listed.
+    fn verdict(&self) -> String {
+        let (of_cluster, others): (Vec<_>, Vec<_>) =
+            self.findings().filter(|one| one.is_problem()).partition(|one| one.makes_cluster_unhealthy());
+        let (unchecked, others): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|one| one.code == Code::ServiceUnchecked);
+        let mut remarks = Vec::new();
+        if !others.is_empty() {
+            remarks.push(counted(others.len(), "PROBLEM", "PROBLEMS"));
+        }
+        if !unchecked.is_empty() {
+            remarks.push(format!("{} NOT CHECKED", names(unchecked.iter().map(|one| &one.subject))));
+        }
+        let remarks = remarks.join(", and ");
+        let more = if remarks.is_empty() { String::new() } else { format!("; also {remarks}") };
+        match (self.status.is_cluster_healthy, &self.cluster.quorum) {
+            (Some(true), Some(quorum)) => {
+                let count = self.cluster.partitions().count();
+                let brokers = format!(
+                    "{count} partitions with all replicas in sync; controller {} leads",
+                    quorum.leader
+                );
+                if remarks.is_empty() {
+                    return format!("healthy: {brokers}");
+                }
+                format!("healthy brokers, but {remarks} ({brokers})")
             }
-            _ => format!("NOT healthy: {}\n", troubles.join("; ")),
+            (None, _) => format!("unknown: this login may not check the brokers{more}"),
+            _ => format!(
+                "NOT healthy: {}{more}",
+                Vec::from_iter(of_cluster.iter().map(|one| one.sentence())).join("; ")
+            ),
         }
     }
 
+    /// Returns the lines about the findings, and about what was checked.
+    fn report(&self) -> Vec<String> {
+        // Those of brokers are bounded at their source.
+        let is_limited = |finding: &&Finding| !finding.is_problem() && finding.subject.kind != Kind::Broker;
+        let (warnings, others): (Vec<_>, Vec<_>) = self.findings().partition(is_limited);
+        let shown = others.into_iter().chain(warnings.iter().copied().take(ROWS));
+        let mut lines = Vec::from_iter(shown.flat_map(finding_lines));
+        if warnings.len() > ROWS {
+            lines.push(format!("… and {} more warnings, which --output json lists", warnings.len() - ROWS));
+        }
+        lines.extend(self.status.notes.iter().map(|note| format!("note: {note}")));
+        let parts = &self.status.report.parts;
+        let kinds = [(Kind::Connector, "connectors"), (Kind::Query, "queries"), (Kind::View, "views")];
+        let counts = kinds.into_iter().filter_map(|(kind, plural)| {
+            let count = parts.iter().filter(|part| part.subject.kind == kind).count();
+            (count > 0).then(|| counted(count, kind.name(), plural))
+        });
+        let counts = Vec::from_iter(counts).join(", ");
+        let paused = names(parts.iter().filter(|part| part.is_paused).map(|part| &part.subject));
+        lines.extend((!counts.is_empty()).then(|| format!("checked: {counts}")));
+        lines.extend((!paused.is_empty()).then(|| format!("paused: {paused}")));
+        lines
+    }
+
     fn draw(&self) -> String {
-        let mut text = self.health();
-        text.extend(self.cluster.notices.iter().map(|notice| format!("note: {notice}\n")));
+        let lines = [self.verdict()].into_iter().chain(self.report());
+        let mut text = String::from_iter(lines.map(|line| format!("{}\n", printable(&line, false))));
         let has_processes = self.nodes.iter().any(|node| node.process.is_some());
         let process = |text: &str| if has_processes { format!("{text:<10}") } else { String::new() };
         let _ = writeln!(
@@ -189,7 +315,7 @@ mod tests {
             last_known_elr: None,
             offline_replicas: Vec::new(),
         };
-        let topic = TopicDescription {
+        let mut topic = TopicDescription {
             name: "t".into(),
             id: TopicId::ZERO,
             internal: false,
@@ -220,12 +346,38 @@ mod tests {
             voters: vec![voter(1, 9000), voter(2, 6000)],
             observers: Vec::new(),
         };
-        let mut health = Health::default();
-        (health.alive, health.quorum, health.topics) = (Some([NodeId(1)].into()), Some(quorum), vec![topic]);
-        health.sizes = [size(1, 1, 500), size(2, 1, 200)].into();
-        let mut facts = Facts::new(vec![node(1, "77"), node(2, "-")], health);
+        let draw = |topic: &TopicDescription,
+                    alive: Option<&[i32]>,
+                    fetched_ms,
+                    nodes: Vec<Node>,
+                    others: &[Finding]| {
+            let mut status = Status::default();
+            status.cluster.alive = alive.map(|alive| ids(alive).into_iter().collect());
+            status.cluster.quorum = Some(quorum.clone());
+            status.cluster.quorum.as_mut().unwrap().voters[1].last_fetch_ms = Some(fetched_ms);
+            status.cluster.topics = vec![topic.clone()];
+            status.cluster.sizes = [size(1, 1, 500), size(2, 1, 200)].into();
+            status.judge_cluster();
+            let sentences = Vec::from_iter(status.report.findings.iter().map(Finding::sentence));
+            assert_eq!(sentences, status.cluster.troubles(), "the client's released function agrees");
+            status.report.findings.iter_mut().for_each(|finding| finding.since_ms = None);
+            status.report.findings.extend_from_slice(others);
+            Facts::new(nodes, status).draw()
+        };
         let expect = "\
 NOT healthy: 1 partitions have no leader; 2 partitions lack replicas; broker 2 is away; controller 2 does not follow
+problem: 1 partitions have no leader
+  code:   no_leader
+  remedy: Start the brokers that have these partitions.
+problem: 2 partitions lack replicas
+  code:   under_replicated
+  remedy: Start the brokers that are away, and wait until they have caught up.
+problem: broker 2 is away
+  code:   broker_away
+  remedy: Start it, or replace it if its disks are lost.
+problem: controller 2 does not follow
+  code:   controller_lagging
+  remedy: Start it, and check that it can reach the other controllers.
 
 node  address               process      leads   follows
 1     127.0.0.1:9092        77               2         1
@@ -234,12 +386,10 @@ node  address               process      leads   follows
   t-1: 1 leads, 2 is 300 bytes behind
   t-2: no leader, 1 is out of sync
 ";
-        assert_eq!(facts.draw(), expect);
+        assert_eq!(draw(&topic, Some(&[1]), 6000, vec![node(1, "77"), node(2, "-")], &[]), expect);
 
-        facts.cluster.topics[0].partitions.truncate(1);
-        facts.cluster.alive = Some([NodeId(1), NodeId(2)].into());
-        facts.cluster.quorum.as_mut().unwrap().voters[1].last_fetch_ms = Some(8999);
-        facts.nodes.iter_mut().for_each(|node| node.process = None);
+        topic.partitions.truncate(1);
+        let nodes = || Vec::from([1, 2].map(|id| Node { process: None, ..node(id, "") }));
         let expect = "\
 healthy: 1 partitions with all replicas in sync; controller 1 leads
 
@@ -247,8 +397,21 @@ node  address                  leads   follows
 1     127.0.0.1:9092               1         0
 2     127.0.0.1:9093               0         1
 ";
-        assert_eq!(facts.draw(), expect);
-        facts.cluster.alive = None;
-        assert!(facts.draw().starts_with("NOT healthy: the cluster does not answer\n"));
+        assert_eq!(draw(&topic, Some(&[1, 2]), 8999, nodes(), &[]), expect);
+        assert!(
+            draw(&topic, None, 8999, nodes(), &[]).starts_with("NOT healthy: the cluster does not answer\n")
+        );
+
+        let mut failed =
+            Finding::new(Subject::new(Kind::Connector, "a\u{1b}"), Code::ConnectorFailed, "no slot");
+        failed.stale.push(Subject::new(Kind::View, "totals"));
+        let expect = "\
+healthy brokers, but 1 PROBLEM (1 partitions with all replicas in sync; controller 1 leads)
+problem: connector a\\u{1b}: no slot
+  code:   connector_failed
+  stale:  view totals
+";
+        let text = draw(&topic, Some(&[1, 2]), 8999, nodes(), &[failed]);
+        assert!(text.starts_with(expect), "{text}");
     }
 }

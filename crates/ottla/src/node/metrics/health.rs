@@ -1,10 +1,23 @@
 //! The findings of the health model.
 
+use std::collections::BTreeSet;
+
 use base::time::Now;
 use broker::broker::Broker;
 use broker::health::{self, Check, Scope};
 
+use super::super::http::Observed;
 use super::page::Page;
+
+/// The services send theirs ahead, so one that hangs delays no scrape.
+pub(super) fn add_findings(page: &mut Page, observed: &Observed) {
+    let mut all = health::report(&observed.broker, observed.clock.now());
+    all.extend(observed.services.findings());
+    let family = page.gauge(findings::METRIC, findings::METRIC_HELP, &["kind", "name", "code", "severity"]);
+    for labels in BTreeSet::from_iter(all.iter().map(findings::Finding::labels)) {
+        family.add(labels.map(|(_, value)| value.into()), 1.0);
+    }
+}
 
 pub(super) fn add(page: &mut Page, broker: &Broker, now: Now) {
     let findings = health::findings(broker, now);

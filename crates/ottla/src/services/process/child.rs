@@ -23,6 +23,9 @@ use crate::services::{KINDS, Kind, kafka_users};
 
 const FAILURE_MAX: usize = 8 << 10;
 
+/// Set in the process of a service.
+static PARENT: OnceLock<Arc<Parent>> = OnceLock::new();
+
 /// The connection to the parent, and what its messages change.
 pub struct Parent {
     socket: Mutex<UnixStream>,
@@ -62,6 +65,30 @@ impl Parent {
     }
 }
 
+/// Sends a service's findings to the parent whenever they change, until the runtime ends.
+#[cfg(feature = "services")]
+pub fn report_findings(current: impl Fn() -> Vec<findings::Finding> + Send + 'static) {
+    const INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
+    /// So many fit into a report. Problems come first.
+    const FINDINGS_MAX: usize = 2000;
+    let Some(parent) = PARENT.get() else { return };
+    tokio::spawn(async move {
+        let mut sent = Vec::new();
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let for_metrics = |found: findings::Finding| {
+                findings::Finding::new(found.subject, found.code, "").with_remedy("")
+            };
+            let mut all = Vec::from_iter(current().into_iter().map(for_metrics));
+            all.sort_by_key(|finding| finding.severity);
+            all.truncate(FINDINGS_MAX);
+            if all != sent && parent.send(&Report::Findings(all.clone())) {
+                sent = all;
+            }
+        }
+    });
+}
+
 /// Runs a service until its parent stops it or exits.
 ///
 /// # Errors
@@ -87,6 +114,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     let mut launch: Launch = serde_json::from_str(&lines.next().ok_or(io::ErrorKind::UnexpectedEof)??)?;
     let parent =
         Arc::new(Parent { socket: Mutex::new(socket), runtime: OnceLock::new(), stop: Notify::new() });
+    PARENT.get_or_init(|| parent.clone());
     if launch.has_lock {
         // It must stay open until the process has exited.
         std::mem::forget(descriptors.next());

@@ -80,6 +80,8 @@ pub enum Report {
     /// The service's runtime has run a task.
     Pong,
     Users(Request),
+    /// Its current findings, for the node's metrics.
+    Findings(Vec<findings::Finding>),
     /// It is about to exit for this reason.
     Failed(String),
 }

@@ -80,6 +80,7 @@ impl ChildProcess {
         // Its blocking threads check passwords.
         let runtime =
             tokio::runtime::Builder::new_current_thread().max_blocking_threads(2).enable_all().build()?;
+        self.context.monitor.record_start(self.index);
         let (mut child, sockets) = self.spawn(service, listener)?;
         let mut evidence = Evidence::new(child.id());
         let watch = self.watch(child.id(), sockets, service, stop, &mut evidence);
@@ -172,6 +173,7 @@ impl ChildProcess {
                     if silence >= silence_max {
                         return Ok(Some((Reason::Stall, format!("it did not respond for {} s", silence.as_secs()))));
                     }
+                    monitor.record_silence(index, silence);
                     silence += PING_INTERVAL;
                     users.iter_mut().for_each(UserServer::send_changed_acls);
                     let allowance = sample();
@@ -198,6 +200,7 @@ impl ChildProcess {
                     match serde_json::from_slice(&std::mem::take(&mut line))? {
                         Report::Pong => (silence, silence_max) = (Duration::ZERO, self.stall_timeout),
                         Report::Users(request) => if let Some(users) = &mut users { users.handle(request).await },
+                        Report::Findings(findings) => monitor.record_findings(index, findings),
                         Report::Failed(message) => reported = Some((Reason::Error, message)),
                     }
                 }

@@ -8,6 +8,7 @@ use base::config::{ConfigSource, Properties, SERVICE_URLS, health_keys, schema_v
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use base::time::Now;
+use findings::USED_SERVICES_CONFIG;
 use metadata::controller::topic_names;
 use metadata::image::{Resource, ResourceType};
 use net::session::Close;
@@ -35,8 +36,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         if !all_are_known {
             return error_result(resource, invalid(ErrorCode::INVALID_REQUEST.message()));
         }
-        if asks_only_for_service_urls(resource) {
-            return service_urls(call.broker, resource);
+        if asks_only_for(resource, SERVICE_URLS) {
+            return service_urls(resource, SERVICE_URLS, call.broker.service_urls().get());
+        }
+        if asks_only_for(resource, USED_SERVICES_CONFIG) {
+            return service_urls(resource, USED_SERVICES_CONFIG, health::used_service_urls(call.broker));
         }
         match rights.configs(Operation::DescribeConfigs, resource.resource_type, &resource.resource_name) {
             Ok(()) => describe(call.broker, &request, resource, call.now),
@@ -47,16 +51,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     call.answer(&response)
 }
 
-fn asks_only_for_service_urls(resource: &DescribeConfigsResource) -> bool {
+fn asks_only_for(resource: &DescribeConfigsResource, name: &str) -> bool {
     resource.resource_type == ResourceType::Broker.number()
-        && resource.configuration_keys.as_ref().is_some_and(|keys| *keys == [SERVICE_URLS])
+        && resource.configuration_keys.as_ref().is_some_and(|keys| *keys == [name])
 }
 
 /// Like the addresses of brokers, these need no permission: every producer must find the registry.
-fn service_urls(broker: &Broker, resource: &DescribeConfigsResource) -> DescribeConfigsResult {
+fn service_urls(
+    resource: &DescribeConfigsResource,
+    name: &str,
+    value: Option<String>,
+) -> DescribeConfigsResult {
     let config = DescribeConfigsResourceResult {
-        name: SERVICE_URLS.to_owned(),
-        value: broker.service_urls().get(),
+        name: name.to_owned(),
+        value,
         read_only: true,
         config_source: ConfigSource::Default as i8,
         ..Default::default()
@@ -220,7 +228,7 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
             health_keys::ALLOW_EVERYONE => {
                 broker.access().policy().iter().map(|policy| policy.allows_unprotected.to_string()).collect()
             }
-            _ => [health::notices(broker), broker.schema_checks().notices(now)].concat(),
+            _ => health::notices(broker, now),
         };
         DescribedConfig { read_only: true, ..untyped(name, findings.join("\n"), ConfigSource::Default) }
     };
@@ -235,7 +243,14 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
             ..untyped(key, handle.shared.tier_status(now)?.to_json(), ConfigSource::Default)
         })
     });
-    requested.map(config).chain(tiers).collect()
+    let wants_findings = keys.unwrap_or_default().iter().any(|key| key == findings::BROKER_CONFIG);
+    let rows = if wants_findings { health::report_rows(broker, now) } else { Vec::new() };
+    // An empty row tells a client that this broker knows the config.
+    let rows = rows.into_iter().chain(wants_findings.then(String::new)).map(|row| DescribedConfig {
+        read_only: true,
+        ..untyped(findings::BROKER_CONFIG, row, ConfigSource::Default)
+    });
+    requested.map(config).chain(tiers).chain(rows).collect()
 }
 
 fn untyped(name: &str, value: String, source: ConfigSource) -> DescribedConfig {

@@ -82,10 +82,9 @@ fn note_uncopied_history(mirror: &Mirror, view: &View, findings: &mut Findings) 
             ));
         }
     }
-    findings.notes.extend(view.topics.values().filter_map(|topic| skipped_note(view, topic)));
 }
 
-fn skipped_note(view: &View, topic: &MirrorTopic) -> Option<String> {
+pub(super) fn skipped_note(view: &View, topic: &MirrorTopic) -> Option<String> {
     let skipped: Vec<_> = topic
         .keys()
         .filter_map(|(name, index)| Some((index, view.image.partition_mirror(&name, index).skipped?)))

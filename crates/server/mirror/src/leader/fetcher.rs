@@ -266,7 +266,8 @@ async fn out_of_range(
         if let Ok(start) = starts.of(&partition.key)
             && partition.position() < start
         {
-            deleted.insert(partition.key.clone(), partition.handle.shared.reader().ends().log_start.0..start);
+            // A group below the copy's log start offset has yet to read these records too.
+            deleted.insert(partition.key.clone(), 0..start);
         }
     }
     // After the restart, a consumer here resets its offset, and nothing would show what it has missed.

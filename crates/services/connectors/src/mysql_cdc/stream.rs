@@ -289,6 +289,7 @@ impl Stream {
                 if self.committed_records.is_some() { Duration::ZERO } else { self.settings.poll_interval };
             let Ok(filled) = timeout_at(started + wait, self.binlog.fill()).await else {
                 self.silence += started.elapsed();
+                self.context.report_silence(self.silence, "MySQL sends no heartbeats");
                 return if self.silence > SILENCE_MAX {
                     Err(Error::retriable("the server sends no heartbeats"))
                 } else {

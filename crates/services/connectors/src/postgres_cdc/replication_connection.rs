@@ -213,7 +213,7 @@ impl Log {
         }
         let (sender, events) = mpsc::channel(16);
         let (applied, safe) = watch::channel(confirmed);
-        let interval = settings.status_interval;
+        let interval = settings.status_interval.min(CONTACT_INTERVAL);
         let task = tokio::spawn(async move {
             if let Err(error) = self.follow(&sender, safe, interval).await {
                 let _ = sender.send(Err(error)).await;
@@ -360,7 +360,8 @@ fn read_event(mut body: Bytes) -> Result<(Option<Event>, bool)> {
     read().map_err(|_| malformed())
 }
 
-/// Encodes a standby status update: everything before `position` is written, flushed and applied.
+/// Encodes a standby status update: everything before `position` is written, flushed and applied. It asks for a reply, so that an
+/// idle server can be told from one that hangs.
 fn status(position: u64) -> Vec<u8> {
     let now =
         std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -372,9 +373,12 @@ fn status(position: u64) -> Vec<u8> {
         message.extend_from_slice(&position.to_be_bytes());
     }
     message.extend_from_slice(&now.to_be_bytes());
-    message.push(0);
+    message.push(1);
     message
 }
+
+/// The server is asked for a sign of life at least so often.
+const CONTACT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The receiving end of the replication stream.
 pub(super) struct Reader {

@@ -180,6 +180,8 @@ pub(super) struct Stream {
     /// The earliest time for the next offset without a record.
     idle_due: Instant,
     publication_checked: Instant,
+    /// When the server last sent a change or a keepalive.
+    heard_at: Instant,
     heartbeat: Heartbeat,
     signals: Option<SignalReader>,
     transactions: TransactionMetadata,
@@ -217,6 +219,7 @@ impl Stream {
             seen: slot.position,
             idle_due: Instant::now(),
             publication_checked: Instant::now(),
+            heard_at: Instant::now(),
         })
     }
 
@@ -234,6 +237,7 @@ impl Stream {
             self.requests.extend(signals.next().await?);
         }
         if self.is_paused() {
+            self.heard_at = Instant::now();
             return Box::pin(self.requested_rows()).await;
         }
         if !self.in_transaction && self.publication_checked.elapsed() >= self.settings.status_interval {
@@ -252,6 +256,11 @@ impl Stream {
                 if records.is_empty() { deadline } else { Instant::now() + Duration::from_millis(1) };
             let Ok(filled) = tokio::time::timeout_at(deadline, self.log.fill()).await else { break };
             filled?;
+            self.heard_at = Instant::now();
+        }
+        if records.is_empty() {
+            let cause = "PostgreSQL does not respond on the replication connection";
+            self.session.context.report_silence(self.heard_at.elapsed(), cause);
         }
         Ok(records)
     }

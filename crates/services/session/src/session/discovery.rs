@@ -5,11 +5,13 @@
 //!
 //! Invariant: a login goes to a published address only if both it and the broker are reached over TLS or loopback.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use base::config::SERVICE_URLS;
 use client::admin::ResourceType;
+use futures_util::future::join_all;
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use serde_json::Value as Json;
 use service::http::{Method, StatusCode, Url, encode_segment, read_body};
@@ -24,8 +26,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_MAX: usize = 64 << 10;
 
+/// A place where a service may be. See [`Session::candidates`].
+pub struct Candidate {
+    /// The service.
+    pub service: Service,
+    published: Published,
+}
+
 /// What a broker says of its services.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Published {
     /// The value of [`SERVICE_URLS`].
     urls: String,
@@ -128,6 +137,63 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Returns the addresses at which the brokers have published these services, without those that have never been used: a
+    /// request would start them. If no broker knows of a service, its usual port is a candidate. A named URL is the only one.
+    ///
+    /// # Errors
+    /// An unreachable cluster.
+    pub async fn candidates(&self, services: &[Service]) -> Result<Vec<Candidate>> {
+        let admin = self.admin().await?;
+        let ask = async |broker: &client::cluster::Broker| {
+            let mut urls = None;
+            // Earlier releases have only the second.
+            for key in [findings::USED_SERVICES_CONFIG, SERVICE_URLS] {
+                let described =
+                    timeout(CONNECT_TIMEOUT, admin.describe_broker_configs(broker.id, &[key])).await.ok()?;
+                urls = described
+                    .ok()
+                    .and_then(|entries| entries.into_iter().find(|entry| entry.name == key)?.value);
+                if urls.is_some() {
+                    break;
+                }
+            }
+            let cluster_id = admin.cluster().metadata().cluster_id.clone();
+            Some(Published { urls: urls?, broker_host: broker.host.clone(), cluster_id })
+        };
+        let brokers = admin.describe_cluster().await?.brokers;
+        let all =
+            Vec::from_iter(join_all(Vec::from_iter(brokers.iter().map(ask))).await.into_iter().flatten());
+        let mut candidates = Vec::new();
+        for &service in services {
+            let prefix = format!("{}=", service.name());
+            let is_known =
+                all.iter().any(|published| published.urls.split(',').any(|entry| entry.starts_with(&prefix)));
+            if !is_known || self.target.urls[service as usize].is_some() {
+                candidates.push(Candidate { service, published: Published::default() });
+                continue;
+            }
+            let mut seen = BTreeSet::new();
+            let distinct = all
+                .iter()
+                .filter(|one| one.url(service).is_some_and(|url| seen.insert((url, &one.broker_host))));
+            candidates.extend(distinct.map(|published| Candidate { service, published: published.clone() }));
+        }
+        Ok(candidates)
+    }
+
+    /// Returns a session for requests to the service of a candidate, or `None` if there is no such service.
+    ///
+    /// # Errors
+    /// Why its address cannot be used.
+    pub async fn open(&self, candidate: Candidate) -> Result<Option<Self>> {
+        let Candidate { service, published } = candidate;
+        let mut target = self.target.clone();
+        if target.urls[service as usize].is_none() {
+            target.urls[service as usize] = self.find(service, &Ok(published), Need::Required).await?;
+        }
+        Ok(target.url(service).is_some().then(|| Self::new(target)))
     }
 
     /// Returns `None` if the cluster has no such service.

@@ -27,7 +27,7 @@ impl Service {
     }
 
     /// Its name in `ottla.services` and in flags.
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         ["registry", "connect", "sql"][self as usize]
     }
 }

@@ -2,7 +2,7 @@
 
 import { call } from "../lib/api.js";
 import { charts } from "../lib/chart.js";
-import { badge, card, empty, h, heading, link, notice, panel, recordLink, state, stats } from "../lib/dom.js";
+import { badge, card, empty, h, heading, link, notice, panel, params, recordLink, remember, state, stats } from "../lib/dom.js";
 import { ZONE, count, duration, lag, parseLocalTime, time } from "../lib/format.js";
 import { action, destructive, field, previewed } from "../lib/forms.js";
 import { numeric, table } from "../lib/table.js";
@@ -21,7 +21,14 @@ export function groups() {
     { title: "Topics", key: "topics" },
   ];
   const none = empty("No groups yet", "A group appears when a consumer with a group id connects.");
-  return [heading("Groups"), card(null, table({ name: "Groups", search: true, columns, load: (query, signal) => call("groups.list", query, signal), empty: none, refreshSeconds: 5 }))];
+  const onchange = (event) => {
+    remember({ internal: event.target.checked });
+    list.update();
+  };
+  const tools = field("Show internal groups", "internal", { type: "checkbox", value: params().internal, onchange });
+  const load = (query, signal) => call("groups.list", { ...query, internal: params().internal }, signal);
+  const list = table({ name: "Groups", search: true, tools, columns, load, empty: none, refreshSeconds: 5 });
+  return [heading("Groups"), card(null, list)];
 }
 
 /** Asks where to, and then shows the exact offsets before they are committed. @param {string} name */

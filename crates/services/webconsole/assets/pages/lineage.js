@@ -4,6 +4,7 @@ import { call } from "../lib/api.js";
 import { card, empty, fill, h, heading, href, notice, panel, remember, toneOf } from "../lib/dom.js";
 import { count, plural, rate } from "../lib/format.js";
 import { layout } from "../lib/layout.js";
+import { pageOf } from "./search.js";
 
 const [WIDTH, HEIGHT, COLUMN, ROW, MARGIN] = [168, 62, 206, 80, 4];
 const [NAME_MAX, CAPITALS_MAX] = [21, 17];
@@ -36,12 +37,12 @@ function drawing({ nodes, edges }) {
     const reads = edges.filter(({ to, lag }) => to === id && lag != null);
     const [lags, bound] = [reads.map(({ lag }) => BigInt(lag)), reads.some((edge) => edge.lag !== edge.lag_at_most) ? "≥ " : ""];
     const facts = kind === "topic" ? rate(rest.rate) : [state?.toLowerCase(), lags.length && `lag ${bound}${count(String(lags.reduce((a, b) => a + b)))}`].filter(Boolean).join(" · ");
-    const target = kind === "query" ? href("/sql", { text: `EXPLAIN ${name};` }) : href(`/${kind}`, { name });
+    const target = kind === "query" ? href("/sql", { text: `EXPLAIN ${name};` }) : pageOf(kind, name);
     const most = name === name.toUpperCase() ? CAPITALS_MAX : NAME_MAX;
     const shown = name.length > most ? `${name.slice(0, most - 8)}…${name.slice(-7)}` : name;
     const texts = [h("text.kind", { x: 10, y: 16 }, kind), h("text.name", { x: 10, y: 34 }, shown), h("text", { x: 10, y: 52 }, facts)];
     const box = h("g", { transform: `translate(${at(id).x} ${at(id).y})` }, h("title", {}, name), h("rect", { width: WIDTH, height: HEIGHT, rx: 8 }), texts);
-    return h(`svg:a.${kind}.${toneOf(state) === "bad" ? "bad" : ""}`, { href: target, "aria-label": `${kind} ${name}, ${facts}` }, box);
+    return h(`svg:a.${kind}.${toneOf(state) === "bad" || (kind === "view" && state === "STOPPED") ? "bad" : ""}`, { href: target, "aria-label": `${kind} ${name}, ${facts}` }, box);
   };
   const [width, height] = [["x", WIDTH], ["y", HEIGHT]].map(([axis, size]) => Math.max(...nodes.map(({ id }) => at(id)[axis])) + Number(size) + MARGIN);
   const arrow = h("marker", { id: "arrow", viewBox: "0 0 8 8", refX: 7, refY: 4, markerWidth: 5, markerHeight: 5, orient: "auto" }, h("path", { d: "M0 0L8 4L0 8z" }));
@@ -57,10 +58,10 @@ export function lineage({ search = "" }) {
   let graph;
   const redraw = () => {
     const shown = narrow(graph, box.value);
-    if (!graph.nodes.length) fill(canvas, empty("Nothing flows yet", "Connectors, queries and groups appear here with the topics between them."));
+    if (!graph.nodes.length) fill(canvas, empty("Nothing flows yet", "Connectors, queries, views and groups appear here with the topics between them."));
     else if (!shown.nodes.length) fill(canvas, empty("Nothing matches", "Change the search."));
     else fill(canvas, shown.nodes.length > NODES_MAX ? empty(`The graph has ${plural(shown.nodes.length, "node")}`, "Search for a name to see its part.") : drawing(shown));
-    fill(notes, graph.problems.map((text) => notice("warn", text)), graph.unconnected_topics > 0 && h("p.muted", {}, `Not shown: ${plural(graph.unconnected_topics, "topic")} that no connector, query or group uses.`));
+    fill(notes, graph.problems.map((text) => notice("warn", text)), graph.unconnected_topics > 0 && h("p.muted", {}, `Not shown: ${plural(graph.unconnected_topics, "topic")} that no connector, query, view or group uses.`));
   };
   const oninput = () => {
     remember({ search: box.value });

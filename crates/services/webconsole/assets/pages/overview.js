@@ -3,31 +3,43 @@
 import { call } from "../lib/api.js";
 import { charts } from "../lib/chart.js";
 import { badge, card, h, heading, linked, notice, panel, stats } from "../lib/dom.js";
-import { bytes, count } from "../lib/format.js";
+import { bytes, count, time } from "../lib/format.js";
 import { numeric, table } from "../lib/table.js";
 import { BROKERS, disks } from "./brokers.js";
 import { pageOf } from "./search.js";
 
 /** The brokers' own troubles are shown at once, without waiting for the other checks. @param {any} cluster */
-function brokerHealth({ troubles, notices }) {
+function brokerHealth({ troubles }) {
   if (!troubles) return notice("", "The brokers' health is not shown, because it needs the Describe permission on the cluster.");
-  const unhealthy = troubles.length > 0 && notice("bad", h("strong", {}, "Not healthy"), troubles.map((text) => `\n${text}`), "\n", h("a", { href: "/brokers" }, "See the brokers and their disks"));
-  return [unhealthy, notices.map((text) => notice("warn", text))];
+  return troubles.length > 0 && notice("bad", h("strong", {}, "Not healthy"), troubles.map((text) => `\n${text}`), "\n", h("a", { href: "/brokers" }, "See the brokers and their disks"));
 }
 
-const ATTENTION = [
-  { title: "What", key: "name", show: (name, { kind }) => [badge(kind, ["group", "groups", "transaction"].includes(kind) ? "warn" : "bad"), " ", h("a", { href: pageOf(kind, name) }, name)] },
-  { title: "Problem", key: "problem", show: linked, style: "prose" },
-  { title: "Remedy", key: "remedy", show: (remedy, { kind, name }) => h("a", { href: pageOf(kind, name) }, remedy) },
+/** @param {{kind: string, name: string}} subject */
+function subjectLink({ kind, name }) {
+  if (["service", "mirror"].includes(kind)) return name;
+  return h("a", { href: ["cluster", "controller"].includes(kind) ? "/brokers" : pageOf(kind, name) }, name || "Brokers");
+}
+
+/** @param {string} text @param {any} finding */
+function cause(text, { code, since_ms: since, retry_at_ms: retry, stale }) {
+  const facts = [code, since && `since ${time(since)}`, retry && `next retry at ${time(retry)}`].filter(Boolean).join(", ");
+  return [linked(text), h("small", {}, facts), stale.length > 0 && h("small", {}, "Stale because of it:", stale.map((subject, index) => [index ? ", " : " ", `${subject.kind} `, subjectLink(subject)]))];
+}
+
+const FINDINGS = [
+  { title: "What", key: "subject", show: (subject, { severity }) => [badge(subject.kind, severity === "problem" ? "bad" : "warn"), " ", subjectLink(subject)] },
+  { title: "Cause", key: "cause", show: cause, style: "prose" },
+  { title: "Remedy", key: "remedy", show: (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part)), style: "prose" },
 ];
 
-/** @param {[boolean, any[]]} checks Whether the brokers are healthy, and the other findings. */
-function attention([areBrokersHealthy, items]) {
-  const [unchecked, problems] = [true, false].map((wanted) => items.filter(({ kind }) => (kind === "unchecked") === wanted));
+/** The list that `ottla status` prints. @param {any} status */
+function attention({ is_cluster_healthy: isClusterHealthy, findings, notes }) {
+  const [unchecked, found] = [true, false].map((wanted) => findings.filter(({ code }) => ["not_checked", "service_unchecked"].includes(code) === wanted));
   return [
-    areBrokersHealthy && !items.length && notice("good", h("strong", {}, "Healthy."), " All replicas are in sync, nothing has failed, and no group or transaction is stalled."),
-    problems.length > 0 && card("Needs attention", table({ name: "Problems", columns: ATTENTION, rows: problems })),
-    unchecked.length > 0 && notice("warn", areBrokersHealthy && "The brokers are in order. ", h("strong", {}, "Not checked"), unchecked.map(({ name, problem }) => `\n${name}: ${problem}`)),
+    isClusterHealthy && !findings.length && notice("good", h("strong", {}, "Healthy."), " All replicas are in sync, data flows, and no group or transaction is stalled."),
+    found.length > 0 && card("Needs attention", table({ name: "Problems", columns: FINDINGS, rows: found })),
+    unchecked.length > 0 && notice("warn", isClusterHealthy && "The brokers are in order. ", h("strong", {}, "Not checked"), unchecked.map(({ subject, cause: text }) => `\n${subject.name && `${subject.kind} ${subject.name}: `}${text}`)),
+    notes.map((text) => notice("", text)),
   ];
 }
 
@@ -52,10 +64,9 @@ export function overview() {
     return [brokerHealth(cluster), stats({ Brokers: count(cluster.brokers.length), Topics: count(cluster.topics), Partitions: count(cluster.partitions - cluster.internal_partitions), "Internal partitions": count(cluster.internal_partitions), "Stored data": bytes(size) }), cluster.mirrors.map(mirrorCard)];
   };
   const list = (name, columns, key) => card(name, table({ name, columns, load: async (_, signal) => (await load(signal))[key], refreshSeconds: 5 }));
-  const check = (signal) => Promise.all([load(signal).then(({ troubles }) => troubles?.length === 0), call("attention", {}, signal)]);
   return [
     heading("Overview"),
-    panel(check, attention, 5),
+    panel((signal) => call("status", {}, signal), attention, 5),
     panel(load, summary, 5),
     charts({}),
     h("div.columns", {}, list("Brokers", BROKERS, "brokers"), list("Controllers", QUORUM, "quorum")),

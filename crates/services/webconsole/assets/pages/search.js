@@ -31,7 +31,7 @@ function sources() {
 /** The page of something that has a name. @param {string} kind @param {string} name */
 export function pageOf(kind, name) {
   if (kind === "groups") return href("/groups", { sort: "lag", descending: true });
-  const list = { query: "/queries", transaction: "/transactions" }[kind];
+  const list = { query: "/queries", view: "/queries", transaction: "/transactions" }[kind];
   return list ? href(list, { search: name }) : href(`/${kind}`, { name });
 }
 

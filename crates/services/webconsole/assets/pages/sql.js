@@ -101,10 +101,8 @@ function confirm(statements) {
   });
 }
 
-/** @param {Record<string, string>} params */
-export function sql({ text, dialect: chosen }) {
-  const choices = [["ksql", "ksqlDB"], ["standard", "Standard SQL"]].map(([value, label]) => h("option", { value, selected: value === chosen }, label));
-  const dialect = h("select", { "aria-label": "Dialect of queries", onchange: () => loadCatalog() }, choices);
+/** Each statement finds its engine, unless the address forces a `dialect` for queries. @param {Record<string, string>} params */
+export function sql({ text, dialect }) {
   const [host, results, sidebar, status] = [h("div.editor"), h("div.stack", {}, empty("No results yet", "Write a statement and press Ctrl+Enter.")), h("div"), h("span.row")];
   const [view, properties] = [viewSignal(), {}];
   let names = [];
@@ -122,14 +120,15 @@ export function sql({ text, dialect: chosen }) {
   const drawCatalog = ({ sources, topics, functions }) => {
     const quoted = (label) => (/^[A-Z_][A-Z0-9_]*$/.test(label) ? label : `\`${label.replaceAll("`", "``")}\``);
     const standard = (label) => `"${(label === label.toUpperCase() ? label.toLowerCase() : label).replaceAll('"', '""')}"`;
-    const named = ({ name, type }) => ({ label: name, apply: dialect.value === "standard" ? standard(name) : quoted(name), detail: type.toLowerCase() });
-    names = [...sources.map(named), ...sources.flatMap(({ columns }) => columns.map(named)), ...(dialect.value === "standard" ? [] : functions).map((label) => ({ label, detail: "function" }))];
+    const named = ({ name, type }, isOfView) => ({ label: name, apply: isOfView || dialect === "standard" ? standard(name) : quoted(name), detail: type.toLowerCase() });
+    const ofSource = (source) => [source.type === "VIEW" ? { label: source.name, detail: "view" } : named(source, false), ...source.columns.map((column) => named(column, source.type === "VIEW"))];
+    names = [...sources.flatMap(ofSource), ...(dialect === "standard" ? [] : functions).map((label) => ({ label, detail: "function" }))];
     topicNames = new Set(topics);
     const column = ({ name, type }) => h("li.mono", {}, name, " ", h("span.muted", {}, type.toLowerCase()));
     const item = ({ name, type, columns }) => h("details", {}, h("summary", {}, name, " ", badge(type.toLowerCase())), h("ul", {}, columns.map(column)));
     const topicItem = (topic) => h("li", {}, button(topic, () => queryTopic(topic), "plain.link"));
     return [
-      card("Streams and tables", sources.length ? h("div", {}, sources.map(item)) : h("p.muted", {}, "None yet. CREATE STREAM declares one.")),
+      card("Streams, tables and views", sources.length ? h("div", {}, sources.map(item)) : h("p.muted", {}, "None yet. CREATE STREAM declares one.")),
       topics.length > 0 && card("Topics", h("ul.topics", {}, topics.map(topicItem))),
     ];
   };
@@ -140,7 +139,7 @@ export function sql({ text, dialect: chosen }) {
       else properties[property] = value;
       return into.append(notice("good", `${property} is ${value ?? "unset"} for the following statements.`));
     }
-    const batches = lines("sql.run", { statement, properties, dialect: dialect.value }, signal);
+    const batches = lines("sql.run", { statement, properties, dialect }, signal);
     if (has_rows) return showRows(batches, /\bemit\s+(changes|final)\b|^\s*print\b/i.test(statement), into);
     let body = "";
     for await (const batch of batches) body += batch.join("");
@@ -154,11 +153,11 @@ export function sql({ text, dialect: chosen }) {
     const [own, { state }, output] = [running, await editor, h("div.stack")];
     const script = state.sliceDoc(state.selection.main.from, state.selection.main.to) || state.doc.toString();
     try {
-      const statements = await call("sql.split", { script: script.trim() || "SHOW STREAMS;", dialect: dialect.value });
+      const statements = await call("sql.split", { script: script.trim() || "SHOW STREAMS;", dialect });
       const destroying = statements.filter(({ destroys }) => destroys);
       if (destroying.length && !(await confirm(destroying))) return;
       // Only queries go into the URL and the browser's history: other statements may hold passwords.
-      remember({ text: script.length < URL_TEXT_MAX && statements.every(({ is_query }) => is_query) && script, dialect: dialect.value !== "ksql" && dialect.value });
+      remember({ text: script.length < URL_TEXT_MAX && statements.every(({ is_query }) => is_query) && script });
       fill(results, output);
       fill(status, badge("Running", "good"), button("Stop", () => own.abort()));
       for (const [index, statement] of statements.entries()) {
@@ -171,7 +170,7 @@ export function sql({ text, dialect: chosen }) {
         fill(results, output);
         output.append(notice("bad.mono", error.message));
         // ksqlDB's dialect says this itself. In standard SQL, a dot is valid and names a schema.
-        const unquoted = dialect.value === "standard" && script.split(/[\s;,()]+/).find((word) => /[.-]/.test(word) && topicNames.has(word));
+        const unquoted = dialect === "standard" && script.split(/[\s;,()]+/).find((word) => /[.-]/.test(word) && topicNames.has(word));
         if (unquoted) output.append(notice("", `The name of this topic needs quotes: "${unquoted}"`));
       }
     }
@@ -179,6 +178,6 @@ export function sql({ text, dialect: chosen }) {
   };
   const editor = openEditor(host, text ?? "", () => names, run);
   loadCatalog();
-  const toolbar = h("div.row", {}, button("Run", run, "primary"), dialect, status, h("span.muted", {}, "Ctrl+Enter runs all, or the selection. Ctrl+Space completes. Times are in UTC."));
+  const toolbar = h("div.row", {}, button("Run", run, "primary"), dialect && h("a", { href: "/sql", title: "Let each statement find its engine" }, badge(`Queries in ${dialect === "standard" ? "standard SQL" : "ksqlDB's dialect"}`)), status, h("span.muted", {}, "Ctrl+Enter runs all, or the selection. Ctrl+Space completes. Times are in UTC."));
   return [heading("SQL"), h("div.workbench", {}, h("div.stack", {}, card(null, host, toolbar), card("Results", results)), sidebar)];
 }

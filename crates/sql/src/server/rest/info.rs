@@ -25,8 +25,36 @@ pub(super) async fn info(State(server): State<Server>) -> Response {
     }}))
 }
 
-/// Reports healthy if the cluster is reachable and no query has failed. Skipped statements and records are listed, but do not
-/// affect health.
+pub(super) async fn findings(State(server): State<Server>, session: Session) -> Response {
+    json(&json!(server.health_report(&session)))
+}
+
+pub(super) async fn views(State(server): State<Server>, session: Session) -> Response {
+    json(&server.list_views(&session).into())
+}
+
+/// Returns the part of the health check about materialized views.
+fn health_of_views(server: &Server, caller: &Caller) -> serde_json::Value {
+    let checked = server.0.monitor.checked();
+    let problems =
+        checked.findings.iter().filter(|one| one.subject.kind == findings::Kind::View && one.is_problem());
+    let mut failed = Vec::from_iter(problems.map(|finding| &finding.subject.name));
+    let is_healthy = failed.is_empty();
+    let mut all = serde_json::Map::new();
+    if caller.allows_on_cluster(Operation::Describe) {
+        for view in server.watched_views() {
+            let Some(figures) = checked.views.get(&view.part.subject) else { continue };
+            let row = json!({"owner": view.owner, "state": figures.state, "lag": figures.lag, "errors": figures.errors});
+            all.insert(view.part.subject.name, row);
+        }
+    } else {
+        failed.clear();
+    }
+    json!({"isHealthy": is_healthy, "failed": failed, "all": all})
+}
+
+/// Reports healthy if the cluster is reachable, no query has failed, and no view has a problem. Skipped statements and records
+/// are listed, but do not affect health.
 pub(super) async fn health(State(server): State<Server>, caller: Caller) -> Response {
     let reached = server.0.admin.describe_cluster().await.is_ok();
     let aside = server.read(|state| {
@@ -44,13 +72,15 @@ pub(super) async fn health(State(server): State<Server>, caller: Caller) -> Resp
     let failed: Vec<_> = queries.iter().map(|(id, _)| id).filter(|id| has_failed(id)).collect();
     let skipped: std::collections::BTreeMap<_, _> =
         queries.iter().filter(|(_, count)| *count > 0).cloned().collect();
+    let views = health_of_views(&server, &caller);
     json(&json!({
-        "isHealthy": reached && are_running,
+        "isHealthy": reached && are_running && views["isHealthy"] == true,
         "details": {
             "metastore": {"isHealthy": true},
             "kafka": {"isHealthy": reached},
             "commandRunner": {"isHealthy": true, "statementsSetAside": aside},
             "queries": {"isHealthy": are_running, "failed": failed, "recordsSetAside": skipped},
+            "views": views,
         },
         "serverState": "READY",
     }))

@@ -168,6 +168,8 @@ struct StreamRequest {
     properties: Map<String, Json>,
     #[serde(default)]
     session_variables: Map<String, Json>,
+    /// `any` lets standard SQL run a query that ksqlDB's dialect cannot plan. ksqlDB ignores it.
+    dialect: Option<String>,
 }
 
 pub(super) const DELIMITED: &str = "application/vnd.ksqlapi.delimited.v1";
@@ -182,7 +184,7 @@ pub(super) async fn query_stream(
     headers: HeaderMap,
     bytes: Bytes,
 ) -> Answer {
-    let StreamRequest { sql, properties, session_variables } = read(&bytes)?;
+    let StreamRequest { sql, properties, session_variables, dialect } = read(&bytes)?;
     let session = Session { properties: texts(properties), variables: texts(session_variables), ..session };
     let statement = only(&server, &sql, &session)?;
     let accepts = accepted(&headers);
@@ -190,16 +192,34 @@ pub(super) async fn query_stream(
     if let (Statement::Print { .. }, false) = (&statement, is_array) {
         return super::print_topic::print(&server, &statement, &sql, &session).await;
     }
-    let results = begin(&server, &statement, &sql, &session).await?;
+    let results = match begin(&server, &statement, &sql, &session).await {
+        Err(refusal)
+            if dialect.as_deref() == Some("any") && server.cannot_plan(&statement, &session).await =>
+        {
+            return in_standard_sql(&server, &sql, &session, refusal).await;
+        }
+        results => results?,
+    };
     if accepts.contains(OBJECTS) {
         return Ok(objects(results, OBJECTS).await);
     }
     Ok(arrays(results, is_array, uri.query() == Some("warnings=true")).await)
 }
 
+/// Runs a query that ksqlDB's dialect has refused. If standard SQL refuses it too, its reason counts only for a view.
+async fn in_standard_sql(server: &Server, sql: &str, session: &Session, refusal: Failure) -> Answer {
+    match server.standard_query(StandardRequest::new(sql), session).await {
+        Ok(results) => Ok(arrays(results, false, true).await),
+        Err(rejection) if server.names_view(sql, session) => {
+            Err(Failure::rejected(rejection, sql, Vec::new()))
+        }
+        Err(_) => Err(refusal),
+    }
+}
+
 /// Like `/query-stream?warnings=true`, for standard SQL.
 pub(super) async fn standard_query(State(server): State<Server>, session: Session, bytes: Bytes) -> Answer {
-    let StreamRequest { sql, properties, session_variables } = read(&bytes)?;
+    let StreamRequest { sql, properties, session_variables, .. } = read(&bytes)?;
     if !session_variables.is_empty() {
         return Err(Failure::generic(400, "Standard SQL has no sessionVariables."));
     }

@@ -126,6 +126,7 @@ impl Server {
                 column_descriptions: view.column_comments.clone(),
                 definition: sees_input.then(|| view.sql.clone()),
                 depends_on: view.inputs.iter().filter_map(name_of).collect(),
+                owner: view.owner.as_ref().map(|owner| owner.name().to_owned()),
                 status: statuses.remove(&view.id),
                 columns: view.columns.clone(),
                 key_columns: 0,

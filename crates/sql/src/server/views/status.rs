@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use analytics::ViewStatus;
+use client::admin::CommittedOffset;
 use client::{Admin, ErrorCode, Offset, OffsetAndMetadata, TopicPartition};
 use serde::{Deserialize, Serialize};
 use service::http::{Operation, ResourceType};
@@ -39,6 +40,8 @@ pub(super) struct Status {
     pub(super) state_bytes: i64,
     pub(super) errors: i64,
     pub(super) error: Option<String>,
+    /// Its latest input records that have all had errors.
+    pub(super) rejected_in_a_row: u64,
     /// The last value that it has changed or left out without an error.
     pub(super) warning: Option<String>,
     pub(super) trouble: Option<Trouble>,
@@ -81,6 +84,18 @@ impl Status {
         )
     }
 
+    /// Returns its state in one word, and why it does not run or one of its errors.
+    pub(super) fn summary(&self) -> (&'static str, Option<String>) {
+        let message = || self.error.clone().or_else(|| self.warning.clone());
+        match &self.trouble {
+            Some(Trouble::Stopped(reason)) => ("stopped", Some(reason.clone())),
+            Some(Trouble::Retrying(reason)) => ("retrying", Some(reason.clone())),
+            None if self.is_stalled() => ("stalled", None),
+            None if self.is_populated => ("running", message()),
+            None => ("loading", message()),
+        }
+    }
+
     fn is_stalled(&self) -> bool {
         now() - self.clock > 4 * IDLE_COMMIT_INTERVAL.as_millis() as i64
     }
@@ -106,15 +121,28 @@ impl Report {
             }
             _ => Vec::new(),
         };
+        Ok(Self::of(application, committed.iter().map(|(partition, committed)| (partition, committed))))
+    }
+
+    pub(super) fn of<'a>(
+        application: &str,
+        committed: impl Iterator<Item = (&'a TopicPartition, &'a CommittedOffset)>,
+    ) -> Self {
         let own = status_partition(application);
-        let status = committed.iter().find(|(partition, _)| *partition == own);
-        Ok(Self {
-            status: status.and_then(|(_, committed)| serde_json::from_str(&committed.metadata).ok()),
-            offsets: committed
-                .into_iter()
-                .map(|(partition, committed)| (partition, committed.offset.0))
-                .collect(),
-        })
+        let mut report = Self::default();
+        for (partition, committed) in committed {
+            if *partition == own {
+                report.status = serde_json::from_str(&committed.metadata).ok();
+            }
+            report.offsets.insert(partition.clone(), committed.offset.0);
+        }
+        report
+    }
+
+    /// A view has no status until a task has acted on its last RESUME.
+    pub(super) fn after_last_resume(mut self, view: &View) -> Self {
+        self.status.take_if(|status| view.materialized().is_some_and(|body| status.resumes < body.resumes));
+        self
     }
 
     fn lag(&self, ranges: &Ranges) -> i64 {
@@ -130,7 +158,7 @@ fn not_ready(message: String) -> Rejection {
 }
 
 /// A message can quote the records of a view's input.
-fn shown<'a>(message: &'a str, view: &View, views: &Views, session: &Session) -> &'a str {
+pub(super) fn shown<'a>(message: &'a str, view: &View, views: &Views, session: &Session) -> &'a str {
     let may_read = |topic: &String| session.caller.allows(Operation::Read, ResourceType::Topic, topic);
     if views.input_topics(view).iter().all(may_read) { message } else { HIDDEN }
 }
@@ -141,10 +169,9 @@ async fn pause(since: Instant) {
 }
 
 impl Server {
-    /// It has no status until a task has acted on its last RESUME.
     async fn report(&self, view: &View, views: &Views, session: &Session) -> Result<Report> {
-        let mut report = Report::fetch(&self.0.admin, &self.view_application(view.id)).await?;
-        report.status.take_if(|status| view.materialized().is_some_and(|body| status.resumes < body.resumes));
+        let mut report =
+            Report::fetch(&self.0.admin, &self.view_application(view.id)).await?.after_last_resume(view);
         if let Some(status) = &mut report.status {
             let trouble = status
                 .trouble
@@ -308,15 +335,7 @@ impl Server {
                 shown.lag = Some(report.lag(&ranges));
                 shown.state_bytes = Some(status.state_bytes);
                 shown.errors = Some(status.errors);
-                (shown.state, shown.message) = match status.trouble {
-                    Some(Trouble::Stopped(reason)) => ("stopped", Some(reason)),
-                    Some(Trouble::Retrying(reason)) => ("retrying", Some(reason)),
-                    None if status.is_stalled() => ("stalled", None),
-                    None => (
-                        if status.is_populated { "running" } else { "loading" },
-                        status.error.or(status.warning),
-                    ),
-                };
+                (shown.state, shown.message) = status.summary();
             }
             statuses.insert(view.id, shown);
         }

@@ -120,7 +120,18 @@ impl Task {
         }
         let inputs = Inputs::open(self, progress.map(|progress| progress.positions))?;
         tracing::info!(view = %self.view.name, "maintaining a materialized view");
-        Run { task: self, dataflow, changelog, inputs, errors: last.errors, warning: last.warning }.process()
+        let Status { errors, warning, rejected_in_a_row, .. } = last;
+        Run {
+            task: self,
+            dataflow,
+            changelog,
+            inputs,
+            errors,
+            warning,
+            uncommitted_records: 0,
+            rejected_in_a_row,
+        }
+        .process()
     }
 }
 
@@ -133,6 +144,8 @@ struct Run<'a> {
     /// As of the last commit.
     errors: i64,
     warning: Option<String>,
+    uncommitted_records: u64,
+    rejected_in_a_row: u64,
 }
 
 impl Run<'_> {
@@ -156,6 +169,7 @@ impl Run<'_> {
 
     fn read(&mut self, wait: Duration) -> Result<()> {
         for records in self.inputs.poll(wait)?.chunk_by(|a, b| a.topic == b.topic) {
+            self.uncommitted_records += records.len() as u64;
             self.dataflow.apply(&mut self.changelog, records, self.inputs.partitions(&records[0].topic))?;
         }
         if let Some(warning) = crate::expression::problems().pop()
@@ -174,6 +188,9 @@ impl Run<'_> {
         }
         self.dataflow.flush(&mut self.changelog)?;
         let (errors, error) = errors::summary(&self.changelog)?;
+        let records = std::mem::take(&mut self.uncommitted_records);
+        let have_all_failed = u64::try_from(errors - self.errors).is_ok_and(|new| new >= records);
+        self.rejected_in_a_row = if have_all_failed { self.rejected_in_a_row + records } else { 0 };
         // Once for each doubling, so that a stream of errors does not fill the log.
         if errors.checked_ilog2() > std::mem::replace(&mut self.errors, errors).checked_ilog2() {
             tracing::warn!(view = %self.task.view.name, errors, error, "a materialized view has left out rows");
@@ -185,6 +202,7 @@ impl Run<'_> {
             errors,
             error: error.as_deref().map(shortened),
             warning: self.warning.clone(),
+            rejected_in_a_row: self.rejected_in_a_row,
             ..Status::default()
         };
         self.changelog.commit(positions, status)

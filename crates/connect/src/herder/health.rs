@@ -1,0 +1,144 @@
+//! The findings of all connectors. Each task's worker stores them with its status, so any worker has the whole list.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use findings::{Code, Finding, Kind, PATIENCE_MS, Part, Report, Subject};
+use service::http::Caller;
+
+use super::Herder;
+use super::ownership::HIDDEN;
+use crate::status::{State, Status, TaskId};
+use crate::store::{Snapshot, Target};
+use crate::worker::now_ms;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A finding, and how long it must last before it is reported.
+struct Suspicion {
+    finding: Finding,
+    patience_ms: i64,
+}
+
+impl Suspicion {
+    fn certain(finding: Finding) -> Self {
+        Self { finding, patience_ms: 0 }
+    }
+
+    fn if_lasting(finding: Finding) -> Self {
+        Self { finding, patience_ms: PATIENCE_MS }
+    }
+}
+
+impl Herder {
+    /// Returns the problems and warnings of all connectors. Their causes can quote records.
+    pub fn findings(&self) -> Vec<Finding> {
+        let (configs, now_ms) = (self.configs_now(), now_ms());
+        let started = configs.connectors.keys().filter(|name| configs.target(name) == Target::Started);
+        let mut all = Vec::from_iter(started.flat_map(|name| self.suspicions(name, &configs)));
+        self.shared.onsets.lock().date(all.iter_mut().map(|suspicion| &mut suspicion.finding), now_ms);
+        all.retain(|one| one.patience_ms == 0 || one.finding.has_lasted(one.patience_ms, now_ms));
+        all.into_iter().map(|suspicion| suspicion.finding).collect()
+    }
+
+    /// Gives findings their times while nobody asks for them.
+    pub(super) async fn sample_findings(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
+            self.findings();
+        }
+    }
+
+    /// Returns the connectors and their findings, as far as `caller` may see them. `None` is an unknown user.
+    pub(crate) fn report(&self, caller: Option<&Caller>) -> Report {
+        let configs = self.configs_now();
+        let mut report = Report::default();
+        report.findings = self.findings();
+        // The reason for a denial has only names.
+        for finding in report.findings.iter_mut().filter(|finding| finding.code != Code::ConnectorDenied) {
+            let name = &finding.subject.name;
+            if !caller.is_some_and(|caller| !caller.is_restricted() || self.may_see_errors(caller, name)) {
+                HIDDEN.clone_into(&mut finding.cause);
+            }
+        }
+        for (name, config) in &configs.connectors {
+            let listed = config.get("topics").into_iter().flat_map(|topics| topics.split(','));
+            let listed = listed.map(str::trim).filter(|topic| !topic.is_empty()).map(str::to_owned);
+            let is_visible = |topic: &String| caller.is_some_and(|caller| caller.sees_topic(topic));
+            let used = self.shared.statuses.topics(name).into_iter();
+            let mut part = Part::new(Subject::new(Kind::Connector, name));
+            part.is_paused = configs.target(name) != Target::Started;
+            if self.plugin_of(config).is_ok_and(|plugin| plugin.is_source()) {
+                part.writes = used.filter(is_visible).collect();
+            } else {
+                part.reads = used.chain(listed).filter(is_visible).collect();
+            }
+            report.parts.push(part);
+        }
+        report
+    }
+
+    /// Tasks with the same kind of finding share one.
+    fn suspicions(&self, name: &str, configs: &Snapshot) -> Vec<Suspicion> {
+        let statuses = &self.shared.statuses;
+        let subject = Subject::new(Kind::Connector, name);
+        let own = statuses.connector(name);
+        let task_count = configs.tasks_of(name).len();
+        let mut all = Vec::from_iter(of_state(&subject, own.as_ref()));
+        match own.filter(|status| status.state == State::Running).map(|status| status.trace) {
+            Some(Some(trace)) => {
+                all.push(Suspicion::if_lasting(Finding::new(
+                    subject.clone(),
+                    Code::ConnectorStalled,
+                    message(&trace),
+                )));
+            }
+            Some(None) if task_count == 0 => {
+                let cause = "it has found nothing to do, and has no task";
+                all.push(Suspicion::if_lasting(Finding::new(
+                    subject.clone(),
+                    Code::ConnectorWithoutTasks,
+                    cause,
+                )));
+            }
+            _ => {}
+        }
+        for task in (0..task_count).map(|number| TaskId::new(name, number)) {
+            let stored = statuses.remarks(&task).findings;
+            let has_problem = stored.iter().any(Finding::is_problem);
+            all.extend(stored.into_iter().map(Suspicion::certain));
+            if !has_problem {
+                all.extend(of_state(&subject, statuses.task(&task).as_ref()));
+            }
+        }
+        all.sort_by_key(|suspicion| (suspicion.finding.code, suspicion.patience_ms));
+        all.dedup_by_key(|suspicion| suspicion.finding.code);
+        all
+    }
+}
+
+/// Judges a connector or task that should be running.
+fn of_state(subject: &Subject, status: Option<&Status>) -> Option<Suspicion> {
+    let new = |code, cause| Finding::new(subject.clone(), code, cause);
+    let trace = status.and_then(|status| status.trace.as_deref()).map(message);
+    match (status.map_or(State::Unassigned, |status| status.state), trace) {
+        (State::Running, _) => None,
+        (State::Failed, trace) => {
+            Some(Suspicion::certain(new(Code::ConnectorFailed, trace.unwrap_or("it has failed"))))
+        }
+        (State::Paused, Some(denial)) => Some(Suspicion::certain(new(Code::ConnectorDenied, denial))),
+        (State::Restarting, _) => {
+            Some(Suspicion::if_lasting(new(Code::ConnectorStalled, "it has not started")))
+        }
+        _ => Some(Suspicion::if_lasting(new(
+            Code::ConnectorUnassigned,
+            "no worker runs it, or one of its tasks",
+        ))),
+    }
+}
+
+/// Removes the name of the exception from a trace.
+fn message(trace: &str) -> &str {
+    let parts = trace.strip_prefix("org.apache.kafka.").and_then(|rest| rest.split_once("Exception: "));
+    parts.map_or(trace, |(_, message)| message)
+}

@@ -1,0 +1,283 @@
+//! Whether a task's data flows, and if not, why. The task reports here, and the herder reads from another thread, so a task
+//! that hangs is noticed too.
+//!
+//! A task owes a sign of progress all the time. An idle one gives it with each empty turn of its loop.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use base::sync::Mutex;
+use findings::{Code, Finding, Kind, Progress, Skips, Subject};
+
+use super::isolation_and_deadline::Heart;
+use crate::warnings::Warning;
+
+/// A restarted task that has nothing to commit counts as repaired once it has run for so long.
+const PROBATION_MS: i64 = 30_000;
+/// A new topic takes a moment to appear in the metadata.
+const MISSING_TOPIC_MS: i64 = 30_000;
+
+pub(crate) fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
+}
+
+/// It outlasts a failure and the automatic restart after it. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Flow(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    progress: Progress,
+    /// The last error since the last progress.
+    obstacle: Option<String>,
+    /// The error of a skipped record. It is the first since the last look, so that not each is formatted.
+    rejection: Option<String>,
+    wants_rejection: bool,
+    skips: Skips,
+    failure: Option<Failure>,
+    missing_topic: Option<(i64, MissingTopic)>,
+    is_paused: bool,
+    heart: Option<Arc<Heart>>,
+}
+
+#[derive(Debug)]
+struct Failure {
+    /// Of the first of the failures from which it has not recovered.
+    since_ms: i64,
+    cause: String,
+    restart: Restart,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Restart {
+    Never,
+    DueAt(i64),
+    BegunAt(i64),
+}
+
+/// A topic that a sink names, and that does not exist.
+#[derive(Debug, PartialEq)]
+pub(super) struct MissingTopic {
+    pub(super) name: String,
+    pub(super) was_read: bool,
+}
+
+impl Flow {
+    pub(crate) fn start(&self, now_ms: i64) {
+        let mut state = self.0.lock();
+        state.progress.advance(now_ms);
+        state.obstacle = None;
+        if let Some(failure) = &mut state.failure {
+            failure.restart = Restart::BegunAt(now_ms);
+        }
+    }
+
+    pub(super) fn attach(&self, heart: Arc<Heart>) {
+        self.0.lock().heart = Some(heart);
+    }
+
+    pub(super) fn set_paused(&self, is_paused: bool, now_ms: i64) {
+        let mut state = self.0.lock();
+        if std::mem::replace(&mut state.is_paused, is_paused) != is_paused {
+            state.progress.advance(now_ms);
+        }
+    }
+
+    /// Records that the task had nothing to do at this time, or did it.
+    pub(super) fn advance(&self, at_ms: i64) {
+        let mut state = self.0.lock();
+        state.progress.advance(at_ms);
+        state.obstacle = None;
+        state.failure.take_if(
+            |failure| matches!(failure.restart, Restart::BegunAt(start_ms) if at_ms - start_ms >= PROBATION_MS),
+        );
+    }
+
+    /// Records that new offsets were committed, which proves that a restart has helped.
+    pub(super) fn commit(&self) {
+        self.0.lock().failure = None;
+    }
+
+    /// Records why it makes no progress.
+    pub(super) fn block(&self, cause: impl Display) {
+        self.0.lock().obstacle = Some(cause.to_string());
+    }
+
+    pub(super) fn accept(&self) {
+        self.0.lock().progress.accept();
+    }
+
+    pub(super) fn reject(&self, error: impl Display, now_ms: i64) {
+        let mut state = self.0.lock();
+        state.progress.reject(1, now_ms);
+        if std::mem::take(&mut state.wants_rejection) || state.rejection.is_none() {
+            state.rejection = Some(error.to_string());
+        }
+    }
+
+    pub(super) fn set_missing_topic(&self, topic: Option<MissingTopic>, now_ms: i64) {
+        let mut state = self.0.lock();
+        if state.missing_topic.as_ref().map(|(_, known)| known) != topic.as_ref() {
+            state.missing_topic = topic.map(|topic| (now_ms, topic));
+        }
+    }
+
+    pub(crate) fn fail(&self, cause: &str, restart_at_ms: Option<i64>, now_ms: i64) {
+        let mut state = self.0.lock();
+        let since_ms = state.failure.as_ref().map_or(now_ms, |earlier| earlier.since_ms);
+        let restart = restart_at_ms.map_or(Restart::Never, Restart::DueAt);
+        state.failure = Some(Failure { since_ms, cause: cause.to_owned(), restart });
+    }
+
+    /// Returns at most one problem, and the warnings. `redact` removes secrets, which must happen before a cause is shortened.
+    pub(crate) fn findings(
+        &self,
+        connector: &str,
+        warnings: &[Warning],
+        redact: &dyn Fn(&str) -> String,
+        now_ms: i64,
+    ) -> Vec<Finding> {
+        let new =
+            |code, cause: &str| Finding::new(Subject::new(Kind::Connector, connector), code, redact(cause));
+        let mut state = self.0.lock();
+        state.wants_rejection = true;
+        if state.is_paused {
+            return Vec::new();
+        }
+        let problem = state.failed(&new).or_else(|| state.stalled(&new, now_ms));
+        let mut all = Vec::from_iter(problem.or_else(|| state.rejecting(&new, now_ms)));
+        if all.is_empty() {
+            all.extend(state.lacks_topic(&new, now_ms));
+        }
+        let skipped = state.skipped(&new, warnings, now_ms);
+        if all.iter().all(|finding| finding.code != Code::ConnectorRejecting) {
+            all.extend(skipped);
+        }
+        all
+    }
+}
+
+type NewFinding<'a> = &'a dyn Fn(Code, &str) -> Finding;
+
+impl State {
+    fn failed(&self, new: NewFinding<'_>) -> Option<Finding> {
+        let failure = self.failure.as_ref()?;
+        let finding = new(Code::ConnectorFailed, &failure.cause).since(failure.since_ms);
+        let name = &finding.subject.name;
+        let remedy = format!(
+            "Remove the cause. It restarts by itself, or at once with `ottla connector restart {name}`."
+        );
+        Some(match failure.restart {
+            Restart::Never => finding,
+            Restart::BegunAt(_) => {
+                finding.with_remedy("It is being restarted. If it fails again, remove the cause.")
+            }
+            Restart::DueAt(at_ms) => {
+                let mut finding = finding.with_remedy(remedy);
+                finding.retry_at_ms = Some(at_ms);
+                finding
+            }
+        })
+    }
+
+    fn stalled(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
+        let since_ms = self.progress.stalled_since(now_ms)?;
+        let call = self.heart.as_ref().and_then(|heart| heart.pending_call());
+        let cause = match (&self.obstacle, call) {
+            (Some(obstacle), _) => obstacle.clone(),
+            (None, Some("poll" | "commit")) => "the system that it reads from does not respond".to_owned(),
+            (None, Some("put" | "flush")) => "the system that it writes to does not respond".to_owned(),
+            (None, Some(call)) => format!("its external system does not respond: `{call}` has not returned"),
+            (None, None) => "it waits for the brokers or the schema registry".to_owned(),
+        };
+        Some(new(Code::ConnectorStalled, &format!("it makes no progress: {cause}")).since(since_ms))
+    }
+
+    fn rejecting(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
+        let run = self.progress.rejects_all(now_ms)?;
+        let example = self.rejection.as_deref().unwrap_or_default();
+        let cause = format!("it skips all its records, {} in a row: {example}", run.count);
+        Some(new(Code::ConnectorRejecting, &cause).since(run.since_ms))
+    }
+
+    fn lacks_topic(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
+        let (since_ms, MissingTopic { name, was_read }) = self.missing_topic.as_ref()?;
+        let finding = if *was_read {
+            new(Code::TopicDeleted, &format!("its topic {name} was deleted"))
+        } else {
+            new(Code::TopicAwaited, &format!("its topic {name} does not exist"))
+        };
+        Some(finding.since(*since_ms)).filter(|finding| finding.has_lasted(MISSING_TOPIC_MS, now_ms))
+    }
+
+    fn skipped(&mut self, new: NewFinding<'_>, warnings: &[Warning], now_ms: i64) -> Option<Finding> {
+        let lossy = || warnings.iter().filter(|warning| warning.lossy);
+        let since_ms = self.skips.observe(lossy().map(|warning| warning.count).sum(), now_ms)?;
+        let kinds =
+            Vec::from_iter(lossy().map(|warning| format!("{} (count {})", warning.message, warning.count)));
+        let example =
+            self.rejection.as_ref().map(|error| format!(". One error: {error}")).unwrap_or_default();
+        let finding = new(Code::RecordsSkipped, &format!("{}{example}", kinds.join("; "))).since(since_ms);
+        let remedy = format!(
+            "Correct these records and send them again, if you need them. The warning ends an hour after the last case, \
+             or with `ottla connector restart {}`.",
+            finding.subject.name
+        );
+        Some(finding.with_remedy(remedy))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(flow: &Flow, seconds: i64) -> String {
+        let findings = flow.findings("out", &[], &|text| text.replace("hunter2", "*"), seconds * 1000);
+        let line =
+            |one: &Finding| format!("{} {} {}", one.code.name(), one.since_ms.unwrap() / 1000, one.cause);
+        Vec::from_iter(findings.iter().map(line)).join("\n")
+    }
+
+    #[test]
+    fn an_obstacle_is_a_problem_after_a_minute_unless_the_task_is_paused() {
+        let flow = Flow::default();
+        flow.start(0);
+        flow.advance(10_000);
+        flow.block("500 from hunter2");
+        assert_eq!(shown(&flow, 69), "");
+        assert_eq!(shown(&flow, 70), "connector_stalled 10 it makes no progress: 500 from *");
+        flow.set_paused(true, 80_000);
+        assert_eq!(shown(&flow, 900), "");
+        flow.set_paused(false, 900_000);
+        assert_eq!(shown(&flow, 959), "");
+    }
+
+    #[test]
+    fn a_task_that_fails_after_each_restart_never_looks_healthy() {
+        let flow = Flow::default();
+        flow.fail("first", Some(5000), 0);
+        flow.start(5000);
+        flow.advance(6000);
+        assert_eq!(shown(&flow, 6), "connector_failed 0 first");
+        flow.fail("second", Some(17_000), 7000);
+        assert_eq!(shown(&flow, 8), "connector_failed 0 second");
+        flow.start(17_000);
+        flow.advance(17_000 + PROBATION_MS);
+        assert_eq!(shown(&flow, 48), "");
+        flow.fail("third", None, 50_000);
+        flow.start(51_000);
+        flow.commit();
+        assert_eq!(shown(&flow, 52), "");
+    }
+
+    #[test]
+    fn skipping_every_record_is_no_progress() {
+        let flow = Flow::default();
+        flow.reject("not JSON", 0);
+        flow.advance(60_000);
+        assert_eq!(shown(&flow, 60), "connector_rejecting 0 it skips all its records, 1 in a row: not JSON");
+        flow.accept();
+        assert_eq!(shown(&flow, 61), "");
+    }
+}

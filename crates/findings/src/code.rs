@@ -1,0 +1,109 @@
+//! The stable name of each kind of finding, with its severity and its usual remedy.
+//!
+//! Invariant: the manual's troubleshooting page has an entry for each, which a test of the binary checks.
+
+use serde::{Deserialize, Serialize};
+
+/// How bad a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Severity {
+    /// Data does not flow, or is at risk.
+    Problem,
+    /// Data flows, but someone should look.
+    Warning,
+}
+
+impl Severity {
+    /// Returns `problem` or `warning`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Problem => "problem",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+macro_rules! codes {
+    ($($(#[$attribute:meta])* $variant:ident $name:literal $severity:ident $remedy:literal,)*) => {
+        /// The kind of a finding. Its name never changes.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[non_exhaustive]
+        pub enum Code {
+            $(#[doc = $name] #[serde(rename = $name)] $(#[$attribute])* $variant,)*
+        }
+
+        impl Code {
+            /// All codes.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            /// Returns the name that users see.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// Returns how bad it is.
+            pub fn severity(self) -> Severity {
+                match self { $(Self::$variant => Severity::$severity,)* }
+            }
+
+            /// `NAME` stands for the subject's name.
+            pub(crate) fn remedy(self) -> &'static str {
+                match self { $(Self::$variant => $remedy,)* }
+            }
+        }
+    };
+}
+
+codes! {
+    NoResponse "no_response" Problem "Check that the nodes run and can be reached, and read their logs.",
+    NoLeader "no_leader" Problem "Start the brokers that have these partitions.",
+    UnderReplicated "under_replicated" Problem "Start the brokers that are away, and wait until they have caught up.",
+    BrokerAway "broker_away" Problem "Start it, or replace it if its disks are lost.",
+    ControllerLagging "controller_lagging" Problem "Start it, and check that it can reach the other controllers.",
+    ControllerContact "controller_contact" Problem "Start a majority of the controllers, and check that the node can reach them.",
+    LogDirectory "log_directory" Problem "Free disk space, or replace the disk.",
+    Replication "replication" Problem "Start the brokers that are away, and check that followers can reach their leaders.",
+    Integrity "integrity" Problem "Keep the other replicas running, so that this one can fetch what it lacks.",
+    InternalTopics "internal_topics" Problem "Add brokers, or change the replication factor as the cause says.",
+    ObjectStore "object_store" Problem "Restore access to the object store. `ottla cluster tiers` has the details.",
+    Backup "backup" Problem "Check the object store, and finish a restore that was interrupted.",
+    Moves "moves" Problem "Remove the obstacle, or cancel the reassignment.",
+    DeadLetters "dead_letters" Problem "Create the share group's dead-letter topic, or correct its configs.",
+    SchemaRegistry "schema_registry" Problem "Start the schema registry, and check that the brokers can reach it.",
+    MirrorFailing "mirror_failing" Problem "Remove the cause. `ottla mirror status NAME` has the details.",
+    MirrorStalled "mirror_stalled" Problem "Check the replicas here and the throttle. `ottla mirror status NAME` has the details.",
+    MirrorSkipped "mirror_skipped" Warning "Raise the source's retention, or the mirror's throughput. The records cannot be copied any more.",
+    BackupIncomplete "backup_incomplete" Warning "Remove the cause. The next backup then includes what is missing.",
+    StoreReplication "store_replication" Warning "Check the object store, and the topic's ottla.replication.mode.",
+    RecordsLost "records_lost" Warning "Write the records again from their source, if you need them.",
+    LowDiskSpace "low_disk_space" Warning "Lower the retention of large topics, or add a disk or a broker.",
+    StrayData "stray_data" Warning "Copy what you need from these folders, and then delete them.",
+    InvalidRecords "invalid_records" Warning "Correct the producer, or register its schema.",
+    ServiceDown "service_down" Problem "The node restarts it. If that does not help, remove the cause, which the node's log has in full.",
+    ServiceUnchecked "service_unchecked" Problem "Run the command on a node that has the service, or name its address. If it hangs, its node restarts it.",
+    ConnectorFailed "connector_failed" Problem "Remove the cause, and then run `ottla connector restart NAME`.",
+    ConnectorStalled "connector_stalled" Problem "Restore the system that it waits for. It then continues by itself.",
+    ConnectorRejecting "connector_rejecting" Problem "Correct the records' producer, or the connector's converter or destination. Then send the skipped records again.",
+    ConnectorDenied "connector_denied" Problem "Grant its owner the permission, or run `ottla connector set-owner NAME USER`.",
+    ConnectorUnassigned "connector_unassigned" Problem "Start the worker that has left. Otherwise another takes over after scheduled.rebalance.max.delay.ms.",
+    ConnectorWithoutTasks "connector_without_tasks" Warning "Check the settings that select its tables, topics or files.",
+    QueryFailed "query_failed" Problem "Remove the cause. `PAUSE NAME; RESUME NAME;` then restarts it at once.",
+    QueryStalled "query_stalled" Problem "Check that its topics can be read and written. `EXPLAIN NAME;` has its errors.",
+    QueryRejecting "query_rejecting" Problem "Correct the records' producer, or declare the input with the right format and types.",
+    ViewStopped "view_stopped" Problem "Remove the cause. Then run `ALTER MATERIALIZED VIEW NAME RESUME;`, or create the view again.",
+    ViewStalled "view_stalled" Problem "Check that its topics can be read and written. It then continues by itself.",
+    ViewUnreadable "view_unreadable" Problem "Correct or delete the rows, or run `ALTER MATERIALIZED VIEW NAME SET (on_error = 'skip');`.",
+    ViewRejecting "view_rejecting" Problem "Correct the records' producer, or create the view again with the right types.",
+    TopicDeleted "topic_deleted" Problem "Create the topic again, or remove what reads it.",
+    TopicAwaited "topic_awaited" Warning "Correct the topic's name, or start what writes to it.",
+    RecordsSkipped "records_skipped" Warning "Correct these records and send them again, if you need them. The warning ends an hour after the last case.",
+    GroupStalled "group_stalled" Warning "Check its members, or move its offsets with `ottla group reset NAME`.",
+    GroupOutOfRange "group_out_of_range" Warning "Reset or delete it.",
+    GroupsIdle "groups_idle" Warning "Start consumers, or delete the groups.",
+    TransactionOpen "transaction_open" Warning "Check its producer, or abort it.",
+    NotChecked "not_checked" Warning "",
+    #[serde(other)]
+    Unclassified "unclassified" Problem "Look up the cause in the manual's troubleshooting page.",
+}

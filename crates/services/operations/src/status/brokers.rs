@@ -1,0 +1,173 @@
+//! The findings about brokers, controllers, partitions and mirrors.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use base::config::health_keys;
+use base::ids::NodeId;
+use client::Admin;
+use client::admin::{Health, QuorumDescription};
+use findings::{Code, Finding, Kind, Subject};
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::Status;
+use crate::Result;
+
+/// A node that takes longer is reported as not responding.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A voter that has not fetched for this long counts as not following. It equals the quorum's fetch timeout.
+const FETCH_TIMEOUT_MS: i64 = 2000;
+
+/// What one broker says.
+#[derive(Default)]
+struct Response {
+    findings: Vec<Finding>,
+    notes: Vec<String>,
+    sizes: Vec<(client::TopicPartition, i64)>,
+}
+
+/// Fills in the metadata, and the findings that brokers report.
+pub(super) async fn gather(admin: &Admin, status: &mut Status) -> Result<()> {
+    let cluster = &mut status.cluster;
+    let names = admin.list_topics(true).await?;
+    cluster.topics = admin.describe_topics(&names).await?.into_iter().flatten().collect();
+    cluster.brokers = admin.describe_cluster().await?.brokers;
+    let ids = BTreeSet::from_iter(cluster.brokers.iter().map(|broker| broker.id));
+    cluster.alive = Some(ids.clone());
+    let requests = Vec::from_iter(ids.iter().map(|id| timeout(RESPONSE_TIMEOUT, ask(admin, *id))));
+    let of_quorum = async {
+        let quorum = timeout(RESPONSE_TIMEOUT, admin.describe_quorum()).await.ok().transpose();
+        quorum.map(|quorum| cluster.quorum = quorum)
+    };
+    let (of_quorum, responses) = tokio::join!(of_quorum, join_all(requests));
+    for (id, response) in ids.into_iter().zip(responses) {
+        let Ok(response) = response else {
+            let cause = format!("broker {id} does not respond");
+            status.report.findings.push(Finding::new(
+                Subject::new(Kind::Broker, id),
+                Code::NoResponse,
+                cause,
+            ));
+            continue;
+        };
+        let Response { findings, notes, sizes } = response?;
+        status.report.findings.extend(findings);
+        status.notes.extend(notes);
+        cluster.sizes.extend(sizes.into_iter().map(|(partition, size)| ((id, partition), size)));
+    }
+    Ok(of_quorum?)
+}
+
+async fn ask(admin: &Admin, id: NodeId) -> Result<Response> {
+    let keys = [findings::BROKER_CONFIG, health_keys::BROKER, health_keys::CLUSTER, health_keys::NOTICES];
+    let entries = admin.describe_broker_configs(id, &keys).await?;
+    let lines = |key: &'static str| {
+        entries
+            .iter()
+            .filter(move |entry| entry.name == key)
+            .filter_map(|entry| entry.value.as_deref())
+            .flat_map(str::lines)
+    };
+    let own = || Subject::new(Kind::Broker, id);
+    let mut response = Response::default();
+    if entries.iter().any(|entry| entry.name == findings::BROKER_CONFIG) {
+        let unreadable = |row| Finding::new(own(), Code::Unclassified, row);
+        let parse = |row| serde_json::from_str(row).unwrap_or_else(|_| unreadable(row));
+        response.findings.extend(lines(findings::BROKER_CONFIG).map(parse));
+    } else {
+        // Earlier releases have only sentences.
+        response
+            .findings
+            .extend(lines(health_keys::BROKER).map(|line| Finding::new(own(), Code::Unclassified, line)));
+        let of_cluster = |line| Finding::new(Subject::cluster(), Code::Unclassified, line);
+        response.findings.extend(lines(health_keys::CLUSTER).map(of_cluster));
+    }
+    for notice in lines(health_keys::NOTICES) {
+        let cause = Finding::new(own(), Code::Unclassified, notice).cause;
+        if response.findings.iter().all(|finding| finding.cause != cause) {
+            response.notes.push(format!("broker {id}: {notice}"));
+        }
+    }
+    for dir in admin.describe_log_dirs(id).await? {
+        // Apache Kafka has no health reports, so check its log directories here.
+        if entries.is_empty() && !dir.error.is_none() {
+            let cause = format!("log directory {} has failed", dir.path);
+            response.findings.push(Finding::new(own(), Code::LogDirectory, cause));
+        }
+        response.sizes.extend(dir.partitions.into_iter().map(|row| (row.partition, row.size)));
+    }
+    Ok(response)
+}
+
+impl Status {
+    /// Adds what follows from [`Self::cluster`] to the findings of the brokers, and gives the verdict.
+    pub fn judge_cluster(&mut self) {
+        let mut reported = std::mem::take(&mut self.report.findings);
+        // Several brokers report a problem of the cluster in the same words. The first to see it knows when it began.
+        reported.sort_by_cached_key(|finding| (finding.sentence(), finding.since_ms));
+        reported.dedup_by_key(|finding| finding.sentence());
+        let (of_partitions, reported): (Vec<_>, Vec<_>) = reported
+            .into_iter()
+            .partition(|finding| matches!(finding.code, Code::NoLeader | Code::UnderReplicated));
+        let date = |mut finding: Finding| {
+            let same = of_partitions.iter().filter(|known| known.code == finding.code);
+            finding.since_ms = same.filter_map(|known| known.since_ms).min();
+            finding
+        };
+        let mut all = Vec::new();
+        match (&self.cluster.alive, &self.cluster.quorum) {
+            (Some(alive), Some(quorum)) => {
+                all.extend(partitions(&self.cluster).map(date));
+                all.extend(reported);
+                all.extend(absent_brokers(&self.cluster, alive));
+                all.extend(lagging_controllers(quorum));
+            }
+            (alive, _) => {
+                let what = if alive.is_some() { "the controller quorum" } else { "the cluster" };
+                all.push(Finding::new(
+                    Subject::cluster(),
+                    Code::NoResponse,
+                    format!("{what} does not answer"),
+                ));
+                all.extend(reported);
+            }
+        }
+        self.is_cluster_healthy = Some(!all.iter().any(Finding::makes_cluster_unhealthy));
+        self.report.findings = all;
+    }
+}
+
+fn partitions(cluster: &Health) -> impl Iterator<Item = Finding> {
+    let leaderless = cluster.partitions().filter(|one| one.leader.is_none()).count();
+    let lacking = cluster.partitions().filter(|one| one.isr.len() < one.replicas.len()).count();
+    let counts =
+        [(leaderless, Code::NoLeader, "have no leader"), (lacking, Code::UnderReplicated, "lack replicas")];
+    let finding =
+        |(count, code, what)| Finding::new(Subject::cluster(), code, format!("{count} partitions {what}"));
+    counts.into_iter().filter(|(count, ..)| *count > 0).map(finding)
+}
+
+fn absent_brokers(cluster: &Health, alive: &BTreeSet<NodeId>) -> Vec<Finding> {
+    let replicas = BTreeSet::from_iter(cluster.partitions().flat_map(|one| one.replicas.iter().copied()));
+    let away =
+        |id| Finding::new(Subject::new(Kind::Broker, id), Code::BrokerAway, format!("broker {id} is away"));
+    replicas.difference(alive).map(away).collect()
+}
+
+fn lagging_controllers(quorum: &QuorumDescription) -> Vec<Finding> {
+    // The leader reports its current time as its own last fetch time.
+    let leader = quorum.voters.iter().find(|one| one.id == quorum.leader);
+    let Some(now_ms) = leader.and_then(|one| one.last_fetch_ms) else { return Vec::new() };
+    let mut all = Vec::new();
+    for voter in quorum.voters.iter().filter(|one| one.id != quorum.leader) {
+        if voter.last_fetch_ms.is_none_or(|at_ms| now_ms - at_ms > FETCH_TIMEOUT_MS) {
+            let cause = format!("controller {} does not follow", voter.id);
+            let mut finding =
+                Finding::new(Subject::new(Kind::Controller, voter.id), Code::ControllerLagging, cause);
+            finding.since_ms = voter.last_fetch_ms;
+            all.push(finding);
+        }
+    }
+    all
+}

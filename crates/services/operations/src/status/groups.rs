@@ -1,0 +1,178 @@
+//! The warnings about consumer groups and transactions. They belong to applications, so none is a problem of the cluster.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use client::{OffsetSpec, TopicPartition};
+use findings::{Code, Finding, Kind, Part, Subject};
+use futures_util::future::join_all;
+
+use crate::offset_snapshot::{self, Backlog, Group, Topics};
+use crate::{Result, Session, cluster, groups, records, time};
+
+/// A group is stalled if its next record has waited this long.
+const STALLED_MS: i64 = 5 * 60_000;
+const OLD_TRANSACTION_MS: i64 = 60_000;
+/// The next record is read for this many groups that seem stalled: first those with members, and then those with the most lag.
+const GROUPS_MAX: usize = 20;
+/// The groups that one finding names.
+const NAMES_MAX: usize = 3;
+/// How long the next records of a group may take.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) async fn old_transactions(session: &Session) -> Result<Vec<Finding>> {
+    let of = |transaction: &cluster::Transaction| {
+        let age_ms = transaction.age_ms.filter(|age_ms| *age_ms >= OLD_TRANSACTION_MS)?;
+        let cause = format!(
+            "It has been open for {} s, and holds back the consumers of committed records.",
+            age_ms / 1000
+        );
+        let finding =
+            Finding::new(Subject::new(Kind::Transaction, &transaction.id), Code::TransactionOpen, cause);
+        Some(finding.since(time::now_ms() - age_ms))
+    };
+    Ok(cluster::open_transactions(session).await?.iter().filter_map(of).collect())
+}
+
+/// The groups with a warning, by name.
+#[derive(Default)]
+pub(super) struct Warned(BTreeMap<String, Warning>);
+
+struct Warning {
+    findings: Vec<Finding>,
+    backlog: Backlog,
+    is_idle: bool,
+}
+
+impl Warned {
+    fn add(&mut self, group: &Group, backlog: Backlog, finding: Finding) {
+        let new = || Warning { findings: Vec::new(), backlog, is_idle: groups::is_empty(group) };
+        self.0.entry(group.listing.group_id.clone()).or_insert_with(new).findings.push(finding);
+    }
+
+    /// Leaves out the groups of sinks among `parts`, which are judged as connectors. Several groups without members share one
+    /// finding: most are left over from consumers that were stopped for good.
+    pub(super) fn findings(mut self, parts: &[Part]) -> Vec<Finding> {
+        for part in parts.iter().filter(|part| part.subject.kind == Kind::Connector) {
+            self.0.remove(&format!("connect-{}", part.subject.name));
+        }
+        let mut all = Vec::new();
+        if self.0.values().filter(|warning| warning.is_idle).count() > 1 {
+            let idle = self.0.extract_if(.., |_, warning| warning.is_idle);
+            all.push(idle_groups(idle.map(|(name, warning)| (name, warning.backlog)).collect()));
+        }
+        self.0.into_values().flat_map(|warning| warning.findings).chain(all).collect()
+    }
+}
+
+fn idle_groups(mut by_lag: Vec<(String, Backlog)>) -> Finding {
+    by_lag.sort_by_key(|(_, backlog)| Reverse(backlog.lag));
+    let subject = Subject::new(Kind::Groups, format_args!("{} idle groups", by_lag.len()));
+    let largest = Vec::from_iter(
+        by_lag.iter().take(NAMES_MAX).map(|(name, backlog)| format!("{name} ({})", backlog.lag)),
+    );
+    let Backlog { deleted, ahead, .. } = by_lag.into_iter().map(|(_, backlog)| backlog).sum();
+    let mut sentences = vec![format!("They have no members. The largest lags: {}.", largest.join(", "))];
+    sentences.extend(Backlog { deleted, ahead, ..Backlog::default() }.warnings());
+    Finding::new(subject, Code::GroupsIdle, sentences.join(" "))
+}
+
+pub(super) async fn check(session: &Session) -> Result<Warned> {
+    let admin = session.admin().await?;
+    let mut all = groups::with_assignments(admin).await?;
+    all.retain(|group| !groups::is_internal(group));
+    let mut warned = Warned::default();
+    let partitions = Vec::from_iter(all.iter().flat_map(|group| group.offsets.keys().chain(&group.assigned)));
+    if partitions.is_empty() {
+        return Ok(warned);
+    }
+    let mut topics = groups::topics_of(admin, partitions).await?;
+    let mut lagging = Vec::new();
+    for group in &all {
+        let backlog: Backlog = group.backlogs(&topics).into_values().sum();
+        if group.offsets.is_empty() && backlog.uncommitted > 0 {
+            let cause = format!("It has never committed. Its lag is at most {}.", backlog.uncommitted);
+            warned.add(group, backlog, finding(group, Code::NotChecked, cause));
+        }
+        for cause in
+            (Backlog { deleted: backlog.deleted, ahead: backlog.ahead, ..Backlog::default() }).warnings()
+        {
+            warned.add(group, backlog, finding(group, Code::GroupOutOfRange, cause));
+        }
+        lagging.extend((backlog.lag > 0).then_some((group, backlog)));
+    }
+    let behind =
+        std::collections::BTreeSet::from_iter(lagging.iter().flat_map(|(group, _)| group.topic_names()));
+    topics.retain(|name, _| behind.contains(name));
+    let recent =
+        offset_snapshot::offsets(admin, &topics, OffsetSpec::Timestamp(time::now_ms() - STALLED_MS)).await?;
+    lagging.retain(|(group, _)| !old_positions(group, &topics, &recent).is_empty());
+    lagging.sort_by_key(|(group, backlog)| (groups::is_empty(group), Reverse(backlog.lag)));
+    let others = lagging.split_off(lagging.len().min(GROUPS_MAX));
+    let reads = lagging
+        .iter()
+        .map(|(group, backlog)| stalled(session, group, backlog.lag, old_positions(group, &topics, &recent)));
+    for ((group, backlog), finding) in lagging.iter().zip(join_all(Vec::from_iter(reads)).await) {
+        finding.into_iter().for_each(|finding| warned.add(group, *backlog, finding));
+    }
+    for (group, backlog) in others {
+        // The offsets after its commit may be only transaction markers, of which each partition has few in a row.
+        if backlog.lag > group.offsets.len() as i64 {
+            let cause = format!(
+                "It has a lag of {}. Its next offset is over {} minutes old.",
+                backlog.lag,
+                STALLED_MS / 60_000
+            );
+            warned.add(group, backlog, finding(group, Code::GroupStalled, cause));
+        }
+    }
+    Ok(warned)
+}
+
+fn finding(group: &Group, code: Code, cause: impl std::fmt::Display) -> Finding {
+    Finding::new(Subject::new(Kind::Group, &group.listing.group_id), code, cause)
+}
+
+/// Returns the offsets of a group that have lag and come before `recent`, the first offsets that have not waited too long.
+fn old_positions(
+    group: &Group,
+    topics: &Topics,
+    recent: &HashMap<TopicPartition, i64>,
+) -> BTreeMap<TopicPartition, i64> {
+    let mut offsets = group.offsets.clone();
+    offsets.retain(|partition, offset| {
+        group.lag(topics, partition) > Some(0) && recent.get(partition).is_none_or(|first| *offset < *first)
+    });
+    offsets
+}
+
+async fn stalled(
+    session: &Session,
+    group: &Group,
+    lag: i64,
+    offsets: BTreeMap<TopicPartition, i64>,
+) -> Option<Finding> {
+    let unread = match tokio::time::timeout(READ_TIMEOUT, records::first_records(session, offsets.clone()))
+        .await
+    {
+        Ok(Ok(unread)) if !unread.is_empty() => unread,
+        Ok(Err(error)) => return Some(finding(group, Code::NotChecked, error)),
+        _ => return Some(finding(group, Code::NotChecked, "Its next records could not be read in time.")),
+    };
+    let (oldest_ms, partition) = unread
+        .iter()
+        .filter_map(|(partition, next)| Some((next.as_ref()?.timestamp, partition)))
+        .filter(|(timestamp, _)| *timestamp >= 0)
+        .min()?;
+    let age_ms = Some(time::now_ms() - oldest_ms).filter(|age_ms| *age_ms >= STALLED_MS)?;
+    let is_idle = groups::is_empty(group);
+    let cause = format!(
+        "It has {}a lag of {lag}. Its next record, {partition}@{}, is {} minutes old.",
+        if is_idle { "no members and " } else { "" },
+        offsets[partition],
+        age_ms / 60_000
+    );
+    let finding = finding(group, Code::GroupStalled, cause).since(oldest_ms);
+    Some(if is_idle { finding.with_remedy("Start a consumer, or delete it.") } else { finding })
+}

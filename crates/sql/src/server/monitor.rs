@@ -1,0 +1,214 @@
+//! Judges the persistent queries and the materialized views by their progress, and keeps the result for `ottla status`, the
+//! metrics and the health check. Those never wait for the cluster.
+//!
+//! Progress is read from committed offsets, so every server also notices a stall on another.
+
+mod offsets;
+mod queries;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use base::sync::Mutex;
+use findings::{Code, Finding, Kind, Onsets, PATIENCE_MS, Part, Progress, Report, Skips, Subject};
+use service::http::{Operation, ResourceType};
+
+use super::session::Session;
+use super::{Inner, Server};
+use crate::clock_and_random::now;
+use crate::error::{Error, Result};
+use crate::processing_errors::HIDDEN;
+pub(super) use offsets::Offsets;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(20);
+/// A new topic takes a moment to appear in the metadata.
+const MISSING_TOPIC_MS: i64 = 10_000;
+
+/// The result of the last round.
+#[derive(Default)]
+pub(super) struct Monitor(Mutex<Arc<Checked>>);
+
+#[derive(Clone, Default)]
+pub(super) struct Checked {
+    pub(super) findings: Vec<Finding>,
+    pub(super) views: BTreeMap<Subject, ViewFigures>,
+}
+
+/// How a materialized view is doing.
+#[derive(Clone)]
+pub(super) struct ViewFigures {
+    pub(super) state: &'static str,
+    pub(super) lag: Option<i64>,
+    pub(super) errors: i64,
+    /// It can quote records.
+    pub(super) message: Option<String>,
+}
+
+/// A query or a view, as the catalog has it.
+pub(super) struct Watched {
+    pub(super) part: Part,
+    pub(super) group: String,
+    pub(super) owner: Option<String>,
+}
+
+/// What can only be judged over time. It is kept by group, which stays the same through a RENAME.
+#[derive(Default)]
+pub(super) struct History {
+    pub(super) progress: Progress,
+    pub(super) skips: Skips,
+    /// The counts of the last round.
+    pub(super) processed: u64,
+    pub(super) rejected: u64,
+    /// The records that were rejected then, but not yet counted as processed.
+    pub(super) uncounted: u64,
+}
+
+/// One look at all queries and views.
+pub(super) struct Round<'a> {
+    pub(super) offsets: &'a Offsets,
+    pub(super) now_ms: i64,
+    histories: &'a mut BTreeMap<String, History>,
+    /// Each with how long it must last before it is reported.
+    suspicions: Vec<(Finding, i64)>,
+    pub(super) views: BTreeMap<Subject, ViewFigures>,
+}
+
+impl Round<'_> {
+    pub(super) fn history(&mut self, watched: &Watched) -> &mut History {
+        self.histories.entry(watched.group.clone()).or_default()
+    }
+
+    pub(super) fn report(&mut self, finding: Finding) {
+        self.suspect(finding, 0);
+    }
+
+    pub(super) fn suspect(&mut self, finding: Finding, patience_ms: i64) {
+        self.suspicions.push((finding, patience_ms));
+    }
+
+    /// Reports an input that does not exist, and returns whether there is one.
+    pub(super) fn lacks_input(&mut self, watched: &Watched) -> bool {
+        let Some(topic) = watched.part.reads.iter().find(|topic| self.offsets.is_missing(topic)) else {
+            return false;
+        };
+        let cause = format!("its input, the topic {topic}, was deleted");
+        self.suspect(Finding::new(watched.part.subject.clone(), Code::TopicDeleted, cause), MISSING_TOPIC_MS);
+        true
+    }
+
+    /// Samples its offsets. Returns its lag and the time of its last progress, if it is stalled.
+    pub(super) fn stall(&mut self, watched: &Watched, position: i64) -> Option<(i64, i64)> {
+        let (lag, now_ms) = (self.offsets.lag(watched), self.now_ms);
+        let progress = &mut self.history(watched).progress;
+        progress.observe(position, lag > 0 && !watched.part.is_paused, now_ms);
+        progress.stalled_since(now_ms).map(|since_ms| (lag, since_ms))
+    }
+}
+
+impl Monitor {
+    pub(super) fn checked(&self) -> Arc<Checked> {
+        self.0.lock().clone()
+    }
+}
+
+/// The state of the monitor's task.
+#[derive(Default)]
+struct Sampler {
+    reader: offsets::Reader,
+    histories: BTreeMap<String, History>,
+    onsets: Onsets,
+    failing_since_ms: Option<i64>,
+}
+
+pub(super) async fn run(server: Weak<Inner>) {
+    let mut sampler = Sampler::default();
+    while let Some(server) = server.upgrade().map(Server) {
+        let checked = tokio::time::timeout(ROUND_TIMEOUT, sampler.check(&server)).await;
+        let checked = match checked.unwrap_or_else(|_| Err(Error::server("the brokers do not respond"))) {
+            Ok(checked) => checked,
+            Err(error) => sampler.unchecked(&server, &error),
+        };
+        *server.0.monitor.0.lock() = Arc::new(checked);
+        drop(server);
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+impl Sampler {
+    async fn check(&mut self, server: &Server) -> Result<Checked> {
+        let watched = server.watched();
+        let groups = BTreeSet::from_iter(watched.iter().map(|one| &one.group));
+        self.histories.retain(|group, _| groups.contains(group));
+        let offsets = self.reader.fetch(server, &watched).await?;
+        self.failing_since_ms = None;
+        let now_ms = now();
+        let mut round = Round {
+            offsets: &offsets,
+            now_ms,
+            histories: &mut self.histories,
+            suspicions: Vec::new(),
+            views: BTreeMap::new(),
+        };
+        server.check_queries(&mut round);
+        server.check_views(&mut round);
+        let Round { mut suspicions, views, .. } = round;
+        self.onsets.date(suspicions.iter_mut().map(|(finding, _)| finding), now_ms);
+        suspicions.retain(|(finding, patience_ms)| finding.has_lasted(*patience_ms, now_ms));
+        Ok(Checked { findings: suspicions.into_iter().map(|(finding, _)| finding).collect(), views })
+    }
+
+    /// Keeps the last result, and says so once that is old.
+    fn unchecked(&mut self, server: &Server, error: &Error) -> Checked {
+        let since_ms = *self.failing_since_ms.get_or_insert_with(now);
+        let mut checked = Checked::clone(&server.0.monitor.checked());
+        checked.findings.retain(|finding| finding.code != Code::ServiceUnchecked);
+        if now() - since_ms >= PATIENCE_MS {
+            let cause = format!("it cannot read the progress of its queries and views: {}", error.message);
+            let finding = Finding::new(Subject::new(Kind::Service, "sql"), Code::ServiceUnchecked, cause);
+            checked.findings.push(finding.since(since_ms).with_remedy("Restore the brokers."));
+        }
+        checked
+    }
+}
+
+impl Server {
+    fn watched(&self) -> Vec<Watched> {
+        let mut all = self.watched_queries();
+        all.extend(self.watched_views());
+        all
+    }
+
+    /// Returns the problems and warnings of the persistent queries and the materialized views, as of a few seconds ago. Their
+    /// causes can quote records.
+    pub fn findings(&self) -> Vec<Finding> {
+        self.0.monitor.checked().findings.clone()
+    }
+
+    /// Returns the queries and views that the session's user owns or whose output it may describe, with their findings.
+    pub(super) fn health_report(&self, session: &Session) -> Report {
+        let (checked, caller) = (self.0.monitor.checked(), &session.caller);
+        let mut report = Report::default();
+        report
+            .findings
+            .extend(checked.findings.iter().filter(|one| one.subject.kind == Kind::Service).cloned());
+        for Watched { mut part, owner, .. } in self.watched() {
+            let is_owner = session.user.as_ref().is_some_and(|user| Some(&user.principal) == owner.as_ref());
+            if !is_owner && !part.writes.iter().all(|topic| caller.sees_topic(topic)) {
+                continue;
+            }
+            let may_read =
+                part.reads.iter().all(|topic| caller.allows(Operation::Read, ResourceType::Topic, topic));
+            for mut finding in checked.findings.iter().filter(|one| one.subject == part.subject).cloned() {
+                if !may_read {
+                    HIDDEN.clone_into(&mut finding.cause);
+                }
+                report.findings.push(finding);
+            }
+            part.reads.retain(|topic| caller.sees_topic(topic));
+            report.parts.push(part);
+        }
+        report
+    }
+}

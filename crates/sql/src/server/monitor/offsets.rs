@@ -1,0 +1,113 @@
+//! The committed offsets of all queries and views and the ends of their inputs, from a constant number of requests to each broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use client::admin::CommittedOffset;
+use client::{Consumer, ErrorCode, IsolationLevel, TopicPartition};
+
+use super::Watched;
+use crate::error::Result;
+use crate::server::{Server, unreachable};
+
+type Committed = BTreeMap<TopicPartition, CommittedOffset>;
+
+#[derive(Default)]
+pub(in crate::server) struct Offsets {
+    /// By group.
+    committed: BTreeMap<String, Committed>,
+    /// By topic, for its partitions that have a leader. They end at the last stable offset.
+    ranges: BTreeMap<Arc<str>, Vec<(TopicPartition, Range<i64>)>>,
+    missing: BTreeSet<Arc<str>>,
+}
+
+impl Offsets {
+    pub(in crate::server) fn committed(
+        &self,
+        group: &str,
+    ) -> impl Iterator<Item = (&TopicPartition, &CommittedOffset)> {
+        self.committed.get(group).into_iter().flatten()
+    }
+
+    pub(super) fn is_missing(&self, topic: &str) -> bool {
+        self.missing.contains(topic)
+    }
+
+    /// Returns the offsets of its inputs that it has yet to commit.
+    pub(in crate::server) fn lag(&self, watched: &Watched) -> i64 {
+        let committed = self.committed.get(&watched.group);
+        let lag = |(partition, range): &(TopicPartition, Range<i64>)| {
+            let next = committed.and_then(|all| all.get(partition)).map_or(0, |committed| committed.offset.0);
+            (range.end - next.max(range.start)).max(0)
+        };
+        let inputs = watched.part.reads.iter().filter_map(|topic| self.ranges.get(topic.as_str()));
+        inputs.flatten().map(lag).fold(0, i64::saturating_add)
+    }
+}
+
+/// Keeps its connections between rounds.
+#[derive(Default)]
+pub(super) struct Reader {
+    consumer: Option<Consumer>,
+}
+
+impl Reader {
+    pub(super) async fn fetch(&mut self, server: &Server, watched: &[Watched]) -> Result<Offsets> {
+        let mut offsets = Offsets::default();
+        if watched.is_empty() {
+            self.consumer = None;
+            return Ok(offsets);
+        }
+        let admin = &server.0.admin;
+        let groups = Vec::from_iter(watched.iter().map(|one| one.group.as_str()));
+        for (group, committed) in admin.list_consumer_group_offsets(&groups).await {
+            match committed {
+                Ok(committed) => drop(offsets.committed.insert(group, committed.into_iter().collect())),
+                Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => {}
+                Err(error) => return Err(unreachable(error)),
+            }
+        }
+        let inputs = watched.iter().flat_map(|one| &one.part.reads).map(|topic| Arc::from(topic.as_str()));
+        let topics: Vec<Arc<str>> = BTreeSet::from_iter(inputs).into_iter().collect();
+        let mut partitions = Vec::new();
+        let described = if topics.is_empty() {
+            Vec::new()
+        } else {
+            admin.describe_topics(&topics).await.map_err(unreachable)?
+        };
+        for (name, described) in topics.iter().zip(described) {
+            match described {
+                Ok(topic) => {
+                    let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
+                    partitions
+                        .extend(led.map(|partition| TopicPartition::new(name.clone(), partition.index.0)));
+                }
+                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                    offsets.missing.insert(name.clone());
+                }
+                // Its reader gets the same error, and reports it.
+                Err(_) => {}
+            }
+        }
+        let consumer = self.consumer(server).await?;
+        let starts = consumer.beginning_offsets(&partitions).await.map_err(unreachable)?;
+        for (partition, end) in consumer.end_offsets(&partitions).await.map_err(unreachable)? {
+            let start = starts.get(&partition).map_or(0, |start| start.0);
+            offsets.ranges.entry(partition.topic.clone()).or_default().push((partition, start..end.0));
+        }
+        Ok(offsets)
+    }
+
+    async fn consumer(&mut self, server: &Server) -> Result<&Consumer> {
+        let consumer = match self.consumer.take() {
+            Some(consumer) => consumer,
+            None => {
+                let mut options = server.0.client.consumer();
+                options.isolation_level = IsolationLevel::ReadCommitted;
+                options.build().await.map_err(unreachable)?
+            }
+        };
+        Ok(self.consumer.insert(consumer))
+    }
+}
