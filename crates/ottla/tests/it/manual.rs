@@ -15,6 +15,7 @@ mod command_reference;
 mod listings;
 #[cfg(feature = "services")]
 mod schema_validation;
+mod troubleshooting;
 
 use std::fmt::Write;
 use std::path::Path;

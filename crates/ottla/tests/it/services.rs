@@ -15,6 +15,7 @@ mod recovery;
 mod releases;
 mod standby;
 mod state_directory;
+mod status;
 mod topic_iceberg;
 mod validation;
 mod web;

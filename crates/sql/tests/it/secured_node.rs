@@ -236,6 +236,11 @@ impl SecuredNode {
         eventually_async("the SQL service responds", send, is_served).await.unwrap()
     }
 
+    pub(crate) async fn get(&self, user: &str, path: &str) -> String {
+        let request = service::http::client().get(format!("http://{}{path}", self.address));
+        request.basic_auth(user, Some(PASSWORD)).send().await.unwrap().text().await.unwrap()
+    }
+
     pub(crate) async fn post(&self, user: &str, path: &str, body: String) -> (u16, String) {
         let response = self.request(user, path, body).await;
         (response.status().as_u16(), response.text().await.unwrap())

@@ -250,6 +250,10 @@ async fn the_acls_of_topics_apply_to_views() {
     alice.expect_error("SELECT * FROM failing", "22000", "private").await;
 
     bob.expect("SHOW VIEWS", "").await;
+    let findings = async || node.get("alice", "/findings").await;
+    eventually_async("its owner sees the cause", findings, |text| text.contains("private")).await;
+    assert_eq!(node.get("bob", "/findings").await, r#"{"findings":[],"parts":[]}"#);
+    assert_eq!(node.get("bob", "/views").await, "[]");
     for sql in ["SELECT * FROM plain", "SELECT * FROM counted", "DROP VIEW plain"] {
         bob.expect_error(sql, "42P01", "does not exist").await;
     }
@@ -258,7 +262,17 @@ async fn the_acls_of_topics_apply_to_views() {
     bob.expect("SELECT DISTINCT definition FROM pg_matviews", "null").await;
     bob.expect_error("SELECT * FROM failing", "22000", "shown only to users with Read").await;
     assert!(!bob.rows("SHOW VIEWS").await.contains("private"));
+    for path in ["/findings", "/views"] {
+        let text = node.get("bob", path).await;
+        assert!(
+            text.contains("shown only to users") && !text.contains("private") && !text.contains("alice.a"),
+            "{text}"
+        );
+    }
     node.allow("bob", Operation::Describe, "alice.").await;
+    for owners in ["viewowner FROM pg_views", "matviewowner FROM pg_matviews", "owner FROM ottla_views"] {
+        bob.expect(&format!("SELECT DISTINCT {owners}"), "alice").await;
+    }
     for sql in [
         "SELECT * FROM plain",
         "DROP MATERIALIZED VIEW counted",

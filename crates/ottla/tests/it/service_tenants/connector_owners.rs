@@ -202,6 +202,14 @@ async fn only_a_reader_of_the_input_sees_its_values_in_a_status() {
     }
     let restarted = node.connect_as("alice", "POST /connectors/c/restart?onlyFailed=true", Value::Null).await;
     assert_refused(restarted, 202, "The message is hidden");
+    let status_as = |flags: &str| node.sh(&format!("ottla status @admin {flags} || true"));
+    let as_alice = format!(
+        "-X sasl.mechanism=SCRAM-SHA-512 -X 'sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=alice password={PASSWORD};'"
+    );
+    testkit::eventually("an administrator sees the cause", || status_as(""), |text| text.contains("salary"));
+    let text = status_as(&as_alice);
+    assert!(text.starts_with("unknown: this login may not check the brokers; also 1 PROBLEM"), "{text}");
+    assert!(text.contains("connector c: The message is hidden") && !text.contains("salary"), "{text}");
     node.acl("--add --operation Read --topic hr");
     let status =
         async || node.connect_as("alice", "GET /connectors/c/status", Value::Null).await.1.to_string();

@@ -41,7 +41,7 @@ fn own_pid(platform: &Platform) -> u32 {
     platform.process(1).id()
 }
 
-fn children(platform: &Platform) -> Vec<u32> {
+pub(super) fn children(platform: &Platform) -> Vec<u32> {
     let parent = format!("\nPPid:\t{}\n", own_pid(platform));
     let all = std::fs::read_dir("/proc")
         .unwrap()

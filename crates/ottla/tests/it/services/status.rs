@@ -1,0 +1,230 @@
+//! `ottla status`, the console and the metrics show the same findings about pipelines. `tests/faults/drill` has the faults that
+//! need other servers, or a minute to appear.
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use testkit::{eventually, eventually_async};
+
+use super::processes::{child, children, signal};
+use super::{Platform, request};
+
+const VIEW: &str = "CREATE MATERIALIZED VIEW shares AS SELECT 1000 / n AS share FROM divisors";
+
+impl Platform {
+    fn status(&self) -> Value {
+        serde_json::from_str(&self.try_tool("status -o json").1).unwrap()
+    }
+
+    /// Waits until the status has exactly these findings, as `SUBJECT CODE`, and the node's metrics have them too.
+    #[track_caller]
+    fn await_findings(&self, expected: &[&str]) -> Value {
+        let line = |one: &Value| {
+            let words = [&one["subject"]["kind"], &one["subject"]["name"], &one["code"]];
+            words.map(|word| word.as_str().unwrap()).join(" ")
+        };
+        let has_them = |status: &Value| {
+            status["findings"].as_array().unwrap().iter().map(line).eq(expected.iter().copied())
+        };
+        let status = eventually(&format!("the findings are {expected:?}"), || self.status(), has_them);
+        let series = || {
+            let page = self.get(1, "/metrics");
+            let all = page.lines().filter(|line| line.starts_with("ottla_finding{"));
+            Vec::from_iter(
+                all.map(|line| Vec::from_iter(line.split('"').skip(1).step_by(2).take(3)).join(" ")),
+            )
+        };
+        let agree = |all: &Vec<String>| {
+            all.len() == expected.len() && all.iter().all(|one| expected.contains(&&**one))
+        };
+        eventually("the metrics agree", series, agree);
+        status["findings"].clone()
+    }
+
+    /// Runs `ottla sql`, and returns whether it succeeded and what it printed.
+    fn prompt(&self, flags: &[&str], script: &str) -> (bool, String) {
+        let mut command = std::process::Command::new(super::OTTLA);
+        let output =
+            command.args(["sql", &self.sql]).args(flags).args(["--execute", script]).output().unwrap();
+        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    }
+
+    #[track_caller]
+    fn prompt_says(&self, script: &str, part: &str) {
+        let (is_ok, text) = self.prompt(&[], script);
+        assert!(is_ok && text.contains(part), "{script}: {text}");
+    }
+
+    async fn console(&self, operation: &str, params: Value) -> Value {
+        let log = self.log(1);
+        let url = log.lines().find_map(|line| line.strip_prefix("Console ")).unwrap().trim();
+        let (status, body) =
+            request("POST", &format!("{url}/api/{operation}"), &[("x-ottla-console", "1")], params).await;
+        assert_eq!(status, 200, "{body}");
+        serde_json::from_str(body.lines().last().unwrap()).unwrap()
+    }
+
+    fn sink(&self, topic: &str, converter: &str) -> Value {
+        json!({"connector.class": "FileStreamSink", "topics": topic, "file": self.path("out"), "value.converter": converter})
+    }
+}
+
+async fn start() -> Platform {
+    let platform = Platform::start(&["ottla.console.listeners=http://127.0.0.1:0"]).await;
+    platform.await_log(1, "Console ");
+    platform
+}
+
+#[tokio::test]
+async fn a_failed_sink_is_named_with_its_cause_but_fails_only_the_status_of_all() {
+    let platform = start().await;
+    assert!(platform.tool("status --all", "").unwrap().starts_with("healthy: "));
+    assert_eq!(children(&platform), [0; 0], "the status starts no unused service");
+
+    platform.tool("produce t", "not JSON\n").unwrap();
+    platform.connector("out", platform.sink("t", "JsonConverter")).await;
+    let findings = platform.await_findings(&["connector out connector_failed"]);
+    assert!(findings[0]["since_ms"].is_i64() && findings[0]["retry_at_ms"].is_null(), "{findings}");
+    let text = platform.tool("status", "").unwrap();
+    assert!(text.starts_with("healthy brokers, but 1 PROBLEM ("), "{text}");
+    assert!(text.contains("problem: connector out: t-0@0: value.converter cannot read the value"), "{text}");
+    assert!(text.contains("`ottla connector restart out`"), "{text}");
+    assert!(!platform.try_tool("status --all").0);
+    assert_eq!(platform.console("status", json!({})).await["findings"], findings);
+
+    platform.tool("connector pause out", "").unwrap();
+    platform.await_findings(&[]);
+    assert!(platform.tool("status --all", "").unwrap().contains("paused: connector out"));
+    let url = format!("{}/connectors/out/config", platform.connect);
+    assert_eq!(request("PUT", &url, &[], platform.sink("t", "StringConverter")).await.0, 200);
+    platform.tool("connector resume out", "").unwrap();
+    eventually("the sink writes", || platform.read("out"), |text| text.contains("not JSON"));
+    platform.await_findings(&[]);
+}
+
+#[tokio::test]
+async fn a_task_that_waits_for_its_schema_shows_its_next_retry() {
+    testkit::long_test!(Connect);
+    let platform = start().await;
+    let producer = client::Producer::builder(&platform.kafka).build().await.unwrap();
+    producer.send(client::Record::new("t").value(&b"\0\0\0\0\x01\x02a"[..])).await.unwrap().await.unwrap();
+    platform.connector("out", platform.sink("t", "AvroConverter")).await;
+    platform.await_status(true, "next retry in");
+    let url = format!("{}/subjects/t-value/versions", platform.registry);
+    assert_eq!(request("POST", &url, &[], json!({"schema": r#""string""#})).await.0, 200);
+    platform.await_findings(&[]);
+    assert_eq!(platform.read("out"), "a\n");
+}
+
+#[tokio::test]
+async fn a_service_that_hangs_is_unchecked_and_delays_no_scrape() {
+    testkit::long_test!(Tools);
+    let platform = start().await;
+    platform.connector("out", platform.sink("t", "StringConverter")).await;
+    let connect = child(&platform, "connect");
+    signal(connect, Signal::STOP);
+    let text = platform.tool("status", "").unwrap();
+    assert!(text.lines().next().unwrap().contains("service connect NOT CHECKED"), "{text}");
+    let series = r#"ottla_finding{kind="service",name="connect",code="service_down",severity="problem"}"#;
+    eventually("the node reports it", || platform.metric(1, series), Option::is_some);
+    signal(connect, Signal::CONT);
+    eventually("that ends", || platform.metric(1, series), Option::is_none);
+}
+
+#[tokio::test]
+async fn each_statement_finds_its_engine() {
+    testkit::long_test!(Sql);
+    let platform = start().await;
+    platform.tool("produce divisors", "{\"n\": 4}\n").unwrap();
+    platform.prompt_says(&format!("SHOW STREAMS; {VIEW}; SELECT share FROM shares"), "250");
+    platform.prompt_says("SHOW VIEWS", "view.public.shares");
+    platform.prompt_says("SELECT n::text || '!' AS loud FROM divisors", "4!");
+    // Both dialects can run this, and ksqlDB's has names in upper case.
+    platform.prompt_says("SELECT n AS both FROM divisors", "BOTH");
+    assert!(
+        platform.prompt(&["--dialect", "standard"], "SELECT n AS forced FROM divisors").1.contains("forced")
+    );
+    let (is_ok, text) = platform.prompt(&["--dialect", "ksql"], "SELECT share FROM shares");
+    assert!(!is_ok && text.contains("SHARES"), "{text}");
+    // An error is that of the engine that knows the table.
+    for (script, name) in [("SELECT shore FROM shares", "shore"), ("SELECT * FROM nowhere", "NOWHERE")] {
+        let (is_ok, text) = platform.prompt(&[], script);
+        assert!(!is_ok && text.contains(name), "{script}: {text}");
+    }
+
+    let script = json!({"script": "CREATE VIEW doubled AS SELECT 2 * share AS twice FROM shares; SELECT twice FROM doubled"});
+    let mut last_rows = Vec::new();
+    for statement in platform.console("sql.split", script).await.as_array().unwrap() {
+        last_rows.push(platform.console("sql.run", json!({"statement": statement["text"]})).await);
+    }
+    assert_eq!(last_rows, [json!(["CREATE VIEW"]), json!([500])]);
+}
+
+#[tokio::test]
+async fn a_view_appears_wherever_queries_do_and_its_groups_do_not() {
+    testkit::long_test!(Sql);
+    let platform = start().await;
+    let health = async || {
+        let body = request("GET", &format!("{}/healthcheck", platform.sql), &[], Value::Null).await.1;
+        serde_json::from_str::<Value>(&body).unwrap()
+    };
+    platform.tool("produce divisors", "{\"n\": 4}\n").unwrap();
+    platform.prompt_says(VIEW, "");
+    platform.connector("out", platform.sink("view.public.shares", "StringConverter")).await;
+    eventually_async("the view is checked", health, |it| {
+        it["details"]["views"]["all"]["shares"]["state"] == "running"
+    })
+    .await;
+    assert_eq!(health().await["isHealthy"], true);
+    assert_eq!(platform.console("status", json!({})).await["findings"], json!([]));
+    let groups = platform.try_tool("group list").1;
+    assert!(!groups.contains("_confluent"), "{groups}");
+    let groups = platform.try_tool("group list --all").1;
+    assert!(
+        groups.contains("_confluent-ksql-default_views") && !groups.contains("ottla: _confluent"),
+        "{groups}"
+    );
+    assert!(!platform.console("groups.list", json!({})).await.to_string().contains("_confluent"));
+
+    platform.tool("produce divisors", "{\"n\": 0}\n").unwrap();
+    let findings = platform.await_findings(&["view shares view_unreadable"]);
+    assert!(findings[0]["cause"].as_str().unwrap().ends_with("division by zero"), "{findings}");
+    assert_eq!(findings[0]["stale"], json!([{"kind": "connector", "name": "out"}]));
+    assert_eq!(health().await["isHealthy"], false);
+    assert_eq!(health().await["details"]["views"]["failed"], json!(["shares"]));
+    let row = &platform.console("queries.list", json!({})).await[0];
+    let shown = json!([row["name"], row["state"], row["left_out"], row["error"]]);
+    assert_eq!(shown, json!(["shares", "RUNNING", 1, "division by zero"]));
+    assert_eq!(platform.console("sql.catalog", json!({})).await["sources"][0]["name"], "shares");
+    let graph = platform.console("lineage", json!({})).await;
+    let edge =
+        |edge: &Value| format!("{} > {}", edge["from"].as_str().unwrap(), edge["to"].as_str().unwrap());
+    assert_eq!(
+        Vec::from_iter(graph["edges"].as_array().unwrap().iter().map(edge)),
+        [
+            "topic:divisors > view:shares",
+            "topic:view.public.shares > connector:out",
+            "view:shares > topic:view.public.shares"
+        ]
+    );
+    let page = request("GET", &format!("{}/metrics", platform.sql), &[], Value::Null).await.1;
+    for series in [
+        r#"ksql_view_status{view="shares",status="running",owner=""} 1"#,
+        r#"ksql_view_errors{view="shares"} 1"#,
+        "ksql_view_lag{",
+    ] {
+        assert!(page.contains(series), "{series}: {page}");
+    }
+
+    platform.prompt_says("ALTER MATERIALIZED VIEW shares SET (on_error = 'skip')", "");
+    platform.await_findings(&["view shares records_skipped"]);
+    assert!(platform.try_tool("status --all").0, "a warning fails nothing");
+
+    platform.tool("topic delete divisors --yes", "").unwrap();
+    platform.tool("topic create divisors", "").unwrap();
+    let findings = platform.await_findings(&["view shares view_stopped"]);
+    assert!(findings[0]["cause"].as_str().unwrap().contains("deleted and created again"), "{findings}");
+    assert_eq!(health().await["details"]["views"]["all"]["shares"]["state"], "stopped");
+    platform.prompt_says("DROP MATERIALIZED VIEW shares", "");
+    platform.tool("connector delete out --yes", "").unwrap();
+    platform.await_findings(&[]);
+}

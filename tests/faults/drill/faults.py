@@ -1,0 +1,374 @@
+"""Injects one fault at a time into a plain node's pipeline. Each is a generator: it injects, yields what must be reported, and repairs."""
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from pipeline import (
+    HOME,
+    LAKE,
+    LARGE,
+    ORDERS,
+    OTTLA,
+    TOTALS,
+    Pipeline,
+    Server,
+    Wrong,
+    aws,
+    children,
+    command,
+    shown,
+    subject,
+    until,
+)
+
+LIMIT = float(os.environ.get("LIMIT", "90"))
+AFTER_CAPTURE = (f"connector {LAKE}", "view totals", "connector warehouse")
+FAULTS = []
+
+
+@dataclass
+class Expect:
+    subject: str
+    code: str
+    cause: str
+    stale: tuple[str, ...] = ()
+    #: The other subjects that the fault may reach.
+    others: tuple[str, ...] = ()
+
+    def find(self, findings):
+        matches = (one for one in findings if (subject(one["subject"]), one["code"]) == (self.subject, self.code) and re.search(self.cause, one["cause"]))
+        return next(matches, None)
+
+
+def fault(function):
+    FAULTS.append(function)
+    return function
+
+
+@contextmanager
+def stopped(*pids):
+    def send(how):
+        for pid in pids:
+            with suppress(ProcessLookupError):
+                os.kill(pid, how)
+
+    send(signal.SIGSTOP)
+    yield
+    send(signal.SIGCONT)
+
+
+def family(server):
+    return server.process.pid, *children(server.process.pid)
+
+
+def service(pipe, name):
+    return next(pid for pid in children(pipe.node.process.pid) if name.encode() in Path(f"/proc/{pid}/cmdline").read_bytes())
+
+
+def delete_records(run, topic):
+    (HOME / "delete.json").write_text(json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": 0, "offset": -1}]}))
+    run(OTTLA, "kafka-delete-records", "--offset-json-file", "delete.json", "--bootstrap-server", "127.0.0.1:9192" if topic == "payments" else "127.0.0.1:9092")
+
+
+def query(pipe):
+    return next(subject(part["subject"]) for part in pipe.status()["parts"] if part["subject"]["kind"] == "query")
+
+
+@fault
+def dropped_slot(pipe):
+    def drop():
+        pipe.source.disconnect()
+        return pipe.source.sql("SELECT pg_drop_replication_slot('debezium'), 'dropped'")
+
+    until("the end of the slot", drop, retry=(Wrong,))
+    yield Expect("connector capture", "connector_failed", "slot", AFTER_CAPTURE)
+    pipe.start_over("capture")
+
+
+@fault
+def changed_password(pipe):
+    pipe.source.sql("ALTER ROLE app PASSWORD 'second'")
+    pipe.source.disconnect()
+    yield Expect("connector capture", "connector_failed", "password authentication failed", AFTER_CAPTURE)
+    pipe.source.sql("ALTER ROLE app PASSWORD 'first'")
+
+
+@fault
+def source_hangs(pipe):
+    with stopped(*family(pipe.source)):
+        yield Expect("connector capture", "connector_stalled", "does not respond", AFTER_CAPTURE)
+
+
+@fault
+def log_sender_hangs(pipe):
+    with stopped(int(pipe.source.sql("SELECT active_pid FROM pg_replication_slots"))):
+        yield Expect("connector capture", "connector_stalled", "PostgreSQL does not respond", AFTER_CAPTURE)
+
+
+@fault
+def source_is_down(pipe):
+    pipe.source.shut_down()
+    yield Expect("connector capture", "connector_failed", "refused", AFTER_CAPTURE)
+    pipe.source.start()
+
+
+@fault
+def revoked_replication(pipe):
+    pipe.source.sql("ALTER ROLE app NOREPLICATION")
+    pipe.source.disconnect()
+    yield Expect("connector capture", "connector_failed", "(?i)replication role|REPLICATION attribute|permission denied", AFTER_CAPTURE)
+    pipe.source.sql("ALTER ROLE app REPLICATION")
+
+
+@fault
+def changed_password_of_sink(pipe):
+    pipe.target.sql("ALTER ROLE app PASSWORD 'second'")
+    pipe.target.disconnect()
+    pipe.order()
+    yield Expect("connector warehouse", "connector_failed", "password authentication failed")
+    pipe.connector("warehouse", pipe.config("warehouse") | {"connection.password": "second"})
+
+
+@fault
+def target_hangs(pipe):
+    with stopped(*family(pipe.target)):
+        pipe.order()
+        yield Expect("connector warehouse", "connector_stalled", "writes to does not respond")
+
+
+@fault
+def locked_table(pipe):
+    with subprocess.Popen(pipe.target.client[:-1], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as session:
+        print("BEGIN; LOCK totals;", file=session.stdin, flush=True)
+        until("the lock", lambda: pipe.target.sql("SELECT 1 FROM pg_locks WHERE relation = 'totals'::regclass AND mode = 'AccessExclusiveLock'"))
+        pipe.order()
+        yield Expect("connector warehouse", "connector_stalled", "writes to does not respond")
+
+
+@fault
+def violated_constraint(pipe):
+    pipe.target.sql("ALTER TABLE totals ADD CONSTRAINT few CHECK (orders < 1) NOT VALID")
+    pipe.order()
+    yield Expect("connector warehouse", "connector_failed", "few")
+    pipe.target.sql("ALTER TABLE totals DROP CONSTRAINT few")
+
+
+@fault
+def revoked_insert(pipe):
+    pipe.target.sql("REVOKE INSERT ON totals FROM app")
+    pipe.order()
+    yield Expect("connector warehouse", "connector_failed", "permission denied")
+    pipe.target.sql("GRANT INSERT ON totals TO app")
+    pipe.ottla("connector", "restart", "warehouse")
+
+
+@fault
+def full_bucket(pipe):
+    def limit(megabytes):
+        script = f"lock\ns3.bucket.quota -name=lake -op=set -sizeMB={megabytes}\ns3.bucket.quota.enforce -apply\nunlock\n"
+        return command("weed", "shell", "-master=127.0.0.1:9333", given=script).stdout
+
+    aws("s3").put_object(Bucket="lake", Key="kafka/shop_public_orders/data/filler.parquet", Body=os.urandom(3 << 20))
+    until("the quota", lambda: "read only" in limit(1), pause=2)
+    pipe.order()
+    yield Expect(f"connector {LAKE}", "connector_stalled", r"s3://|8333")
+    limit(1000)
+
+
+@fault
+def catalog_fails(pipe):
+    pipe.catalog.is_broken = True
+    pipe.order()
+    yield Expect(f"connector {LAKE}", "connector_stalled", "500")
+    assert "500" in pipe.ottla("connector", "list").stderr, "its state is RUNNING, so the list must warn"
+    pipe.catalog.is_broken = False
+
+
+@fault
+def store_hangs(pipe):
+    with stopped(*family(pipe.store)):
+        pipe.order()
+        yield Expect(f"connector {LAKE}", "connector_stalled", "does not respond|timed out")
+
+
+@fault
+def only_dead_letters(pipe):
+    config = pipe.config(LAKE)
+    pipe.connector(LAKE, config | {"value.converter": "AvroConverter"})
+    until("a dead letter", lambda: pipe.order() or pipe.ottla("consume", f"dlq.iceberg.{ORDERS}").stdout, pause=1)
+    yield Expect(f"connector {LAKE}", "connector_rejecting", "value.converter cannot read")
+    pipe.connector(LAKE, config)
+
+
+@fault
+def bad_record(pipe):
+    pipe.produce("audit", "not JSON")
+    yield Expect("connector archive", "connector_failed", r"audit-0@\d+: value.converter cannot read")
+    pipe.connector("archive", pipe.config("archive") | {"value.converter": "StringConverter"})
+
+
+@fault
+def deleted_topic(pipe):
+    pipe.ottla("topic", "delete", "audit", "--yes")
+    yield Expect("connector archive", "topic_deleted", "audit")
+    pipe.ottla("topic", "create", "audit")
+
+
+@fault
+def expired_records(pipe):
+    pipe.produce("audit", "{}")
+    until("the commit", lambda: pipe.lag("connect-archive") == 0, pause=1)
+    pipe.ottla("connector", "stop", "archive")
+    until("the stop", lambda: not json.loads(pipe.ottla("group", "describe", "connect-archive", "-o", "json").stdout)["members"], pause=1)
+    pipe.produce("audit", "{}", "{}")
+    delete_records(command, "audit")
+    pipe.ottla("connector", "resume", "archive")
+    yield Expect("connector archive", "connector_failed", "deleted before the sink read them")
+    pipe.start_over("archive")
+
+
+@fault
+def division_by_zero(pipe):
+    pipe.source.sql("INSERT INTO orders (customer, cents) VALUES (1, 0)")
+    yield Expect("view totals", "view_unreadable", "division by zero", ("connector warehouse",))
+    pipe.source.sql("UPDATE orders SET cents = 100 WHERE cents = 0")
+
+
+@fault
+def deleted_topic_of_view(pipe):
+    pipe.ottla("topic", "delete", "view.public.totals", "--yes", "--internal")
+    yield Expect("view totals", "view_stopped", "view.public.totals was deleted", ("connector warehouse",))
+    pipe.sql(f"DROP MATERIALIZED VIEW totals; {TOTALS}")
+
+
+@fault
+def unreadable_stream(pipe):
+    pipe.produce("clicks", *["not JSON"] * 5)
+    name = query(pipe)
+    yield Expect(name, "query_rejecting", "clicks")
+    pipe.produce("clicks", '{"n": 1}')
+    pipe.sql(f"PAUSE {name.split()[1]};")
+    until("the pause", lambda: not pipe.status()["findings"], pause=1)
+    pipe.sql(f"RESUME {name.split()[1]};")
+
+
+@fault
+def deleted_input_of_query(pipe):
+    pipe.ottla("topic", "delete", "clicks", "--yes")
+    yield Expect(query(pipe), "topic_deleted", "clicks")
+    pipe.ottla("topic", "create", "clicks")
+    pipe.sql(f"CREATE OR REPLACE {LARGE}")
+
+
+@fault
+def mirror_source_is_down(pipe):
+    pipe.east.kill()
+    yield Expect("mirror east", "mirror_failing", "refused")
+    pipe.east.start()
+
+
+@fault
+def mirror_source_hangs(pipe):
+    with stopped(pipe.east.process.pid):
+        yield Expect("mirror east", "mirror_failing", "not copying")
+
+
+@fault
+def mirror_is_overtaken(pipe):
+    """The group is below the copy's log start offset when the source deletes more."""
+    pipe.ottla("group", "reset", "billing", "--topic", "payments", "--to", "oldest", "--yes")
+    delete_records(command, "payments")
+    until("the deletion here", lambda: not pipe.ottla("consume", "payments").stdout, pause=1)
+    pipe.ottla("mirror", "pause", "east")
+    pipe.at_east("produce", "payments", given="a\nb\n")
+    delete_records(command, "payments")
+    pipe.ottla("mirror", "resume", "east", check=False)
+    yield Expect("mirror east", "mirror_failing", "consumers of this cluster have missed them", others=("group billing",))
+    pipe.ottla("group", "delete", "billing", "--yes")
+    pipe.ottla("mirror", "resume", "east", "--accept-loss", "--yes")
+
+
+@fault
+def connect_hangs(pipe):
+    with stopped(service(pipe, "connect")):
+        yield Expect("service connect", "service_down", "does not respond")
+
+
+@fault
+def sql_crashes(pipe):
+    os.kill(service(pipe, "sql"), signal.SIGKILL)
+    yield Expect("service sql", "service_down", "killed")
+
+
+def seconds_until(what, places):
+    """Waits until each place has agreed once. Returns the time of the last."""
+    began, places = time.monotonic(), dict(places)
+    while places := {name: agrees for name, agrees in places.items() if not agrees()}:
+        if time.monotonic() - began > LIMIT:
+            raise Wrong(f"after {LIMIT:.0f} s, {' and '.join(places)} did not show {what}")
+        time.sleep(2)
+    if (seconds := time.monotonic() - began) > LIMIT:
+        raise Wrong(f"{what} took {seconds:.0f} s")
+    return seconds
+
+
+def drill(pipe, inject):
+    steps = inject(pipe)
+    expect, seen = next(steps), {}
+
+    def in_status():
+        status = pipe.status()
+        if not (finding := expect.find(status["findings"])):
+            return False
+        seen.update(finding)
+        is_mirror = expect.subject.startswith("mirror")
+        assert status["exit_code"] == 1 and not status["summary"].startswith("healthy:"), status
+        assert pipe.ottla("status", check=False).returncode == is_mirror, "only a mirror changes the exit code"
+        assert subject(status["findings"][0]["subject"]) == expect.subject, f"the cause is not first: {shown(status['findings'])}"
+        assert set(expect.stale) == set(map(subject, finding["stale"])), finding
+        assert {subject(one["subject"]) for one in status["findings"]} <= {expect.subject, *expect.stale, *expect.others}, shown(status["findings"])
+        assert finding["since_ms"] and finding["remedy"], finding
+        return True
+
+    named = seconds_until(expect, {"the status": in_status, "the console": lambda: expect.find(pipe.in_console()), "the metrics": lambda: (expect.subject, expect.code) in pipe.in_metrics()})
+    next(steps, None)
+    is_clear = {"the status": lambda: not pipe.status()["findings"], "the console": lambda: not pipe.in_console(), "the metrics": lambda: not pipe.in_metrics()}
+    cleared = seconds_until("the repair", is_clear)
+    pipe.await_flow()
+    assert all(agrees() for agrees in is_clear.values()), "a finding has returned"
+    print(f"{inject.__name__}: named after {named:.0f} s, clear after {cleared:.0f} s. {shown([seen])[0][:240]}")
+
+
+def chosen(words):
+    by_name, faults = {one.__name__: one for one in FAULTS}, []
+    for word in words:
+        if share := re.fullmatch(r"(\d+)/(\d+)", word):
+            faults += FAULTS[int(share[1]) - 1::int(share[2])]
+        else:
+            faults.append(by_name.get(word) or sys.exit(f"The faults are: {' '.join(by_name)}"))
+    return faults or FAULTS
+
+
+def main():
+    faults = chosen(sys.argv[1:])
+    node = Server("ottla", [OTTLA], 9021)
+    pipe = Pipeline("127.0.0.1:9092", 9021, [9644])
+    pipe.node = node
+    assert not (findings := pipe.status()["findings"]), shown(findings)
+    for inject in faults:
+        try:
+            drill(pipe, inject)
+        except BaseException:
+            print(f"{inject.__name__} has failed:\n{pipe.ottla('status', check=False).stdout}")
+            raise
+    print(f"{len(faults)} faults were named and cleared")
+
+
+main()
