@@ -1,4 +1,4 @@
-//! The lossy conversions and guesses of a task, counted for its status and the metrics.
+//! The lossy conversions and guesses of a task, counted for its status and the metrics, and the input that it cannot reach.
 //!
 //! Invariant: memory and log lines are bounded, whatever the number of records and columns.
 
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::Properties;
 use crate::error::{Error, Result};
 use crate::release::Release;
+use crate::worker::{Flow, now_ms};
 
 /// Further kinds of warnings are counted together.
 const KINDS_MAX: usize = 50;
@@ -37,6 +38,7 @@ pub struct Warnings {
     skips_lossy_records: bool,
     connector: Arc<str>,
     kinds: Arc<Mutex<Vec<Kind>>>,
+    pub(crate) flow: Flow,
 }
 
 #[derive(Debug)]
@@ -91,8 +93,30 @@ impl Warnings {
         self.lossy(subject, problem, outcome)
     }
 
-    /// Counts a bad record that `errors.tolerance=all` skips. Its error could quote the record, so it is left out.
-    pub(crate) fn skipped(&self, dead_letter_topic: Option<&str>) {
+    /// Counts a bad record or file that the connector skips because of its own `setting`, without `errors.tolerance`.
+    pub fn skip(&self, setting: &str, error: impl Display) {
+        self.flow.reject(error, now_ms());
+        self.count(
+            setting,
+            Some("it is skipped"),
+            &format_args!("bad input is skipped because of {setting}"),
+        );
+    }
+
+    /// Says why some of a source's input cannot be read although its polls succeed, or with `None` that all can. After a minute
+    /// that is a problem in `ottla status`.
+    pub fn set_unreadable_input(&self, cause: Option<String>) {
+        self.flow.set_unreadable_input(cause, now_ms());
+    }
+
+    /// Like [`Self::set_unreadable_input`], for input that may yet appear, such as a file. That is only a warning.
+    pub fn set_awaited_input(&self, cause: Option<String>) {
+        self.flow.set_awaited_input(cause, now_ms());
+    }
+
+    /// Counts a bad record that `errors.tolerance=all` skips. Its error could quote the record, so the message leaves it out.
+    pub(crate) fn skipped(&self, dead_letter_topic: Option<&str>, error: &Error) {
+        self.flow.reject(error, now_ms());
         let count = |message: &dyn Display| self.count("bad records", Some("they are skipped"), message);
         match dead_letter_topic {
             Some(topic) => count(&format_args!("bad records are skipped, and written to the topic {topic}")),

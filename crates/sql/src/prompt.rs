@@ -4,7 +4,7 @@
 //! ottla sql [URL]                     asks for statements; without a server one is started, with a node if need be
 //! ottla sql --execute 'SHOW TABLES;'  runs them and ends; also --file FILE, --output JSON, --define name=value
 //! ```
-//! Statements in ksqlDB's dialect are parsed locally first, so their syntax errors are reported before anything is sent.
+//! Statements are parsed locally first, so syntax errors are reported before anything is sent, unless they may be standard SQL.
 
 /// Like `println!`, but a closed pipe ends the process quietly, with the status that SIGPIPE gives.
 macro_rules! outln {
@@ -207,6 +207,7 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
     }
 }
 
+const QUERY_STREAM: &str = "/query-stream?warnings=true";
 const ONE_QUERY: &str = "--output CSV and PARQUET write the rows of one SELECT.";
 
 const HELP: &str = "\
@@ -298,6 +299,9 @@ impl Prompt {
                     let request = json!({"sql": text, "properties": self.properties});
                     self.rows("/standard-query", request, false).await?
                 }
+                Effect::Query if statements(&text).is_err() => {
+                    self.rows(QUERY_STREAM, self.query(&text), false).await?
+                }
                 _ => {
                     for Parsed { statement, .. } in statements(&text)? {
                         self.one(&statement, &text).await?;
@@ -332,7 +336,7 @@ impl Prompt {
             }
             Statement::RunScript(file) => self.script(file).await?,
             Statement::Select(query) => {
-                self.rows("/query-stream?warnings=true", self.query(text), query.emit.is_some()).await?
+                self.rows(QUERY_STREAM, self.query(text), query.emit.is_some()).await?
             }
             Statement::Print { .. } => self.lines(text).await?,
             _ => {

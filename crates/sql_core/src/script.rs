@@ -87,10 +87,10 @@ pub fn split_standard(script: &str) -> Result<Vec<(String, Effect)>> {
 }
 
 /// Like [`split`], with an engine for each statement. Those about views are always in standard SQL, and queries are in `dialect`.
-/// Without one, a query is in ksqlDB's dialect if that can parse it.
+/// Without one, a query is an [`Effect::Query`] even if ksqlDB's dialect cannot parse it: only the server knows the views, so it chooses.
 ///
 /// # Errors
-/// A syntax error in a statement that is not in standard SQL.
+/// A syntax error in a statement that cannot be in standard SQL.
 pub fn split_in(dialect: Option<Dialect>, script: &str) -> Result<Vec<(String, Effect)>> {
     // The dialects differ in their quotes and comments, so a script that is all ksqlDB's is split by its rules.
     if dialect != Some(Dialect::Standard)
@@ -111,7 +111,7 @@ pub fn split_in(dialect: Option<Dialect>, script: &str) -> Result<Vec<(String, E
             match split(&text) {
                 Ok(statements) => all.extend(statements),
                 Err(_) if is_query && dialect.is_none() && !has_ksql_clause(&text) => {
-                    all.push((text, Effect::StandardQuery));
+                    all.push((text, Effect::Query));
                 }
                 Err(error) => {
                     let offset = error.offset.map(|at| (at + piece.start).min(piece.end));
@@ -155,9 +155,9 @@ mod tests {
         check(None, mixed, Some(&effects));
         check(Some(Dialect::Ksql), mixed, Some(&effects));
         check(Some(Dialect::Standard), "SELECT a FROM s", Some(&[StandardQuery]));
-        check(None, "SELECT a::text FROM s", Some(&[StandardQuery]));
-        check(Some(Dialect::Ksql), "SELECT a::text FROM s", None);
-        check(None, "SELECT a::text FROM s EMIT CHANGES", None);
+        check(None, "SELECT 1 UNION SELECT a FROM s", Some(&[Query]));
+        check(Some(Dialect::Ksql), "SELECT 1 UNION SELECT a FROM s", None);
+        check(None, "SELECT 1 UNION SELECT a FROM s EMIT CHANGES", None);
         check(None, "SHOW STREAM LIST", None);
         // In standard SQL, this comment would have no end.
         check(None, "/* /* */ SELECT a FROM s; SHOW STREAMS", Some(&[Query, Describe]));

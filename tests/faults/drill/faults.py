@@ -128,6 +128,27 @@ def revoked_replication(pipe):
 
 
 @fault
+def unpublished_table(pipe):
+    config = pipe.config("capture")
+    pipe.source.sql("CREATE TABLE refunds (id int PRIMARY KEY); ALTER TABLE refunds OWNER TO app; CREATE PUBLICATION few FOR TABLE orders")
+    listed = {"topic.prefix": "few", "slot.name": "few", "publication.name": "few", "table.include.list": "public.orders,public.refunds", "name": "few"}
+    pipe.connector("few", config | listed)
+    yield Expect("connector few", "connector_incomplete", "public.refunds is not in the publication few")
+    pipe.source.sql("ALTER PUBLICATION few ADD TABLE refunds")
+    until("the end of the problem", lambda: pipe.status()["exit_code"] == 0, seconds=LIMIT, pause=2)
+    pipe.ottla("connector", "delete", "few", "--yes")
+    until("the end of its slot", lambda: pipe.source.sql("SELECT pg_drop_replication_slot('few'), 'dropped'"), pause=1, retry=(Wrong,))
+
+
+@fault
+def endpoint_is_down(pipe):
+    config = {"connector.class": "ottla.PrometheusSourceConnector", "topic": "samples", "scrape.interval.ms": 5000, "metrics.include": "ottla_ready"}
+    pipe.connector("scraper", config | {"urls": "http://127.0.0.1:9644/metrics,http://127.0.0.1:9645/metrics"})
+    yield Expect("connector scraper", "connector_incomplete", "cannot scrape http://127.0.0.1:9645/metrics")
+    pipe.connector("scraper", config | {"urls": "http://127.0.0.1:9644/metrics"})
+
+
+@fault
 def changed_password_of_sink(pipe):
     pipe.target.sql("ALTER ROLE app PASSWORD 'second'")
     pipe.target.disconnect()

@@ -97,7 +97,7 @@ impl Herder {
                 let cause = "it has found nothing to do, and has no task";
                 all.push(Suspicion::if_lasting(Finding::new(
                     subject.clone(),
-                    Code::ConnectorWithoutTasks,
+                    Code::ConnectorWithoutInput,
                     cause,
                 )));
             }

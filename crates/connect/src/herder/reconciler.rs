@@ -408,7 +408,7 @@ impl Runner {
             permit: self.task_permits.of(&id.connector),
             listener: Arc::new(listener),
             warnings: history.warnings.clone(),
-            flow: history.flow.clone(),
+            flow: history.warnings.flow.clone(),
         };
         let at_start = history.remarks(&str::to_owned);
         let (running, ended) = start_task(setup, wanted);

@@ -6,7 +6,6 @@ use client::{Admin, Producer, Record, TopicPartition};
 use tokio::time::Instant;
 
 use super::client_configs;
-use super::flow::{Flow, now_ms};
 use super::metrics::TaskMetrics;
 use super::task::TaskSetup;
 use crate::config::Config;
@@ -52,7 +51,6 @@ pub(super) struct Errors {
     log_messages: bool,
     dead_letters: Option<DeadLetters>,
     warnings: Warnings,
-    flow: Flow,
 }
 
 struct DeadLetters {
@@ -84,7 +82,6 @@ impl Errors {
             log_messages: config.boolean("errors.log.include.messages"),
             dead_letters,
             warnings: setup.warnings.clone(),
-            flow: setup.flow.clone(),
         })
     }
 
@@ -128,8 +125,7 @@ impl Errors {
             return Err(error);
         }
         TaskMetrics::add(&metrics.records_skipped, 1);
-        self.flow.reject(&error, now_ms());
-        self.warnings.skipped(self.dead_letters.as_ref().map(|queue| queue.topic.as_str()));
+        self.warnings.skipped(self.dead_letters.as_ref().map(|queue| queue.topic.as_str()), &error);
         let skipped = metrics.records_skipped.load(std::sync::atomic::Ordering::Relaxed);
         if !self.log && skipped.is_power_of_two() {
             tracing::warn!(task = %self.task, stage = stage.name(), skipped, "records are skipped; errors.log.enable=true logs each cause");

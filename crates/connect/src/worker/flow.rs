@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base::sync::Mutex;
-use findings::{Code, Finding, Kind, Progress, Skips, Subject};
+use findings::{Code, Finding, Kind, PATIENCE_MS, Progress, Skips, Subject};
 
 use super::isolation_and_deadline::Heart;
 use crate::warnings::Warning;
@@ -34,6 +34,10 @@ struct State {
     /// The error of a skipped record. It is the first since the last look, so that not each is formatted.
     rejection: Option<String>,
     wants_rejection: bool,
+    rejected: u64,
+    /// Each with the time since which it has been reported.
+    unreadable_input: Option<(i64, String)>,
+    awaited_input: Option<(i64, String)>,
     skips: Skips,
     failure: Option<Failure>,
     missing_topic: Option<(i64, MissingTopic)>,
@@ -108,12 +112,26 @@ impl Flow {
         self.0.lock().progress.accept();
     }
 
-    pub(super) fn reject(&self, error: impl Display, now_ms: i64) {
+    pub(crate) fn reject(&self, error: impl Display, now_ms: i64) {
         let mut state = self.0.lock();
         state.progress.reject(1, now_ms);
+        state.rejected += 1;
         if std::mem::take(&mut state.wants_rejection) || state.rejection.is_none() {
             state.rejection = Some(error.to_string());
         }
+    }
+
+    /// Returns the number of all calls of [`Self::reject`].
+    pub(super) fn rejected(&self) -> u64 {
+        self.0.lock().rejected
+    }
+
+    pub(crate) fn set_unreadable_input(&self, cause: Option<String>, now_ms: i64) {
+        replace_cause(&mut self.0.lock().unreadable_input, cause, now_ms);
+    }
+
+    pub(crate) fn set_awaited_input(&self, cause: Option<String>, now_ms: i64) {
+        replace_cause(&mut self.0.lock().awaited_input, cause, now_ms);
     }
 
     pub(super) fn set_missing_topic(&self, topic: Option<MissingTopic>, now_ms: i64) {
@@ -148,7 +166,7 @@ impl Flow {
         let problem = state.failed(&new).or_else(|| state.stalled(&new, now_ms));
         let mut all = Vec::from_iter(problem.or_else(|| state.rejecting(&new, now_ms)));
         if all.is_empty() {
-            all.extend(state.lacks_topic(&new, now_ms));
+            all.extend(state.lacks_input(&new, now_ms).or_else(|| state.lacks_topic(&new, now_ms)));
         }
         let skipped = state.skipped(&new, warnings, now_ms);
         if all.iter().all(|finding| finding.code != Code::ConnectorRejecting) {
@@ -156,6 +174,11 @@ impl Flow {
         }
         all
     }
+}
+
+fn replace_cause(known: &mut Option<(i64, String)>, cause: Option<String>, now_ms: i64) {
+    let since_ms = known.as_ref().map_or(now_ms, |(since_ms, _)| *since_ms);
+    *known = cause.map(|cause| (since_ms, cause));
 }
 
 type NewFinding<'a> = &'a dyn Fn(Code, &str) -> Finding;
@@ -199,6 +222,17 @@ impl State {
         let example = self.rejection.as_deref().unwrap_or_default();
         let cause = format!("it skips all its records, {} in a row: {example}", run.count);
         Some(new(Code::ConnectorRejecting, &cause).since(run.since_ms))
+    }
+
+    fn lacks_input(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
+        let inputs = [
+            (Code::ConnectorIncomplete, &self.unreadable_input),
+            (Code::ConnectorWithoutInput, &self.awaited_input),
+        ];
+        let mut found = inputs.into_iter().filter_map(|(code, known)| {
+            known.as_ref().map(|(since_ms, cause)| new(code, cause).since(*since_ms))
+        });
+        found.find(|finding| finding.has_lasted(PATIENCE_MS, now_ms))
     }
 
     fn lacks_topic(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
@@ -269,6 +303,18 @@ mod tests {
         flow.start(51_000);
         flow.commit();
         assert_eq!(shown(&flow, 52), "");
+    }
+
+    #[test]
+    fn input_that_cannot_be_read_is_a_problem_although_polls_succeed() {
+        let flow = Flow::default();
+        flow.set_unreadable_input(Some("a is down".into()), 0);
+        flow.set_unreadable_input(Some("a is still down".into()), 30_000);
+        flow.advance(59_000);
+        assert_eq!(shown(&flow, 59), "");
+        assert_eq!(shown(&flow, 60), "connector_incomplete 0 a is still down");
+        flow.set_unreadable_input(None, 61_000);
+        assert_eq!(shown(&flow, 61), "");
     }
 
     #[test]

@@ -9,7 +9,6 @@ mod topic_check;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -364,12 +363,12 @@ impl Core {
         retry: Option<(Instant, Instant, u32)>,
     ) -> Result<Option<(Instant, Instant, u32)>> {
         let offered = self.batch.len() as u64;
-        let skipped_before = self.task.metrics.records_skipped.load(Ordering::Relaxed);
+        let rejected_before = self.task.setup.flow.rejected();
         let result = self.task.heart.call("put", self.sink.put(&self.batch)).await;
         self.note_written();
         let error = match result {
             Ok(()) => {
-                if offered > self.task.metrics.records_skipped.load(Ordering::Relaxed) - skipped_before {
+                if offered > self.task.setup.flow.rejected() - rejected_before {
                     self.task.setup.flow.accept();
                 }
                 TaskMetrics::add(&self.task.metrics.records_written, self.batch.len());

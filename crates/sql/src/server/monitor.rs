@@ -38,6 +38,7 @@ pub(super) struct Checked {
 
 /// How a materialized view is doing.
 #[derive(Clone)]
+#[cfg_attr(not(feature = "analytics"), expect(dead_code, reason = "there are no views"))]
 pub(super) struct ViewFigures {
     pub(super) state: &'static str,
     pub(super) lag: Option<i64>,

@@ -29,7 +29,7 @@ impl Entry<Arc<RunningTask>, TaskSpec> {
         let trace = self.failed(result, &self.made_of.0.clone(), has_written);
         if let (Some(history), Some(cause)) = (history, cause) {
             let wait = self.again().map(|at| at.saturating_duration_since(Instant::now()));
-            history.flow.fail(&cause, wait.map(|wait| now_ms() + wait.as_millis() as i64), now_ms());
+            history.warnings.flow.fail(&cause, wait.map(|wait| now_ms() + wait.as_millis() as i64), now_ms());
         }
         trace
     }

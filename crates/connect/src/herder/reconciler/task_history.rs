@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::config::Properties;
 use crate::store::Remarks;
 use crate::warnings::Warnings;
-use crate::worker::{Flow, now_ms};
+use crate::worker::now_ms;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const COUNT_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -18,22 +18,17 @@ const COUNT_INTERVAL_MAX: Duration = Duration::from_secs(60);
 pub(super) struct TaskHistory {
     connector: String,
     pub(super) warnings: Warnings,
-    pub(super) flow: Flow,
 }
 
 impl TaskHistory {
     pub(super) fn new(connector: &str, properties: &Properties) -> Self {
-        Self {
-            connector: connector.to_owned(),
-            warnings: Warnings::of_connector(properties),
-            flow: Flow::default(),
-        }
+        Self { connector: connector.to_owned(), warnings: Warnings::of_connector(properties) }
     }
 
     /// `redact` removes the secrets from a message.
     pub(super) fn remarks(&self, redact: &dyn Fn(&str) -> String) -> Remarks {
         let mut warnings = self.warnings.list();
-        let findings = self.flow.findings(&self.connector, &warnings, redact, now_ms());
+        let findings = self.warnings.flow.findings(&self.connector, &warnings, redact, now_ms());
         for warning in &mut warnings {
             warning.message = redact(&warning.message);
         }

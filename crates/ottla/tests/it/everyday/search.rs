@@ -88,5 +88,5 @@ fn everyday_jobs_work_in_a_small_browser_window() {
     let Some(output) = testkit::compat("console/run", &["everyday", &console, &node.address(1)]) else {
         return;
     };
-    assert_eq!(output.matches(": ok").count(), 12, "{output}");
+    assert_eq!(output.matches(": ok").count(), 13, "{output}");
 }

@@ -116,6 +116,20 @@ async fn a_task_that_waits_for_its_schema_shows_its_next_retry() {
 }
 
 #[tokio::test]
+async fn input_that_a_connector_skips_by_its_own_setting_is_a_warning() {
+    testkit::long_test!(Connect);
+    let platform = start().await;
+    platform.write("in.json", "{\"n\": 1}\nnot JSON\n");
+    let file = platform.path("in.json");
+    let config = json!({"connector.class": "ottla.FileSourceConnector", "file": file, "topic": "t", "format": "json", "halt.on.error": false});
+    platform.connector("in", config).await;
+    let findings = platform.await_findings(&["connector in records_skipped"]);
+    assert!(findings[0]["cause"].as_str().unwrap().contains("halt.on.error (count 1)"), "{findings}");
+    platform.tool("connector restart in", "").unwrap();
+    platform.await_findings(&[]);
+}
+
+#[tokio::test]
 async fn a_service_that_hangs_is_unchecked_and_delays_no_scrape() {
     testkit::long_test!(Tools);
     let platform = start().await;
@@ -146,7 +160,12 @@ async fn each_statement_finds_its_engine() {
     let (is_ok, text) = platform.prompt(&["--dialect", "ksql"], "SELECT share FROM shares");
     assert!(!is_ok && text.contains("SHARES"), "{text}");
     // An error is that of the engine that knows the table.
-    for (script, name) in [("SELECT shore FROM shares", "shore"), ("SELECT * FROM nowhere", "NOWHERE")] {
+    for (script, name) in [
+        ("SELECT shore FROM shares", "shore"),
+        ("SELECT * FROM nowhere", "NOWHERE"),
+        ("SELECT * FROM app-logs", "needs quotes"),
+        ("SELECT 1 UNION SELECT m FROM divisors", "In standard SQL: "),
+    ] {
         let (is_ok, text) = platform.prompt(&[], script);
         assert!(!is_ok && text.contains(name), "{script}: {text}");
     }

@@ -296,6 +296,7 @@ impl Running {
             return Err(error);
         }
         tracing::error!("{error}; the rest of the object is skipped");
+        self.warnings.skip("behavior.on.error", error);
         self.finish(object, digest, records);
         Ok(())
     }

@@ -412,6 +412,9 @@ impl IndexTask {
             .is_some_and(|value| value.eq_ignore_ascii_case("all"));
         if skips && !tolerates {
             tracing::warn!("skipping {}: {error}", place(record));
+            self.config
+                .warnings()
+                .skip("drop.invalid.message or behavior.on.malformed.documents", error.within(place(record)));
             return Ok(());
         }
         self.context.report(record, error.within(place(record))).await

@@ -116,6 +116,7 @@ struct FileSourceTask {
     format: Option<Format>,
     batch: usize,
     halt: bool,
+    warnings: connect::Warnings,
     tails: Vec<Tail>,
     /// The index of the file to read next, in round-robin order.
     next: usize,
@@ -145,6 +146,7 @@ impl SourceTask for FileSourceTask {
         self.format = Some(Format::of(config)?);
         self.batch = config.size("batch.size");
         self.halt = config.boolean("halt.on.error");
+        self.warnings = config.warnings().clone();
         self.context = context;
         Ok(())
     }
@@ -177,7 +179,11 @@ impl FileSourceTask {
         self.tails.retain(|tail| !tail.is_over());
         let entries = match std::fs::read_dir(folder) {
             Ok(entries) => entries,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                self.warnings
+                    .set_awaited_input(Some(format!("the directory {} does not exist", folder.display())));
+                return Ok(());
+            }
             Err(error) => return Err(Error::fatal(format!("cannot read {}: {error}", folder.display()))),
         };
         // The first listing considers every name, because a file may have been rotated while the task was
@@ -208,6 +214,9 @@ impl FileSourceTask {
         let mut new: Vec<_> = found.into_values().filter(|(_, _, named)| *named || is_first).collect();
         new.sort_by_cached_key(|(path, metadata, _)| (metadata.modified().ok(), path.clone()));
         self.tails.extend(rotation::begin_all(wanted, &new, &self.context, format)?);
+        // The files of a pattern come and go.
+        let is_missing = self.tails.is_empty() && !wanted.contains('*');
+        self.warnings.set_awaited_input(is_missing.then(|| format!("the file {wanted} does not exist")));
         self.listed = Some(Instant::now());
         Ok(())
     }
@@ -227,7 +236,10 @@ impl FileSourceTask {
                 }),
                 Some((text, Some(error))) => {
                     match self.context.reject(ConnectRecord::new(self.topic.clone(), text), error) {
-                        Err(error) if !self.halt => tracing::warn!(%error, "skipping a record"),
+                        Err(error) if !self.halt => {
+                            tracing::warn!(%error, "skipping a record");
+                            self.warnings.skip("halt.on.error", error);
+                        }
                         result => result?,
                     }
                 }

@@ -234,6 +234,7 @@ impl Running {
             return Err(Error::config(message));
         }
         tracing::error!("{message}");
+        self.settings.config.warnings().skip("halt.on.error", message);
         Ok(())
     }
 

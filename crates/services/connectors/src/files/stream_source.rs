@@ -91,6 +91,7 @@ struct FileStreamSourceTask {
     buffer: Vec<u8>,
     /// The consumed part of `buffer`.
     taken: usize,
+    warnings: connect::Warnings,
 }
 
 /// The size of one read.
@@ -109,6 +110,7 @@ impl SourceTask for FileStreamSourceTask {
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
         self.topic = config.string("topic").into();
         self.batch_size = config.size("batch.size").max(1);
+        self.warnings = config.warnings().clone();
         self.file = config.optional("file").filter(|file| !file.is_empty()).map(str::to_owned);
         match &self.file {
             Some(file) => {
@@ -172,9 +174,13 @@ impl FileStreamSourceTask {
         connect::path_policy::check(name)?;
         let mut file = match File::open(name).await {
             Ok(file) => file,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                self.warnings.set_awaited_input(Some(format!("the file {name} does not exist")));
+                return Ok(None);
+            }
             Err(error) => return Err(self.failed("open", &error)),
         };
+        self.warnings.set_awaited_input(None);
         let length = file.metadata().await.map_err(|error| self.failed("open", &error))?.len();
         if length < self.position {
             return Err(Error::fatal(format!(

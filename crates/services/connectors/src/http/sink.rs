@@ -149,6 +149,7 @@ struct HttpSinkTask {
     replacements: Replacements,
     format: Format,
     skips_rejected: bool,
+    warnings: connect::Warnings,
     retried: Vec<RangeInclusive<u16>>,
     url: String,
     on_null: String,
@@ -252,6 +253,7 @@ impl SinkTask for HttpSinkTask {
         self.oauth = OAuth::of(config, &client, patience)?;
         self.reporter = Reporter::of(config).await?;
         self.replacements = Replacements::of(config)?;
+        self.warnings = config.warnings().clone();
         self.skips_rejected = !config.string("behavior.on.error").eq_ignore_ascii_case("fail");
         self.retried = status_ranges(config.string("retry.on.status.codes")).map_err(Error::config)?;
         self.format = match &*config.string("request.body.format").to_ascii_lowercase() {
@@ -383,6 +385,8 @@ impl HttpSinkTask {
         self.reporter.error(&[record], &error).await?;
         if self.skips_rejected {
             tracing::warn!(%error, "skipping the record at {}@{}", record.origin, record.offset);
+            self.warnings
+                .skip("behavior.on.error", format_args!("{}@{}: {error}", record.origin, record.offset));
             return Ok(());
         }
         self.report(record, error).await

@@ -130,6 +130,7 @@ pub(super) struct MirrorTask {
     partitions: BTreeMap<TopicPartition, Mirrored>,
     syncs: Option<(SyncWriter, Arc<Deliveries>)>,
     synced_at: Option<Instant>,
+    contact: Contact,
     warnings: Warnings,
 }
 
@@ -255,6 +256,27 @@ impl MirrorTask {
     }
 }
 
+/// Tells an idle source cluster from one that is down. A consumer retries silently.
+#[derive(Default)]
+struct Contact {
+    checked_at: Option<Instant>,
+}
+
+impl Contact {
+    const INTERVAL: Duration = Duration::from_secs(15);
+    const TIMEOUT: Duration = Duration::from_secs(2);
+
+    async fn check(&mut self, cluster: &client::Cluster, warnings: &Warnings) {
+        if self.checked_at.get_or_insert_with(Instant::now).elapsed() < Self::INTERVAL {
+            return;
+        }
+        self.checked_at = None;
+        let has_responded = matches!(tokio::time::timeout(Self::TIMEOUT, cluster.refresh()).await, Ok(Ok(_)));
+        warnings
+            .set_unreadable_input((!has_responded).then(|| "the source cluster does not respond".to_owned()));
+    }
+}
+
 #[async_trait]
 impl SourceTask for MirrorTask {
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
@@ -352,6 +374,12 @@ impl SourceTask for MirrorTask {
             )),
             _ => error.into(),
         })?;
+        if polled.is_empty() {
+            self.contact.check(consumer.cluster(), &self.warnings).await;
+        } else {
+            self.contact = Contact::default();
+            self.warnings.set_unreadable_input(None);
+        }
         let mut records = Vec::with_capacity(polled.len());
         for chunk in polled.chunk_by(|one, next| one.partition == next.partition && one.topic == next.topic) {
             let Some((last, others)) = chunk.split_last() else { continue };

@@ -182,7 +182,16 @@ impl Session {
             return Ok(());
         }
         let tables = self.tables().await?;
-        if self.unpublished(&tables).await?.iter().any(|(table, _)| !self.reported.contains(table)) {
+        let unpublished = self.unpublished(&tables).await?;
+        let Settings { selection, publication, .. } = &*self.settings;
+        let cause = |(table, _): &(String, bool)| {
+            format!("{table} is not in the publication {publication}, so its changes are not captured")
+        };
+        selection.warnings.set_unreadable_input(unpublished.first().map(cause));
+        selection
+            .warnings
+            .set_awaited_input(tables.is_empty().then(|| "no table matches the include lists".to_owned()));
+        if unpublished.iter().any(|(table, _)| !self.reported.contains(table)) {
             self.publish_tables(tables, true).await?;
         }
         Ok(())

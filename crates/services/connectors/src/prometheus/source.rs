@@ -179,6 +179,19 @@ struct ScrapeTask {
 }
 
 impl ScrapeTask {
+    /// Their `up` samples still flow, so nothing else would show it. A URL may have a password.
+    fn report_failing_targets(&self) {
+        let mut failing = self.targets.iter().filter_map(|(url, _, error)| Some((url, error.as_ref()?)));
+        let cause = failing.next().map(|(url, error)| {
+            let others = match failing.count() {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            format!("cannot scrape {}{}{others}: {error}", url.origin().ascii_serialization(), url.path())
+        });
+        self.config.warnings().set_unreadable_input(cause);
+    }
+
     fn schedule(&mut self, index: usize) {
         let (Some((client, _)), (url, due, _)) = (&self.client, &self.targets[index]) else { return };
         let mut request = client
@@ -287,6 +300,7 @@ impl SourceTask for ScrapeTask {
                 source_offset: Some(OffsetMap::new()),
             });
         }
+        self.report_failing_targets();
         self.schedule(index);
         Ok(records)
     }

@@ -168,7 +168,7 @@ struct StreamRequest {
     properties: Map<String, Json>,
     #[serde(default)]
     session_variables: Map<String, Json>,
-    /// `any` lets standard SQL run a query that ksqlDB's dialect cannot plan. ksqlDB ignores it.
+    /// `any` lets standard SQL run a query that ksqlDB's dialect cannot parse or plan. ksqlDB ignores it.
     dialect: Option<String>,
 }
 
@@ -186,17 +186,22 @@ pub(super) async fn query_stream(
 ) -> Answer {
     let StreamRequest { sql, properties, session_variables, dialect } = read(&bytes)?;
     let session = Session { properties: texts(properties), variables: texts(session_variables), ..session };
-    let statement = only(&server, &sql, &session)?;
+    let is_any_dialect = dialect.as_deref() == Some("any");
+    let statement = match only(&server, &sql, &session) {
+        Err(refusal) if is_any_dialect && crate::syntax::standard::is_query(&sql) => {
+            let both = |error: Error| refusal.with_line(format!("In standard SQL: {}", error.message));
+            return in_standard_sql(&server, &sql, &session, both).await;
+        }
+        statement => statement?,
+    };
     let accepts = accepted(&headers);
     let is_array = accepts.contains(JSON);
     if let (Statement::Print { .. }, false) = (&statement, is_array) {
         return super::print_topic::print(&server, &statement, &sql, &session).await;
     }
     let results = match begin(&server, &statement, &sql, &session).await {
-        Err(refusal)
-            if dialect.as_deref() == Some("any") && server.cannot_plan(&statement, &session).await =>
-        {
-            return in_standard_sql(&server, &sql, &session, refusal).await;
+        Err(refusal) if is_any_dialect && server.cannot_plan(&statement, &session).await => {
+            return in_standard_sql(&server, &sql, &session, |_| refusal).await;
         }
         results => results?,
     };
@@ -206,14 +211,20 @@ pub(super) async fn query_stream(
     Ok(arrays(results, is_array, uri.query() == Some("warnings=true")).await)
 }
 
-/// Runs a query that ksqlDB's dialect has refused. If standard SQL refuses it too, its reason counts only for a view.
-async fn in_standard_sql(server: &Server, sql: &str, session: &Session, refusal: Failure) -> Answer {
+/// Runs a query that ksqlDB's dialect has refused. If standard SQL refuses it too, `refusal` makes the response of
+/// that error, unless the query names a view.
+async fn in_standard_sql(
+    server: &Server,
+    sql: &str,
+    session: &Session,
+    refusal: impl FnOnce(Error) -> Failure,
+) -> Answer {
     match server.standard_query(StandardRequest::new(sql), session).await {
         Ok(results) => Ok(arrays(results, false, true).await),
         Err(rejection) if server.names_view(sql, session) => {
             Err(Failure::rejected(rejection, sql, Vec::new()))
         }
-        Err(_) => Err(refusal),
+        Err(rejection) => Err(refusal(rejection.into_error())),
     }
 }
 

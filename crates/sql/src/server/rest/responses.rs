@@ -60,6 +60,13 @@ impl Failure {
         }
     }
 
+    /// Appends a line to its message.
+    pub(super) fn with_line(mut self, line: String) -> Self {
+        self.body["message"] =
+            format!("{}\n{line}", self.body["message"].as_str().unwrap_or_default().trim_end()).into();
+        self
+    }
+
     pub(super) fn body(self) -> Json {
         self.body
     }
