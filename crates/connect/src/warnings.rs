@@ -93,6 +93,11 @@ impl Warnings {
         self.lossy(subject, problem, outcome)
     }
 
+    /// Counts a loss in the external system, as `subject: message`. Stopping would bring nothing back, so `strict` does not apply.
+    pub fn lost(&self, subject: &str, message: impl Display) {
+        self.count(subject, Some("it is lost"), &format_args!("{subject}: {message}"));
+    }
+
     /// Counts a bad record or file that the connector skips because of its own `setting`, without `errors.tolerance`.
     pub fn skip(&self, setting: &str, error: impl Display) {
         self.flow.reject(error, now_ms());

@@ -29,7 +29,7 @@ mod topic_creation;
 pub use config::WorkerConfig;
 #[doc(hidden)]
 pub use converter_choice::LEGACY_PREFIX;
-pub(crate) use flow::{Flow, now_ms};
+pub(crate) use flow::{Flow, RESTARTS, now_ms};
 pub use metrics::TaskMetrics;
 pub use offset_store::{OffsetStore, SourceOffset};
 

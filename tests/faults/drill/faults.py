@@ -127,17 +127,38 @@ def revoked_replication(pipe):
     pipe.source.sql("ALTER ROLE app REPLICATION")
 
 
-@fault
-def unpublished_table(pipe):
-    config = pipe.config("capture")
-    pipe.source.sql("CREATE TABLE refunds (id int PRIMARY KEY); ALTER TABLE refunds OWNER TO app; CREATE PUBLICATION few FOR TABLE orders")
-    listed = {"topic.prefix": "few", "slot.name": "few", "publication.name": "few", "table.include.list": "public.orders,public.refunds", "name": "few"}
-    pipe.connector("few", config | listed)
-    yield Expect("connector few", "connector_incomplete", "public.refunds is not in the publication few")
+def second_capture(pipe, settings):
+    pipe.source.sql("CREATE TABLE refunds (id int PRIMARY KEY); ALTER TABLE refunds OWNER TO app; CREATE PUBLICATION few FOR TABLE orders, refunds")
+    pipe.connector("few", pipe.config("capture") | {"topic.prefix": "few", "slot.name": "few", "publication.name": "few", "name": "few"} | settings)
+
+
+def publish_again(pipe):
+    """The problem ends, but a warning tells of the changes that were missed."""
     pipe.source.sql("ALTER PUBLICATION few ADD TABLE refunds")
-    until("the end of the problem", lambda: pipe.status()["exit_code"] == 0, seconds=LIMIT, pause=2)
+    until("the warning", lambda: [one["code"] for one in pipe.status()["findings"]] == ["records_skipped"], seconds=LIMIT, pause=2)
     pipe.ottla("connector", "delete", "few", "--yes")
     until("the end of its slot", lambda: pipe.source.sql("SELECT pg_drop_replication_slot('few'), 'dropped'"), pause=1, retry=(Wrong,))
+    pipe.source.sql("DROP PUBLICATION few; DROP TABLE refunds")
+
+
+@fault
+def table_leaves_publication(pipe):
+    """It leaves while the connector is stopped."""
+    second_capture(pipe, {})
+    until("the stored tables", lambda: "refunds" in pipe.ottla("connector", "offsets", "few").stdout, pause=1)
+    pipe.ottla("connector", "stop", "few")
+    pipe.source.sql("ALTER PUBLICATION few DROP TABLE refunds")
+    pipe.ottla("connector", "resume", "few")
+    yield Expect("connector few", "connector_incomplete", "public.refunds is no longer in the publication few")
+    publish_again(pipe)
+
+
+@fault
+def listed_table_leaves_publication(pipe):
+    second_capture(pipe, {"table.include.list": "public.orders,public.refunds", "topic.prefix": "listed"})
+    pipe.source.sql("ALTER PUBLICATION few DROP TABLE refunds")
+    yield Expect("connector few", "connector_incomplete", "public.refunds is not in the publication few")
+    publish_again(pipe)
 
 
 @fault
@@ -146,6 +167,17 @@ def endpoint_is_down(pipe):
     pipe.connector("scraper", config | {"urls": "http://127.0.0.1:9644/metrics,http://127.0.0.1:9645/metrics"})
     yield Expect("connector scraper", "connector_incomplete", "cannot scrape http://127.0.0.1:9645/metrics")
     pipe.connector("scraper", config | {"urls": "http://127.0.0.1:9644/metrics"})
+
+
+@fault
+def directory_is_gone(pipe):
+    (HOME / "logs").mkdir()
+    (HOME / "logs/app.log").write_text("started\n")
+    pipe.connector("tail", {"connector.class": "ottla.FileSourceConnector", "file": HOME / "logs/app.log", "topic": "log"})
+    until("the first line", lambda: pipe.ottla("consume", "log", check=False).stdout, pause=1)
+    (HOME / "logs").rename(HOME / "moved")
+    yield Expect("connector tail", "connector_without_input", "logs does not exist")
+    (HOME / "moved").rename(HOME / "logs")
 
 
 @fault
@@ -350,7 +382,8 @@ def drill(pipe, inject):
             return False
         seen.update(finding)
         is_mirror = expect.subject.startswith("mirror")
-        assert status["exit_code"] == 1 and not status["summary"].startswith("healthy:"), status
+        is_problem = finding["severity"] == "problem"
+        assert status["exit_code"] == is_problem and status["summary"].startswith("healthy:") != is_problem, status
         assert pipe.ottla("status", check=False).returncode == is_mirror, "only a mirror changes the exit code"
         assert subject(status["findings"][0]["subject"]) == expect.subject, f"the cause is not first: {shown(status['findings'])}"
         assert set(expect.stale) == set(map(subject, finding["stale"])), finding

@@ -393,9 +393,10 @@ impl Runner {
         let history = self.histories.entry(id.clone()).or_insert_with(new_history).clone();
         // Between its failures, such a task looks healthy.
         if failures > 1 {
-            history
-                .warnings
-                .warn("restarts", "the task has failed repeatedly; the worker's log has the causes");
+            history.warnings.warn(
+                crate::worker::RESTARTS,
+                "the task has failed repeatedly; the worker's log has the causes",
+            );
         }
         let setup = TaskSetup {
             id: id.clone(),

@@ -18,6 +18,9 @@ const PROBATION_MS: i64 = 30_000;
 /// A new topic takes a moment to appear in the metadata.
 const MISSING_TOPIC_MS: i64 = 30_000;
 
+/// The subject of the warning about repeated failures, which have their own finding.
+pub(crate) const RESTARTS: &str = "restarts";
+
 pub(crate) fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
 }
@@ -39,6 +42,7 @@ struct State {
     unreadable_input: Option<(i64, String)>,
     awaited_input: Option<(i64, String)>,
     skips: Skips,
+    notices: Skips,
     failure: Option<Failure>,
     missing_topic: Option<(i64, MissingTopic)>,
     is_paused: bool,
@@ -172,6 +176,7 @@ impl Flow {
         if all.iter().all(|finding| finding.code != Code::ConnectorRejecting) {
             all.extend(skipped);
         }
+        all.extend(state.noticed(&new, warnings, now_ms));
         all
     }
 }
@@ -245,6 +250,15 @@ impl State {
         Some(finding.since(*since_ms)).filter(|finding| finding.has_lasted(MISSING_TOPIC_MS, now_ms))
     }
 
+    fn noticed(&mut self, new: NewFinding<'_>, warnings: &[Warning], now_ms: i64) -> Option<Finding> {
+        let is_notice =
+            |warning: &&Warning| !warning.lossy && warning.message.split(':').next() != Some(RESTARTS);
+        let notices = || warnings.iter().filter(is_notice);
+        let since_ms = self.notices.observe(notices().map(|warning| warning.count).sum(), now_ms)?;
+        let messages = Vec::from_iter(notices().map(|warning| warning.message.as_str()));
+        Some(new(Code::ConnectorWarning, &messages.join("; ")).since(since_ms))
+    }
+
     fn skipped(&mut self, new: NewFinding<'_>, warnings: &[Warning], now_ms: i64) -> Option<Finding> {
         let lossy = || warnings.iter().filter(|warning| warning.lossy);
         let since_ms = self.skips.observe(lossy().map(|warning| warning.count).sum(), now_ms)?;
@@ -315,6 +329,26 @@ mod tests {
         assert_eq!(shown(&flow, 60), "connector_incomplete 0 a is still down");
         flow.set_unreadable_input(None, 61_000);
         assert_eq!(shown(&flow, 61), "");
+    }
+
+    #[test]
+    fn the_warnings_of_a_task_are_findings() {
+        let warnings = crate::Warnings::default();
+        warnings.warn(RESTARTS, "often");
+        let causes = || {
+            let findings = warnings.flow.findings("in", &warnings.list(), &str::to_owned, 0);
+            Vec::from_iter(findings.iter().map(|one| format!("{} {}", one.code.name(), one.cause)))
+        };
+        assert_eq!(causes(), [""; 0]);
+        warnings.warn("t.amount", "it was renamed");
+        warnings.lost("t", "it was not published");
+        assert_eq!(
+            causes(),
+            [
+                "records_skipped t: it was not published (count 1)",
+                "connector_warning t.amount: it was renamed"
+            ]
+        );
     }
 
     #[test]

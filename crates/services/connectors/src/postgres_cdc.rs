@@ -17,6 +17,7 @@ mod columns;
 mod config;
 mod logical_message;
 mod pgoutput;
+mod published_tables;
 mod replica_identity;
 mod replication_connection;
 mod slot_claim;

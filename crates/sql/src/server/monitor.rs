@@ -64,6 +64,12 @@ pub(super) struct History {
     pub(super) rejected: u64,
     /// The records that were rejected then, but not yet counted as processed.
     pub(super) uncounted: u64,
+    /// The offsets that a stopped view would miss if it were resumed.
+    #[cfg(feature = "analytics")]
+    pub(super) gap: u64,
+    /// Those that RESUME has skipped.
+    #[cfg(feature = "analytics")]
+    pub(super) missed: u64,
 }
 
 /// One look at all queries and views.

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use base::error_code::ErrorCode;
 use base::sync::RwLock;
+use client::admin::ResourceType;
 use client::{Admin, IsolationLevel, Secured};
 use registry::Shared;
 use service::http::Operation;
@@ -182,6 +183,10 @@ struct Running {
     streams: Streams,
     /// The quotas that it was started with, and their batch size.
     pacing: Option<(Arc<Quotas>, Option<usize>)>,
+    /// Those of its output topic, which it reads only at its start.
+    limits: Option<Vec<Option<String>>>,
+    /// The records that it had skipped at the last round.
+    rejected: u64,
 }
 
 impl Running {
@@ -285,6 +290,7 @@ impl Runner {
         }
         self.check_owners(&wanted).await;
         self.check_topic_ids(&wanted).await;
+        self.check_limits(&wanted).await;
         self.wait_for_stops().await;
         // A source is older than those that are computed from it.
         wanted.sort_by_key(|query| (query.planned.creates.is_none(), query.sink.id));
@@ -322,6 +328,33 @@ impl Runner {
             tokio::time::timeout(ROUND, topic_ids::replaced(&self.admin, &self.options, &running)).await;
         if let Ok(Ok(replaced)) = replaced {
             replaced.into_iter().for_each(|(id, _)| self.stop(id));
+        }
+    }
+
+    /// Returns the configs that decide which records a query's output topic accepts.
+    async fn limits(&self, query: &Persistent) -> Option<Vec<Option<String>>> {
+        let request = self.admin.describe_config(ResourceType::Topic, &query.sink.topic, false);
+        let mut configs = tokio::time::timeout(ROUND, request).await.ok()?.ok()?;
+        configs.retain(|config| {
+            ["cleanup.policy", "max.message.bytes"].contains(&&*config.name)
+                || config.name.starts_with("message.timestamp.")
+        });
+        configs.sort_by(|a, b| a.name.cmp(&b.name));
+        Some(configs.into_iter().map(|config| config.value).collect())
+    }
+
+    /// Restarts the queries that skip records although the limits of their output have changed.
+    async fn check_limits(&mut self, wanted: &[Persistent]) {
+        for query in wanted {
+            let Some(running) = self.running.get_mut(&query.id) else { continue };
+            let rejected = running.planned.problems.rejected();
+            if std::mem::replace(&mut running.rejected, rejected) == rejected {
+                continue;
+            }
+            let known = running.limits.clone();
+            if known.is_some() && self.limits(query).await.is_some_and(|current| Some(current) != known) {
+                self.stop(&query.id);
+            }
         }
     }
 
@@ -454,12 +487,16 @@ impl Runner {
         }
         let pacing = quotas.clone().map(|quotas| (quotas.clone(), quotas.records_per_poll()));
         let properties = self.properties_of(query);
+        let limits = self.limits(query).await;
+        let rejected = query.planned.problems.rejected();
         match start(&self.options, &id, &properties, &query.planned, quotas.as_ref(), Some(self.server_id))
             .await
         {
             Ok(streams) => {
-                self.running
-                    .insert(query.id.clone(), Running { planned: query.planned.clone(), streams, pacing });
+                self.running.insert(
+                    query.id.clone(),
+                    Running { planned: query.planned.clone(), streams, pacing, limits, rejected },
+                );
                 health
             }
             Err(error) => Health { error: Some(error.to_string()), ..Health::of("ERROR") },

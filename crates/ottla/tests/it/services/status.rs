@@ -145,6 +145,46 @@ async fn a_service_that_hangs_is_unchecked_and_delays_no_scrape() {
 }
 
 #[tokio::test]
+async fn a_gap_that_opens_while_a_view_is_stopped_is_reported_before_and_after_resume() {
+    testkit::long_test!(Sql);
+    let platform = start().await;
+    platform.tool("produce divisors", "{\"n\": 4}\n").unwrap();
+    platform.prompt_says(VIEW, "");
+    platform.tool("topic config view.public.shares max.message.bytes=10", "").unwrap();
+    platform.tool("produce divisors", "{\"n\": 5}\n{\"n\": 8}\n").unwrap();
+    let findings = platform.await_findings(&["view shares view_stopped"]);
+    assert!(findings[0]["cause"].as_str().unwrap().contains("max.message.bytes"), "{findings}");
+    assert_eq!(platform.console("transactions.list", json!({})).await, json!([]));
+
+    platform.write(
+        "delete.json",
+        r#"{"version": 1, "partitions": [{"topic": "divisors", "partition": 0, "offset": 3}]}"#,
+    );
+    platform.tool("kafka-delete-records --offset-json-file delete.json", "").unwrap();
+    platform.await_status(true, "2 offsets of its input were deleted unread");
+    platform.tool("topic config view.public.shares max.message.bytes=1000000", "").unwrap();
+    platform.prompt_says("ALTER MATERIALIZED VIEW shares RESUME", "");
+    let findings = platform.await_findings(&["view shares records_skipped"]);
+    assert_eq!(findings[0]["cause"], "RESUME has skipped 2 deleted offsets of its input");
+}
+
+#[tokio::test]
+async fn a_query_stops_skipping_records_when_its_output_accepts_them_again() {
+    testkit::long_test!(Sql);
+    let platform = start().await;
+    platform.tool("topic create out -c cleanup.policy=compact", "").unwrap();
+    platform.tool("produce in", "{\"n\": 1}\n").unwrap();
+    platform.execute("CREATE STREAM s (n INT) WITH (KAFKA_TOPIC='in', VALUE_FORMAT='JSON');").await;
+    platform.execute("CREATE STREAM copied WITH (KAFKA_TOPIC='out') AS SELECT * FROM s;").await;
+    platform.await_status(true, "the topic out is compacted");
+    platform.tool("topic config out cleanup.policy=delete --yes", "").unwrap();
+    let copied = || {
+        platform.tool("produce in", "{\"n\": 2}\n").and_then(|_| platform.tool("consume out", "")).unwrap()
+    };
+    eventually("a record arrives", copied, |text| text.contains('2'));
+}
+
+#[tokio::test]
 async fn each_statement_finds_its_engine() {
     testkit::long_test!(Sql);
     let platform = start().await;

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use connect::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
@@ -107,6 +108,8 @@ impl SinkTask for FileSinkTask {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
+        // What is written to a deleted file would be lost.
+        self.files.retain(|_, (file, _)| !file.metadata().is_ok_and(|metadata| metadata.nlink() == 0));
         for (_, lines) in self.files.values_mut() {
             lines.clear();
         }
@@ -161,6 +164,21 @@ mod tests {
     use super::*;
     use client::TopicPartition;
     use connect::{ConnectRecord, SchemaAndValue, Value};
+
+    #[tokio::test]
+    async fn a_deleted_file_is_created_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("out");
+        let mut task = FileSinkTask::default();
+        let properties = [("file".to_owned(), file.display().to_string())].into();
+        task.start(SinkTaskContext::default(), &Config::parse(&[KEYS], &properties).unwrap()).await.unwrap();
+        for offset in 0..2 {
+            let record = ConnectRecord::new("t", SchemaAndValue::schemaless(offset));
+            task.put(&[SinkRecord::new(record, TopicPartition::new("t", 0), offset)]).await.unwrap();
+            assert_eq!(std::fs::read_to_string(&file).unwrap(), format!("{offset}\n"));
+            std::fs::remove_file(&file).unwrap();
+        }
+    }
 
     #[tokio::test]
     async fn each_topic_has_its_file_of_lines() {

@@ -44,15 +44,17 @@ struct FileStreamSinkTask {
     lines: Vec<u8>,
 }
 
+async fn open(name: &str) -> Result<File> {
+    connect::path_policy::check(name)?;
+    let opened = OpenOptions::new().create(true).append(true).open(name).await;
+    opened.map_err(|error| Error::fatal(format!("cannot open {name} for writing: {error}")))
+}
+
 #[async_trait]
 impl SinkTask for FileStreamSinkTask {
     async fn start(&mut self, _context: SinkTaskContext, config: &Config) -> Result<()> {
         let Some(name) = config.optional("file") else { return Ok(()) };
-        connect::path_policy::check(name)?;
-        let opened = OpenOptions::new().create(true).append(true).open(name).await;
-        let file =
-            opened.map_err(|error| Error::fatal(format!("cannot open {name} for writing: {error}")))?;
-        self.file = Some((name.to_owned(), file));
+        self.file = Some((name.to_owned(), open(name).await?));
         Ok(())
     }
 
@@ -62,6 +64,13 @@ impl SinkTask for FileStreamSinkTask {
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         use std::io::Write;
+        use std::os::unix::fs::MetadataExt;
+        // What is written to a deleted file would be lost.
+        if let Some((name, file)) = self.file.as_mut().filter(|_| !records.is_empty())
+            && file.metadata().await.is_ok_and(|metadata| metadata.nlink() == 0)
+        {
+            *file = open(name).await?;
+        }
         self.lines.clear();
         for record in records {
             match record.record.value.value.as_str() {
@@ -120,6 +129,9 @@ mod tests {
         task.put(&records).await.unwrap();
         task.flush(&SinkOffsets::new()).await.unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "there already\none\nnull\n{a=1, b=2}\n");
+        std::fs::remove_file(&file).unwrap();
+        task.put(&records[..1]).await.unwrap();
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "one\n", "a deleted file is created again");
     }
 
     #[tokio::test]

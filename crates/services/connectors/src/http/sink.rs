@@ -497,7 +497,8 @@ impl HttpSinkTask {
 }
 
 pub(super) fn describe(answer: &Answer) -> String {
-    format!("the server responds {}: {:.500}", answer.status, answer.text)
+    let separator = if answer.text.is_empty() { "" } else { ": " };
+    format!("the server responds {}{separator}{:.500}", answer.status, answer.text)
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ pub(super) struct Session {
     /// Whether nothing has arrived since the last ping.
     awaits_response: bool,
     /// Whether the broker already had a session for the client id.
-    is_resumed: bool,
+    pub(super) is_resumed: bool,
 }
 
 /// The host and port of each broker, and whether it uses TLS.

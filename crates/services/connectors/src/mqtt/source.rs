@@ -154,14 +154,24 @@ impl MqttTask {
         OffsetMap::from_iter(fields.map(|(name, text)| (name.to_owned(), text.into())))
     }
 
+    /// A broker that has forgotten an earlier session has queued no messages for it.
+    async fn connect(&mut self, has_had_session: bool) -> Result<()> {
+        let is_preview = self.context.is_preview();
+        let session = Session::open(&self.config, &self.client_id, is_preview).await?;
+        let is_persistent = !is_preview && !self.config.boolean("mqtt.clean.session.enabled");
+        if has_had_session && is_persistent && !session.is_resumed {
+            let message = "it had forgotten the connector's session, so the messages since the last connection are missing";
+            self.config.warnings().lost("the MQTT broker", message);
+        }
+        self.session = Some(session);
+        Ok(())
+    }
+
     async fn next(&mut self) -> Result<Vec<SourceRecord>> {
-        let session = match &mut self.session {
-            Some(session) => session,
-            None => {
-                let session = Session::open(&self.config, &self.client_id, self.context.is_preview()).await?;
-                self.session.insert(session)
-            }
-        };
+        if self.session.is_none() {
+            self.connect(true).await?;
+        }
+        let session = self.session.as_mut().expect("it has just connected");
         while let Some((_, ids)) =
             self.unacknowledged.pop_front_if(|(polls, _)| *polls <= self.context.delivered_polls())
         {
@@ -211,9 +221,9 @@ impl SourceTask for MqttTask {
             None => default_client_id(config, &context, stored.as_ref()).await?,
         };
         let latest = text(LATEST).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        let has_had_session = text(CLIENT_ID) == Some(&client_id);
         *self = Self { client_id, latest, config: config.clone(), context, ..Self::default() };
-        self.session = Some(Session::open(&self.config, &self.client_id, self.context.is_preview()).await?);
-        Ok(())
+        self.connect(has_had_session).await
     }
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
@@ -291,6 +301,26 @@ mod tests {
         assert!(next(&mut *task).await == [format!("rooms/2/heat {long}")]);
         drop(server);
         assert!(polled(&mut *task, 1).await.unwrap_err().is_retriable());
+    }
+
+    #[tokio::test]
+    async fn a_session_that_the_broker_has_forgotten_is_a_loss() {
+        testkit::long_test!(Connect);
+        let started = tokio::task::spawn_blocking(testkit::servers::start_mosquitto).await.unwrap();
+        let Some(server) = testkit::require(started) else { return };
+        let uri = format!("tcp://127.0.0.1:{}", server.port);
+        let settings = [("mqtt.server.uri", &*uri), ("mqtt.topics", "t"), ("mqtt.client.id", "known")];
+        let properties = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let offsets = connect::StoredOffsets::default();
+        offsets.set(OffsetMap::new(), Some(OffsetMap::from_iter([(CLIENT_ID.to_owned(), "known".into())])));
+        // The first start creates the session that the second resumes.
+        for losses in [1, 0] {
+            let config = Config::parse(&[PLUGIN.keys], &properties).unwrap();
+            let mut task = MqttTask::default();
+            task.start(SourceTaskContext::new(offsets.clone()), &config).await.unwrap();
+            task.stop().await;
+            assert_eq!(config.warnings().list().iter().filter(|warning| warning.lossy).count(), losses);
+        }
     }
 
     #[tokio::test]

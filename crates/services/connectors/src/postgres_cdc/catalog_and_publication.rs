@@ -175,12 +175,13 @@ impl Session {
         Ok(())
     }
 
-    /// Handles tables that were created or replaced while the connector runs.
+    /// Whether the settings, and not the publication, say which tables are wanted.
+    pub(super) fn chooses_tables(&self) -> bool {
+        self.settings.publish == "filtered" || self.settings.selection.lists_tables()
+    }
+
+    /// Handles tables that were created or replaced while the connector runs. It needs [`Self::chooses_tables`].
     pub(super) async fn follow_publication(&mut self) -> Result<()> {
-        let is_checked = self.settings.publish == "filtered" || self.settings.selection.lists_tables();
-        if !is_checked {
-            return Ok(());
-        }
         let tables = self.tables().await?;
         let unpublished = self.unpublished(&tables).await?;
         let Settings { selection, publication, .. } = &*self.settings;

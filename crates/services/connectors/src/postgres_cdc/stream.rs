@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::catalog_and_publication::Session;
 use super::config::Settings;
 use super::pgoutput::{self, Change};
+use super::published_tables::PublishedTables;
 use super::replication_connection::{Event, Log, Reader};
 use super::snapshot::Snapshot;
 use super::source_info::{self, Origin};
@@ -180,6 +181,7 @@ pub(super) struct Stream {
     /// The earliest time for the next offset without a record.
     idle_due: Instant,
     publication_checked: Instant,
+    published: PublishedTables,
     /// When the server last sent a change or a keepalive.
     heard_at: Instant,
     heartbeat: Heartbeat,
@@ -203,6 +205,7 @@ impl Stream {
         };
         Ok(Self {
             log,
+            published: PublishedTables::load(&session),
             signals: SignalReader::open(settings.signal_topic.as_ref(), &session.context).await?,
             session,
             heartbeat: settings.heartbeat.clone(),
@@ -241,8 +244,12 @@ impl Stream {
             return Box::pin(self.requested_rows()).await;
         }
         if !self.in_transaction && self.publication_checked.elapsed() >= self.settings.status_interval {
-            Box::pin(self.session.follow_publication()).await?;
             self.publication_checked = Instant::now();
+            if self.session.chooses_tables() {
+                Box::pin(self.session.follow_publication()).await?;
+            } else if Box::pin(self.published.check(&self.session)).await? {
+                return Ok(Vec::new());
+            }
         }
         let (mut records, deadline) = (Vec::new(), Instant::now() + self.settings.patience);
         self.beat(&mut records).await?;

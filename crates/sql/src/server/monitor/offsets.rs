@@ -34,6 +34,17 @@ impl Offsets {
         self.missing.contains(topic)
     }
 
+    /// Returns the offsets of its inputs that were deleted before it committed them.
+    #[cfg(feature = "analytics")]
+    pub(in crate::server) fn deleted_unread(&self, watched: &Watched) -> u64 {
+        let Some(committed) = self.committed.get(&watched.group) else { return 0 };
+        let deleted = |(partition, range): &(TopicPartition, Range<i64>)| {
+            u64::try_from(range.start - committed.get(partition)?.offset.0).ok()
+        };
+        let inputs = watched.part.reads.iter().filter_map(|topic| self.ranges.get(topic.as_str()));
+        inputs.flatten().filter_map(deleted).fold(0, u64::saturating_add)
+    }
+
     /// Returns the offsets of its inputs that it has yet to commit.
     pub(in crate::server) fn lag(&self, watched: &Watched) -> i64 {
         let committed = self.committed.get(&watched.group);

@@ -35,6 +35,7 @@ const UNSENT_BYTES_MAX: usize = 8 << 20;
 const RECORD_OVERHEAD_BYTES: usize = 128;
 /// One record can change millions of rows. A successor does not wait for this: it aborts the transaction.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// No row is updated during a checkpoint, so the next one waits this many times as long as the last took.
 const CHECKPOINT_SPACING: u32 = 200;
 const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -83,9 +84,10 @@ fn write_failed(error: impl Into<TransactionError>) -> Error {
     | TransactionError::Abortable(error)
     | TransactionError::Fatal(error)) = error.into();
     match error.code() {
-        Some(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::INVALID_RECORD) => {
-            Error::statement(format!("A row cannot be written: {error}"))
-        }
+        Some(ErrorCode::MESSAGE_TOO_LARGE) => Error::statement(format!(
+            "A row cannot be written: {error} Check max.message.bytes of the view's topic, and of its changelog."
+        )),
+        Some(ErrorCode::INVALID_RECORD) => Error::statement(format!("A row cannot be written: {error}")),
         _ => Error::server(error.to_string()),
     }
 }
@@ -233,6 +235,15 @@ impl<'a> Changelog<'a> {
     fn add_unsent(&mut self, bytes: usize) -> Result<()> {
         self.unsent_bytes += bytes + RECORD_OVERHEAD_BYTES;
         if self.unsent_bytes > UNSENT_BYTES_MAX { self.send() } else { Ok(()) }
+    }
+
+    /// Ends the transaction of a task that has stopped. It would hold back the readers of both topics until its timeout.
+    pub(super) fn abort(&mut self) {
+        if let Some(mut transaction) = self.producer.current() {
+            // If this fails, the next task aborts it.
+            let _ =
+                self.task.wait(async { Ok(tokio::time::timeout(ABORT_TIMEOUT, transaction.abort()).await) });
+        }
     }
 
     pub(super) fn is_checkpoint_due(&self) -> bool {

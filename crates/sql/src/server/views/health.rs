@@ -100,7 +100,14 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
         .filter(|(partition, _)| watched.part.reads.contains(&*partition.topic));
     let position = of_inputs.map(|(_, next)| next.offset.0).fold(0, i64::wrapping_add);
     let stall = round.stall(watched, position);
+    let gap = round.offsets.deleted_unread(watched);
     let history = round.history(watched);
+    if matches!(status.trouble, Some(Trouble::Stopped(_))) {
+        history.gap = if is_halted { 0 } else { gap };
+    } else {
+        history.missed += std::mem::take(&mut history.gap);
+    }
+    let missed = history.missed;
     match status
         .rejected_in_a_row
         .checked_sub(std::mem::replace(&mut history.rejected, status.rejected_in_a_row))
@@ -109,7 +116,7 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
         _ => history.progress.accept(),
     }
     let rejections = history.progress.rejects_all(now_ms).filter(|_| status.errors > 0);
-    let skipping_since_ms = history.skips.observe(status.errors.unsigned_abs(), now_ms);
+    let skipping_since_ms = history.skips.observe(status.errors.unsigned_abs() + missed, now_ms);
     let left_out = || {
         format!(
             "it has left out rows ({}). One error: {}",
@@ -118,8 +125,7 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
         )
     };
     if let Some(Trouble::Stopped(reason)) = &status.trouble {
-        let finding = new(Code::ViewStopped, reason.clone());
-        round.report(if is_halted { finding.with_remedy(HALT_REMEDY) } else { finding });
+        round.report(stopped(watched, reason, gap, is_halted));
     } else if round.lacks_input(watched) {
         // That is the cause of whatever else is wrong.
     } else if let Some(Trouble::Retrying(reason)) = &status.trouble {
@@ -138,6 +144,26 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
         let cause = format!("its last {} records have all failed, and {}", run.count, left_out());
         round.report(new(Code::ViewRejecting, cause).since(run.since_ms));
     } else if let Some(since_ms) = skipping_since_ms {
-        round.report(new(Code::RecordsSkipped, left_out()).since(since_ms));
+        let of_gap =
+            (missed > 0).then(|| format!("RESUME has skipped {missed} deleted offsets of its input"));
+        let causes = Vec::from_iter(of_gap.into_iter().chain((status.errors > 0).then(left_out)));
+        round.report(new(Code::RecordsSkipped, causes.join(", and ")).since(since_ms));
     }
+}
+
+/// RESUME accepts any gap, also one that has opened since the view stopped for another reason.
+fn stopped(watched: &Watched, reason: &str, gap: u64, is_halted: bool) -> Finding {
+    let subject = watched.part.subject.clone();
+    if is_halted {
+        return Finding::new(subject, Code::ViewStopped, reason).with_remedy(HALT_REMEDY);
+    }
+    if gap == 0 {
+        return Finding::new(subject, Code::ViewStopped, reason);
+    }
+    let name = &subject.name;
+    let remedy = format!(
+        "Remove the cause. `ALTER MATERIALIZED VIEW {name} RESUME;` then continues without the deleted records."
+    );
+    let cause = format!("{reason} By now, {gap} offsets of its input were deleted unread.");
+    Finding::new(subject, Code::ViewStopped, cause).with_remedy(remedy)
 }

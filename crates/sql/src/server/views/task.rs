@@ -121,7 +121,7 @@ impl Task {
         let inputs = Inputs::open(self, progress.map(|progress| progress.positions))?;
         tracing::info!(view = %self.view.name, "maintaining a materialized view");
         let Status { errors, warning, rejected_in_a_row, .. } = last;
-        Run {
+        let mut run = Run {
             task: self,
             dataflow,
             changelog,
@@ -130,8 +130,13 @@ impl Task {
             warning,
             uncommitted_records: 0,
             rejected_in_a_row,
+        };
+        let outcome = run.process();
+        // After any other error, the next run begins soon, and aborts it.
+        if outcome.as_ref().is_err_and(|error| error.kind != ErrorKind::Server) {
+            run.changelog.abort();
         }
-        .process()
+        outcome
     }
 }
 
