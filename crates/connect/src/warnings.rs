@@ -114,6 +114,11 @@ impl Warnings {
         self.flow.set_unreadable_input(cause, now_ms());
     }
 
+    /// Like [`Self::set_unreadable_input`], for input that the settings name and that does not exist. That is a problem at once.
+    pub fn set_missing_input(&self, cause: Option<String>) {
+        self.flow.set_missing_input(cause, now_ms());
+    }
+
     /// Like [`Self::set_unreadable_input`], for input that may yet appear, such as a file. That is only a warning.
     pub fn set_awaited_input(&self, cause: Option<String>) {
         self.flow.set_awaited_input(cause, now_ms());

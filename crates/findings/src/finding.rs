@@ -78,6 +78,20 @@ impl Subject {
     pub fn cluster() -> Self {
         Self::new(Kind::Cluster, "")
     }
+
+    /// Returns the name as one word of a shell command, or of a statement for a query or view.
+    pub fn quoted_name(&self) -> String {
+        let name = &self.name;
+        let has_only = |is_plain: fn(u8) -> bool| !name.is_empty() && name.bytes().all(is_plain);
+        match self.kind {
+            // It is an SQL name already.
+            Kind::View => name.clone(),
+            Kind::Query if has_only(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_')) => name.clone(),
+            Kind::Query => format!("\"{}\"", name.replace('"', "\"\"")),
+            _ if has_only(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) => name.clone(),
+            _ => format!("'{}'", name.replace('\'', r"'\''")),
+        }
+    }
 }
 
 /// `connector orders`
@@ -121,7 +135,7 @@ impl Finding {
         let cause = cause.to_string();
         let cause = cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].trim().replace(char::is_control, " ");
         Self {
-            remedy: code.remedy().replace("NAME", &subject.name),
+            remedy: code.remedy().replace("NAME", &subject.quoted_name()),
             subject,
             code,
             severity: code.severity(),
@@ -210,6 +224,20 @@ mod tests {
         };
         let times = [check(true, 1), check(true, 2), check(false, 3), check(true, 4)];
         assert_eq!(times, [Some(1), Some(1), None, Some(4)]);
+    }
+
+    #[test]
+    fn a_name_stays_text_in_a_remedy() {
+        for (kind, code, name, expected) in [
+            (Kind::Connector, Code::ConnectorFailed, "it's; $(x)", r"restart 'it'\''s; $(x)'`"),
+            (Kind::Group, Code::GroupStalled, "a b", "reset 'a b'`"),
+            (Kind::Query, Code::QueryFailed, "CSAS_A_1", "`PAUSE CSAS_A_1;"),
+            (Kind::Query, Code::QueryFailed, r#"A"; DROP"#, r#"`PAUSE "A""; DROP";"#),
+            (Kind::View, Code::ViewStopped, r#""a; b""#, r#"VIEW "a; b" RESUME;"#),
+        ] {
+            let remedy = Finding::new(Subject::new(kind, name), code, "").remedy;
+            assert!(remedy.contains(expected), "{remedy}");
+        }
     }
 
     #[test]

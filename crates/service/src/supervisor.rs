@@ -29,6 +29,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How often a service on a standby checks whether its topics have become writable.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
+/// Follows the name of a service in its refusal of a request on a standby.
+pub const ON_STANDBY: &str = " is on standby: ";
 /// A service starts if the cluster does not respond to the first such check in time, and then reports the cause itself.
 const STANDBY_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -289,7 +291,7 @@ impl Supervised {
             Err(error) if error.code() == Some(ErrorCode::POLICY_VIOLATION) => error,
             checked => return checked.map_err(io::Error::other),
         };
-        let reason = format!("{} is on standby: {refusal}", self.name);
+        let reason = format!("{}{ON_STANDBY}{refusal}", self.name);
         tracing::info!("{reason}");
         let promoted = async {
             while check_all_writable(&admin, &topics).await.is_err() {

@@ -136,6 +136,10 @@ def publish_again(pipe):
     """The problem ends, but a warning tells of the changes that were missed."""
     pipe.source.sql("ALTER PUBLICATION few ADD TABLE refunds")
     until("the warning", lambda: [one["code"] for one in pipe.status()["findings"]] == ["records_skipped"], seconds=LIMIT, pause=2)
+    remove_second_capture(pipe)
+
+
+def remove_second_capture(pipe):
     pipe.ottla("connector", "delete", "few", "--yes")
     until("the end of its slot", lambda: pipe.source.sql("SELECT pg_drop_replication_slot('few'), 'dropped'"), pause=1, retry=(Wrong,))
     pipe.source.sql("DROP PUBLICATION few; DROP TABLE refunds")
@@ -145,7 +149,7 @@ def publish_again(pipe):
 def table_leaves_publication(pipe):
     """It leaves while the connector is stopped."""
     second_capture(pipe, {})
-    until("the stored tables", lambda: "refunds" in pipe.ottla("connector", "offsets", "few").stdout, pause=1)
+    until("the stored tables", lambda: "refunds" in pipe.ottla("consume", "_ottla_connect_offsets").stdout, pause=1)
     pipe.ottla("connector", "stop", "few")
     pipe.source.sql("ALTER PUBLICATION few DROP TABLE refunds")
     pipe.ottla("connector", "resume", "few")
@@ -358,6 +362,67 @@ def connect_hangs(pipe):
 def sql_crashes(pipe):
     os.kill(service(pipe, "sql"), signal.SIGKILL)
     yield Expect("service sql", "service_down", "killed")
+
+
+@fault
+def listed_table_is_renamed(pipe):
+    second_capture(pipe, {"table.include.list": "public.orders,public.refunds", "topic.prefix": "renamed"})
+    until("the snapshot", lambda: pipe.ottla("consume", "renamed.public.orders", check=False).stdout, pause=1)
+    pipe.source.sql("ALTER TABLE refunds RENAME TO returns")
+    yield Expect("connector few", "connector_incomplete", "public.refunds of table.include.list was dropped or renamed")
+    pipe.source.sql("ALTER TABLE returns RENAME TO refunds")
+    until("the end of the problem", lambda: not pipe.status()["findings"], seconds=LIMIT, pause=2)
+    remove_second_capture(pipe)
+
+
+def poll(pipe, *tables):
+    for table in tables:
+        pipe.target.sql(f"CREATE TABLE {table} (id serial PRIMARY KEY); ALTER TABLE {table} OWNER TO app; INSERT INTO {table} VALUES (1000)")
+    config = {name: value for name, value in pipe.config("warehouse").items() if name.startswith("connection.")}
+    config |= {"connector.class": "JdbcSourceConnector", "mode": "incrementing", "table.whitelist": ",".join(tables), "table.poll.interval.ms": 5000}
+    pipe.connector("poller", config)
+    until("the first row", lambda: pipe.ottla("consume", tables[-1], check=False).stdout, pause=1)
+
+
+@fault
+def polled_table_is_renamed(pipe):
+    poll(pipe, "parcels", "labels")
+    pipe.target.sql("ALTER TABLE labels RENAME TO stickers")
+    yield Expect("connector poller", "connector_incomplete", "do not exist.*labels")
+    pipe.target.sql("ALTER TABLE stickers RENAME TO labels")
+
+
+@fault
+def ids_begin_again(pipe):
+    poll(pipe, "tickets")
+    pipe.target.sql("TRUNCATE tickets RESTART IDENTITY")
+    until("the warning", lambda: pipe.target.sql("INSERT INTO tickets DEFAULT VALUES") or pipe.status()["findings"], seconds=LIMIT, pause=2)
+    yield Expect("connector poller", "connector_incomplete", "new rows of .*tickets are skipped")
+    pipe.start_over("poller")
+
+
+@fault
+def dropped_target_table(pipe):
+    pipe.target.sql("DROP TABLE totals")
+    pipe.order()
+    yield Expect("connector warehouse", "records_skipped", "totals.*without the earlier rows")
+    pipe.start_over("warehouse")
+
+
+@fault
+def reset_policy_skips_records(pipe):
+    pipe.ottla("topic", "create", "visits")
+    pipe.produce("visits", "a")
+    pipe.connector("lenient", {"connector.class": "FileStreamSink", "topics": "visits", "file": HOME / "visits.txt", "consumer.override.auto.offset.reset": "earliest"})
+    until("the first line", lambda: (HOME / "visits.txt").read_text(), pause=1, retry=(OSError,))
+    pipe.ottla("connector", "stop", "lenient")
+    until("the stop", lambda: not json.loads(pipe.ottla("group", "describe", "connect-lenient", "-o", "json").stdout)["members"], pause=1)
+    pipe.produce("visits", "b", "c", "d")
+    delete_records(command, "visits")
+    pipe.produce("visits", "e")
+    pipe.ottla("connector", "resume", "lenient")
+    yield Expect("connector lenient", "records_skipped", "visits-0: .*offsets 1 to 3")
+    pipe.ottla("connector", "restart", "lenient")
 
 
 def seconds_until(what, places):

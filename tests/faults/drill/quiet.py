@@ -49,14 +49,16 @@ def under_load(pipe, phases, work):
 
 
 def watch(pipe, minutes):
-    end, samples = time.monotonic() + 60 * minutes, 0
+    end, samples, alarms = time.monotonic() + 60 * minutes, 0, 0
     while time.monotonic() < end:
         status = pipe.status()
-        assert len(status["parts"]) == 6, status["parts"]
         found = [*shown(status["findings"]), *shown(pipe.in_console()), *pipe.in_metrics()]
-        assert not found and status["exit_code"] == 0, found
+        if found or status["exit_code"] or len(status["parts"]) != 6:
+            print(time.strftime("%T"), status["summary"], found, flush=True)
+            alarms += 1
         samples += 1
         time.sleep(5)
+    assert not alarms, f"{alarms} of {samples} samples had a finding, or lacked a part"
     return samples
 
 
@@ -88,7 +90,7 @@ def main(minutes="30"):
     cluster.await_healthy()
     pipe = Pipeline(cluster.servers, 8401, [9700 + node for node in BROKERS])
     samples = under_load(pipe, PHASES, lambda: watch(pipe, float(minutes)))
-    print(f"no finding in {minutes} minutes: {samples} samples each of the status, the console and the metrics; {pipe.source.sql('SELECT count(*) FROM orders')} orders")
+    print(f"no finding in {minutes} minutes: {samples} samples each of the status, the console and the metrics; {pipe.source.sql('SELECT count(*) FROM orders')} orders", flush=True)
     print(f"a rolling restart gave only its own findings, in so many samples: {under_load(pipe, [(1000, 1)], lambda: roll(pipe, cluster))}")
     assert not (findings := pipe.status()["findings"]), shown(findings)
 

@@ -33,7 +33,8 @@ impl Suspicion {
 impl Herder {
     /// Returns the problems and warnings of all connectors. Their causes can quote records.
     pub fn findings(&self) -> Vec<Finding> {
-        let (configs, now_ms) = (self.configs_now(), now_ms());
+        let configs = self.configs_now();
+        let now_ms = now_ms();
         let started = configs.connectors.keys().filter(|name| configs.target(name) == Target::Started);
         let mut all = Vec::from_iter(started.flat_map(|name| self.suspicions(name, &configs)));
         self.shared.onsets.lock().date(all.iter_mut().map(|suspicion| &mut suspicion.finding), now_ms);

@@ -41,6 +41,7 @@ struct State {
     /// Each with the time since which it has been reported.
     unreadable_input: Option<(i64, String)>,
     awaited_input: Option<(i64, String)>,
+    missing_input: Option<(i64, String)>,
     skips: Skips,
     notices: Skips,
     failure: Option<Failure>,
@@ -138,6 +139,10 @@ impl Flow {
         replace_cause(&mut self.0.lock().awaited_input, cause, now_ms);
     }
 
+    pub(crate) fn set_missing_input(&self, cause: Option<String>, now_ms: i64) {
+        replace_cause(&mut self.0.lock().missing_input, cause, now_ms);
+    }
+
     pub(super) fn set_missing_topic(&self, topic: Option<MissingTopic>, now_ms: i64) {
         let mut state = self.0.lock();
         if state.missing_topic.as_ref().map(|(_, known)| known) != topic.as_ref() {
@@ -192,7 +197,7 @@ impl State {
     fn failed(&self, new: NewFinding<'_>) -> Option<Finding> {
         let failure = self.failure.as_ref()?;
         let finding = new(Code::ConnectorFailed, &failure.cause).since(failure.since_ms);
-        let name = &finding.subject.name;
+        let name = finding.subject.quoted_name();
         let remedy = format!(
             "Remove the cause. It restarts by itself, or at once with `ottla connector restart {name}`."
         );
@@ -231,13 +236,14 @@ impl State {
 
     fn lacks_input(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
         let inputs = [
-            (Code::ConnectorIncomplete, &self.unreadable_input),
-            (Code::ConnectorWithoutInput, &self.awaited_input),
+            (Code::ConnectorIncomplete, &self.missing_input, 0),
+            (Code::ConnectorIncomplete, &self.unreadable_input, PATIENCE_MS),
+            (Code::ConnectorWithoutInput, &self.awaited_input, PATIENCE_MS),
         ];
-        let mut found = inputs.into_iter().filter_map(|(code, known)| {
-            known.as_ref().map(|(since_ms, cause)| new(code, cause).since(*since_ms))
-        });
-        found.find(|finding| finding.has_lasted(PATIENCE_MS, now_ms))
+        inputs.into_iter().find_map(|(code, known, patience_ms)| {
+            let (since_ms, cause) = known.as_ref()?;
+            Some(new(code, cause).since(*since_ms)).filter(|finding| finding.has_lasted(patience_ms, now_ms))
+        })
     }
 
     fn lacks_topic(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
@@ -270,7 +276,7 @@ impl State {
         let remedy = format!(
             "Correct these records and send them again, if you need them. The warning ends an hour after the last case, \
              or with `ottla connector restart {}`.",
-            finding.subject.name
+            finding.subject.quoted_name()
         );
         Some(finding.with_remedy(remedy))
     }
@@ -329,6 +335,8 @@ mod tests {
         assert_eq!(shown(&flow, 60), "connector_incomplete 0 a is still down");
         flow.set_unreadable_input(None, 61_000);
         assert_eq!(shown(&flow, 61), "");
+        flow.set_missing_input(Some("b is gone".into()), 62_000);
+        assert_eq!(shown(&flow, 62), "connector_incomplete 62 b is gone");
     }
 
     #[test]

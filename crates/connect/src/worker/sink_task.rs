@@ -220,6 +220,7 @@ async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Durati
         }
         core.context.consumer().group = consumer.group_metadata();
         core.check_topics(consumer)?;
+        core.report_gaps(consumer, &records).await;
         core.convert(records).await?;
         if now == Wanted::Run && retry.is_none_or(|(at, ..)| Instant::now() >= at) {
             retry = tokio::select! {

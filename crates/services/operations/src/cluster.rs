@@ -117,7 +117,8 @@ pub struct Transaction {
 /// # Errors
 /// An unreachable cluster.
 pub async fn overview(session: &Session) -> Result<Overview> {
-    let (admin, mut status) = (session.admin().await?, Status::default());
+    let admin = session.admin().await?;
+    let mut status = Status::default();
     Box::pin(status::check_cluster(admin, &mut status)).await?;
     let Status { is_cluster_healthy, report, notes, cluster: health } = status;
     let (problems, others): (Vec<_>, Vec<_>) =

@@ -107,7 +107,8 @@ impl Round<'_> {
 
     /// Samples its offsets. Returns its lag and the time of its last progress, if it is stalled.
     pub(super) fn stall(&mut self, watched: &Watched, position: i64) -> Option<(i64, i64)> {
-        let (lag, now_ms) = (self.offsets.lag(watched), self.now_ms);
+        let lag = self.offsets.lag(watched);
+        let now_ms = self.now_ms;
         let progress = &mut self.history(watched).progress;
         progress.observe(position, lag > 0 && !watched.part.is_paused, now_ms);
         progress.stalled_since(now_ms).map(|since_ms| (lag, since_ms))
@@ -195,7 +196,8 @@ impl Server {
 
     /// Returns the queries and views that the session's user owns or whose output it may describe, with their findings.
     pub(super) fn health_report(&self, session: &Session) -> Report {
-        let (checked, caller) = (self.0.monitor.checked(), &session.caller);
+        let checked = self.0.monitor.checked();
+        let caller = &session.caller;
         let mut report = Report::default();
         report
             .findings

@@ -64,7 +64,8 @@ impl<T, C> Entry<T, C> {
         let values = Config::parse(&[connector_config::OTTLA], connector).unwrap_or_else(|_| {
             Config::parse(&[connector_config::OTTLA], &Properties::new()).expect("the defaults are valid")
         });
-        let (delay, longest) = (values.millis("task.restart.delay.ms"), values.millis(DELAY_MAX));
+        let delay = values.millis("task.restart.delay.ms");
+        let longest = values.millis(DELAY_MAX);
         if self.since.elapsed() > longest {
             self.failures = 0;
         }

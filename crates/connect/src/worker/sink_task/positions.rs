@@ -1,7 +1,7 @@
 //! Keeps a sink from skipping records that were deleted before it read them. Unless the user sets `auto.offset.reset`, its consumer has no
 //! reset policy, and only a partition without a committed offset starts at the beginning.
 
-use client::{Consumer, ErrorCode, OffsetAndMetadata, TopicPartition};
+use client::{Consumer, ConsumerRecord, ErrorCode, OffsetAndMetadata, TopicPartition};
 
 use super::Core;
 use crate::consumer_position;
@@ -18,6 +18,11 @@ pub(super) fn to_commit(offset: i64, position: Option<&OffsetAndMetadata>) -> Of
     }
     COVERS_MARKERS.clone_into(&mut committed.metadata);
     committed
+}
+
+fn first_of_each_partition(records: &[ConsumerRecord]) -> Vec<&ConsumerRecord> {
+    let runs = records.chunk_by(|one, other| one.partition == other.partition && one.topic == other.topic);
+    runs.map(|run| &run[0]).collect()
 }
 
 impl Core {
@@ -63,6 +68,29 @@ impl Core {
                 && position > *self.taken.get(partition).unwrap_or(committed)
             {
                 self.read.insert(partition.clone(), position);
+            }
+        }
+    }
+
+    /// Counts the deleted records that the user's reset policy has skipped before these.
+    pub(super) async fn report_gaps(&mut self, consumer: &mut Consumer, records: &[ConsumerRecord]) {
+        if !self.has_reset_policy {
+            return;
+        }
+        for first in first_of_each_partition(records) {
+            let partition = TopicPartition { topic: first.topic.clone(), partition: first.partition };
+            let Some(&next) = self.read.get(&partition).or(self.committed.get(&partition)) else { continue };
+            // One offset may be a transaction marker. Compaction and aborts leave longer gaps, but not before the log's start.
+            let is_gap = |end: i64| end > next.saturating_add(1);
+            if is_gap(first.offset.0)
+                && let Ok(starts) = consumer.beginning_offsets(std::slice::from_ref(&partition)).await
+                && starts.get(&partition).is_some_and(|start| is_gap(start.0))
+            {
+                let last = first.offset.0 - 1;
+                self.task.config.warnings().lost(
+                    &partition.to_string(),
+                    format_args!("records were deleted before the sink read them, so it has skipped offsets {next} to {last}"),
+                );
             }
         }
     }

@@ -149,12 +149,12 @@ async fn a_gap_that_opens_while_a_view_is_stopped_is_reported_before_and_after_r
     testkit::long_test!(Sql);
     let platform = start().await;
     platform.tool("produce divisors", "{\"n\": 4}\n").unwrap();
-    platform.prompt_says(VIEW, "");
-    platform.tool("topic config view.public.shares max.message.bytes=10", "").unwrap();
+    platform.prompt_says("CREATE MATERIALIZED VIEW shares AS SELECT repeat('x', 100 * n) FROM divisors", "");
+    platform.tool("topic config view.public.shares max.message.bytes=200", "").unwrap();
     platform.tool("produce divisors", "{\"n\": 5}\n{\"n\": 8}\n").unwrap();
     let findings = platform.await_findings(&["view shares view_stopped"]);
     assert!(findings[0]["cause"].as_str().unwrap().contains("max.message.bytes"), "{findings}");
-    assert_eq!(platform.console("transactions.list", json!({})).await, json!([]));
+    super::until(json!([]), async || platform.console("transactions.list", json!({})).await).await;
 
     platform.write(
         "delete.json",

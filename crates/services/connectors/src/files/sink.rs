@@ -95,6 +95,11 @@ fn open(name: &str) -> Result<File> {
     Ok(file)
 }
 
+fn has_name(file: &File, name: &str) -> bool {
+    let identity = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
+    file.metadata().map(identity).ok() == std::fs::metadata(name).map(identity).ok()
+}
+
 #[async_trait]
 impl SinkTask for FileSinkTask {
     async fn start(&mut self, _context: SinkTaskContext, config: &Config) -> Result<()> {
@@ -108,8 +113,10 @@ impl SinkTask for FileSinkTask {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        // What is written to a deleted file would be lost.
-        self.files.retain(|_, (file, _)| !file.metadata().is_ok_and(|metadata| metadata.nlink() == 0));
+        // What is written to a file that was deleted or rotated away would be lost.
+        for (name, (file, _)) in self.files.extract_if(|name, (file, _)| !has_name(file, name)) {
+            file.sync_data().map_err(|error| failed("flush", &name, &error))?;
+        }
         for (_, lines) in self.files.values_mut() {
             lines.clear();
         }
@@ -166,17 +173,18 @@ mod tests {
     use connect::{ConnectRecord, SchemaAndValue, Value};
 
     #[tokio::test]
-    async fn a_deleted_file_is_created_again() {
+    async fn a_deleted_or_rotated_file_is_created_again() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("out");
         let mut task = FileSinkTask::default();
         let properties = [("file".to_owned(), file.display().to_string())].into();
         task.start(SinkTaskContext::default(), &Config::parse(&[KEYS], &properties).unwrap()).await.unwrap();
-        for offset in 0..2 {
+        for offset in 0..3 {
             let record = ConnectRecord::new("t", SchemaAndValue::schemaless(offset));
             task.put(&[SinkRecord::new(record, TopicPartition::new("t", 0), offset)]).await.unwrap();
             assert_eq!(std::fs::read_to_string(&file).unwrap(), format!("{offset}\n"));
-            std::fs::remove_file(&file).unwrap();
+            let rotated = folder.path().join("out.1");
+            if offset == 0 { std::fs::remove_file(&file) } else { std::fs::rename(&file, rotated) }.unwrap();
         }
     }
 

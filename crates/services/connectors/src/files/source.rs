@@ -176,7 +176,12 @@ impl FileSourceTask {
         let (Some((wanted, folder, pattern)), Some(format)) = (&self.wanted, &self.format) else {
             return Ok(());
         };
-        self.tails.retain(|tail| !tail.is_over());
+        for tail in self.tails.extract_if(.., |tail| tail.is_over()) {
+            if let Some(path) = tail.lost_path() {
+                self.warnings
+                    .lost("removed files", format_args!("{} was not read to its end", path.display()));
+            }
+        }
         let entries = match std::fs::read_dir(folder) {
             Ok(entries) => entries,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {

@@ -278,8 +278,6 @@ struct IcebergTask {
     taken: BTreeMap<TopicPartition, i64>,
     /// The offset and key of each partition's last record, if that is a routed delete. It is read again after a restart, to explain its tombstone.
     last_deletes: BTreeMap<TopicPartition, (i64, connect::Value)>,
-    /// The number of records that no table took.
-    unrouted: u64,
     /// When the oldest waiting record must be committed.
     due: Option<Instant>,
 }
@@ -368,13 +366,13 @@ impl IcebergTask {
             }
         }
         let targets = self.targets(record)?;
-        self.unrouted += u64::from(targets.is_empty());
-        if targets.is_empty() && self.unrouted.is_power_of_two() {
-            tracing::warn!(
-                skipped = self.unrouted,
-                "{}@{} is skipped: its route field matches no table",
-                record.origin,
-                record.offset
+        if targets.is_empty() {
+            self.config.warnings().warn(
+                "unrouted records",
+                format_args!(
+                    "{}@{} is skipped: its route field matches no table",
+                    record.origin, record.offset
+                ),
             );
         }
         for name in targets.iter().map(|name| &**name) {

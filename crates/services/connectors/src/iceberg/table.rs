@@ -210,8 +210,14 @@ impl Table {
             .load(&self.name)
             .await?
             .filter(|loaded| loaded.metadata["table-uuid"] == self.loaded.metadata["table-uuid"]);
-        let before =
-            std::mem::replace(&mut self.loaded, loaded.ok_or_else(|| Error::fatal("the table was dropped"))?);
+        let Some(loaded) = loaded else {
+            self.warnings.lost(
+                &format!("table {}", self.name),
+                "it was dropped, and a new one lacks the earlier rows. To write them again, reset the connector's offsets",
+            );
+            return Err(Error::fatal("the table was dropped"));
+        };
+        let before = std::mem::replace(&mut self.loaded, loaded);
         let has_changed = |name: &str| before.metadata[name] != self.loaded.metadata[name];
         // Another commit may have put an id into a partition for which no delete is staged.
         if has_changed("partition-specs")

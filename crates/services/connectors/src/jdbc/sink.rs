@@ -207,9 +207,17 @@ impl SinkTask for JdbcSinkTask {
                 self.tries = 0;
                 continue;
             };
-            if !error.is_retriable() {
-                return Err(error);
-            }
+            let error = match &mut self.database {
+                _ if error.is_retriable() => error,
+                // A restarted task would create the table too, but could not tell that it had existed.
+                Some(database) if self.structure.creates_tables() => {
+                    if !self.structure.has_lost_table(&mut **database).await {
+                        return Err(error);
+                    }
+                    Error::retriable(error.to_string())
+                }
+                _ => return Err(error),
+            };
             self.database = None;
             self.structure.forget();
             self.tries += 1;

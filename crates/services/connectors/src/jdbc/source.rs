@@ -3,6 +3,7 @@
 //! Each table is a source partition with its own offset. Tables are divided among the tasks, and are listed
 //! again every `table.poll.interval.ms`.
 
+mod low_ids;
 mod querier;
 mod tables;
 
@@ -244,11 +245,7 @@ impl Connector for JdbcSource {
         let connecting = Connecting::of(config)?;
         let mut database = connecting.patiently().await?;
         let tables = wanted.among(database.tables().await?)?;
-        let missing = wanted.missing(&tables).join(", ");
-        if !missing.is_empty() {
-            let message = format!(
-                "table.whitelist names tables that do not exist or are not of table.types: {missing}"
-            );
+        if let Some(message) = wanted.complaint(&tables) {
             if tables.is_empty() {
                 return Err(Error::fatal(message));
             }
@@ -342,6 +339,13 @@ impl SourceTask for JdbcSourceTask {
             "" => tables::read(config.string("tables"))?.into_iter().map(What::Table).collect(),
             query => vec![What::Query(query.to_owned())],
         };
+        config.warnings().set_unreadable_input(None);
+        // The tasks start again when a table comes or goes.
+        if !config.list("table.whitelist").is_empty() {
+            let wanted = Wanted::of(config)?;
+            let existing = wanted.among(database.tables().await?)?;
+            config.warnings().set_missing_input(wanted.complaint(&existing));
+        }
         self.queriers.clear();
         for what in what {
             self.queriers.push(Querier::new(what, config, writing, &context, &mut *database).await?);

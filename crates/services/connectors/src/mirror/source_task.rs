@@ -131,6 +131,8 @@ pub(super) struct MirrorTask {
     syncs: Option<(SyncWriter, Arc<Deliveries>)>,
     synced_at: Option<Instant>,
     contact: Contact,
+    /// Whether the user has set `auto.offset.reset`.
+    has_reset_policy: bool,
     warnings: Warnings,
 }
 
@@ -340,13 +342,14 @@ impl SourceTask for MirrorTask {
                         end - 1
                     )));
                 }
-                tracing::warn!("{problem}");
+                config.warnings().warn(&format!("the copy of {name}"), problem);
                 consumer.seek(&name, end.into())?;
             }
             self.partitions.insert(name, mirrored);
         }
+        self.warnings = config.warnings().clone();
+        self.has_reset_policy = !is_strict;
         if config.boolean("emit.offset-syncs.enabled") && !context.is_preview() {
-            self.warnings = config.warnings().clone();
             self.start_syncs(config).await?;
         }
         (self.context, self.consumer, self.poll_timeout) =
@@ -381,11 +384,16 @@ impl SourceTask for MirrorTask {
             self.warnings.set_unreadable_input(None);
         }
         let mut records = Vec::with_capacity(polled.len());
+        let mut gaps = Vec::new();
         for chunk in polled.chunk_by(|one, next| one.partition == next.partition && one.topic == next.topic) {
             let Some((last, others)) = chunk.split_last() else { continue };
             let name = TopicPartition { topic: last.topic.clone(), partition: last.partition };
             let Some(mirrored) = self.partitions.get_mut(&name) else { continue };
             mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
+            // One offset may be a transaction marker.
+            let after_next =
+                mirrored.next.filter(|_| self.has_reset_policy).map(|next| next.saturating_add(1));
+            gaps.extend(after_next.filter(|offset| chunk[0].offset.0 > *offset).map(|offset| (name, offset)));
             records.extend(others.iter().map(|record| mirrored.copy(record)));
             mirrored.last_record =
                 Some((last.offset.0, last.leader_epoch.0)).filter(|(_, epoch)| *epoch >= 0);
@@ -394,6 +402,13 @@ impl SourceTask for MirrorTask {
                 source_offset: Some(mirrored.advance(last.offset.0 + 1)),
                 ..mirrored.copy(last)
             });
+        }
+        for (name, offset) in gaps {
+            // Compaction and aborts leave gaps too, but not before the log's start.
+            let starts = consumer.beginning_offsets(std::slice::from_ref(&name)).await.unwrap_or_default();
+            if starts.get(&name).is_some_and(|start| start.0 > offset) {
+                self.warnings.lost(&name.to_string(), "the source has deleted records that were not copied");
+            }
         }
         Ok(records)
     }

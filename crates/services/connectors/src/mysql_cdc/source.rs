@@ -4,7 +4,7 @@
 mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use connect::config::{Config, Properties, Validation};
 use connect::{
@@ -76,7 +76,11 @@ struct Running {
     resume: Option<Position>,
     /// Stored when streaming begins.
     list_change: Option<ListChange>,
+    tables_checked_at: Instant,
 }
+
+/// The least time between two listings of the tables.
+const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 enum Phase {
     Disconnected,
@@ -104,9 +108,7 @@ impl Running {
                         Stream::start(connection, position, settings, context).await?,
                     )));
                 }
-                Resumption::Gap(reason) if settings.tolerates_gap => {
-                    tracing::warn!("{reason}; taking a new snapshot")
-                }
+                Resumption::Gap(reason) if settings.tolerates_gap => settings.selection.report_gap(reason),
                 Resumption::Gap(reason) => {
                     return Err(Error::fatal(format!(
                         "{reason}. To take a new snapshot, set snapshot.mode=when_needed or reset the connector's offsets"
@@ -145,6 +147,16 @@ impl Running {
                 return Ok(records);
             }
             Phase::Stream(_) if let Some(change) = self.list_change.take() => change.store(&self.context),
+            Phase::Stream(stream)
+                if stream.may_have_other_tables
+                    && self.tables_checked_at.elapsed() >= TABLE_CHECK_INTERVAL =>
+            {
+                self.tables_checked_at = Instant::now();
+                match Box::pin(check_tables(&self.settings)).await {
+                    Ok(()) => stream.may_have_other_tables = false,
+                    Err(error) => tracing::debug!(%error, "cannot list the tables"),
+                }
+            }
             Phase::Stream(stream) => {
                 let records = stream.next().await?;
                 self.resume = Some(stream.committed().clone());
@@ -153,6 +165,16 @@ impl Running {
         }
         Ok(Vec::new())
     }
+}
+
+/// Reports the entries of the include list that match no table.
+async fn check_tables(settings: &Arc<Settings>) -> Result<()> {
+    let mut connection = Connection::open(settings).await?;
+    let tables = captured_tables(&mut connection, settings).await?;
+    connection.close().await;
+    let names = Vec::from_iter(tables.iter().map(|table| format!("{}.{}", table.database, table.name)));
+    settings.selection.warnings.set_unreadable_input(settings.selection.check_entries(&names));
+    Ok(())
 }
 
 #[async_trait]
@@ -166,7 +188,14 @@ impl SourceTask for CaptureTask {
         let resume =
             stored.map(|offset| Position::from_offset(&offset, |tables| history.load(tables))).transpose()?;
         let list_change = ListChange::find(config, "database", &settings.selection.prefix, &context)?;
-        let mut running = Running { settings, context, phase: Phase::Disconnected, resume, list_change };
+        let mut running = Running {
+            settings,
+            context,
+            phase: Phase::Disconnected,
+            resume,
+            list_change,
+            tables_checked_at: Instant::now(),
+        };
         running.phase = running.connect().await?;
         running.report_added_tables().await?;
         self.running = Some(running);

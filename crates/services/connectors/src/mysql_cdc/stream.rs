@@ -98,6 +98,8 @@ pub(super) struct Stream {
     snapshot: Option<Box<Snapshot>>,
     /// Whether that transaction has ended. Its commit is deferred until the snapshots are complete.
     is_paused: bool,
+    /// Whether tables may have come or gone since the task last listed them.
+    pub(super) may_have_other_tables: bool,
 }
 
 impl Stream {
@@ -128,6 +130,7 @@ impl Stream {
             replay: VecDeque::new(),
             pending_ddl: PendingDdl::default(),
             definitions: HashMap::new(),
+            may_have_other_tables: true,
             tables: Vec::new(),
             history: position.history.clone(),
             origin: Origin {
@@ -256,7 +259,7 @@ impl Stream {
             self.snapshot = None;
             self.context.progress(None);
         }
-        rows.or_else(|error| request.tolerate(error).map(|()| Vec::new()))
+        rows.or_else(|error| request.tolerate(error, &self.settings.selection.warnings).map(|()| Vec::new()))
     }
 
     /// Puts a heartbeat after the last complete transaction, if one is due.

@@ -84,8 +84,9 @@ impl Session {
             match (self.settings.selection.takes_table(&schema, &name), row.get(3)) {
                 (true, false) if self.settings.via_root => parents.push((row.get(0), schema, name)),
                 (true, true) => parents.push((row.get(0), schema, name)),
-                (true, false) => tracing::warn!(
-                    "not all partitions of {schema}.{name} are captured: include them by name, or set publish.via.partition.root=true"
+                (true, false) => self.settings.selection.warnings.warn(
+                    &format!("{schema}.{name}"),
+                    "not all its partitions are captured: include them by name, or set publish.via.partition.root=true",
                 ),
                 _ => {}
             }
@@ -188,10 +189,9 @@ impl Session {
         let cause = |(table, _): &(String, bool)| {
             format!("{table} is not in the publication {publication}, so its changes are not captured")
         };
-        selection.warnings.set_unreadable_input(unpublished.first().map(cause));
-        selection
-            .warnings
-            .set_awaited_input(tables.is_empty().then(|| "no table matches the include lists".to_owned()));
+        let names = Vec::from_iter(tables.iter().map(|(_, schema, name)| format!("{schema}.{name}")));
+        let gone = selection.check_entries(&names);
+        selection.warnings.set_unreadable_input(unpublished.first().map(cause).or(gone));
         if unpublished.iter().any(|(table, _)| !self.reported.contains(table)) {
             self.publish_tables(tables, true).await?;
         }
@@ -257,10 +257,9 @@ impl Session {
         table.identity_has_key = table.layout.key.iter().all(|index| relation.columns[*index].key);
         table.identity_is_full = table.layout.all_columns(|index| relation.columns[index].key);
         if !table.identity_has_key {
-            tracing::warn!(
-                "the replica identity of {}.{} does not cover its key, so deletes have no key: use REPLICA IDENTITY FULL",
-                table.layout.namespace,
-                table.layout.name
+            self.settings.selection.warnings.warn(
+                &format!("the replica identity of {}.{}", table.layout.namespace, table.layout.name),
+                "it does not cover the key, so deletes have no key: use REPLICA IDENTITY FULL",
             );
         }
         Ok(table)

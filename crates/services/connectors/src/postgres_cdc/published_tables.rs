@@ -51,7 +51,8 @@ impl PublishedTables {
         let known_before = self.known.len();
         let mut missing = BTreeSet::new();
         for row in rows.map_err(|error| failed("read the publication", &error))? {
-            let (table, is_published): (String, bool) = (row.get(0), row.get(1));
+            let table: String = row.get(0);
+            let is_published: bool = row.get(1);
             if is_published {
                 self.known.insert(table);
             } else if self.known.contains(&table) {

@@ -112,6 +112,17 @@ impl CaptureTask {
         if !slot.resumes {
             self.stored = 0;
         }
+        // The tables of this moment count as having existed.
+        let names = Vec::from_iter(tables.iter().map(|(_, schema, name)| format!("{schema}.{name}")));
+        if session.chooses_tables() {
+            settings.selection.check_entries(&names);
+        }
+        let has_streamed = self.resume.as_ref().and_then(position_of).is_some();
+        if has_streamed && !slot.resumes && settings.snapshot != SnapshotMode::Always {
+            settings
+                .selection
+                .report_gap(format_args!("the slot {} does not continue the stored offset", settings.slot));
+        }
         let needs_snapshot = match settings.snapshot {
             SnapshotMode::Never => false,
             SnapshotMode::Always if is_start => true,

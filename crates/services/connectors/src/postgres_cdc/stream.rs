@@ -293,7 +293,10 @@ impl Stream {
                 self.snapshot.insert(Box::new(begun.await?))
             }
         };
-        let rows = snapshot.next().await.or_else(|error| request.tolerate(error).map(|()| None))?;
+        let rows = snapshot
+            .next()
+            .await
+            .or_else(|error| request.tolerate(error, &self.settings.selection.warnings).map(|()| None))?;
         self.session.context.progress(rows.is_some().then(|| snapshot.progress()));
         if rows.is_none() {
             self.requests.pop_front();

@@ -2,6 +2,7 @@
 
 use findings::{Code, Finding, Kind, Part, Report, Subject};
 use futures_util::future::join_all;
+use service::supervisor::ON_STANDBY;
 
 use super::{Services, in_time};
 use crate::{Error, ErrorKind, Result, Service, Session, connectors, queries};
@@ -15,7 +16,8 @@ pub(super) async fn pipelines(session: &Session, services: Services) -> Report {
         Services::Named => ask_named(session).await,
         Services::Discovered => ask_discovered(session).await,
     };
-    let (mut checked, mut failures) = (Vec::new(), Vec::new());
+    let mut checked = Vec::new();
+    let mut failures = Vec::new();
     for (service, response) in responses {
         match response {
             Ok(report) => {
@@ -27,7 +29,7 @@ pub(super) async fn pipelines(session: &Session, services: Services) -> Report {
     }
     for (service, error) in failures {
         // On a standby, the source cluster does the service's work.
-        if !checked.contains(&service) && !error.message.contains(" is on standby: ") {
+        if !checked.contains(&service) && !error.message.contains(ON_STANDBY) {
             checked.push(service);
             merged.findings.push(unchecked(service, &error));
         }
@@ -68,9 +70,10 @@ fn unchecked(service: Service, error: &Error) -> Finding {
         return Finding::new(subject, Code::NotChecked, cause)
             .with_remedy("Use a login with Describe on the cluster.");
     }
-    let mut finding = Finding::new(subject, Code::ServiceUnchecked, cause);
-    finding.remedy = finding.remedy.replace("name its address", &format!("pass --{}-url", service.name()));
-    finding
+    Finding::new(subject, Code::ServiceUnchecked, cause).with_remedy(format!(
+        "Run the command on a node that has the service, or pass --{}-url. If it hangs, its node restarts it.",
+        service.name()
+    ))
 }
 
 /// Returns the parts and findings of Connect or SQL. Apache Kafka's workers, ksqlDB and earlier releases report only states.

@@ -143,7 +143,7 @@ impl Session {
     /// request would start them. If no broker knows of a service, its usual port is a candidate. A named URL is the only one.
     ///
     /// # Errors
-    /// An unreachable cluster.
+    /// No broker responds in time.
     pub async fn candidates(&self, services: &[Service]) -> Result<Vec<Candidate>> {
         let admin = self.admin().await?;
         let ask = async |broker: &client::cluster::Broker| {
@@ -160,11 +160,14 @@ impl Session {
                 }
             }
             let cluster_id = admin.cluster().metadata().cluster_id.clone();
-            Some(Published { urls: urls?, broker_host: broker.host.clone(), cluster_id })
+            Some(Published { urls: urls.unwrap_or_default(), broker_host: broker.host.clone(), cluster_id })
         };
         let brokers = admin.describe_cluster().await?.brokers;
         let all =
             Vec::from_iter(join_all(Vec::from_iter(brokers.iter().map(ask))).await.into_iter().flatten());
+        if all.is_empty() && services.iter().any(|service| self.target.urls[*service as usize].is_none()) {
+            return Err(unavailable("no broker has said in time where the services are".to_owned()));
+        }
         let mut candidates = Vec::new();
         for &service in services {
             let prefix = format!("{}=", service.name());

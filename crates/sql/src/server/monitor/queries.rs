@@ -37,7 +37,8 @@ impl Server {
 /// Reports at most one problem, and the warning.
 fn check(query: &Persistent, watched: &Watched, health: Health, round: &mut Round<'_>) {
     let new = |code, cause: String| Finding::new(watched.part.subject.clone(), code, cause);
-    let (problems, now_ms) = (&query.planned.problems, round.now_ms);
+    let problems = &query.planned.problems;
+    let now_ms = round.now_ms;
     let position =
         round.offsets.committed(&watched.group).map(|(_, next)| next.offset.0).fold(0, i64::wrapping_add);
     let stall = round.stall(watched, position);

@@ -58,7 +58,8 @@ impl Server {
 
     /// Returns the plain and materialized views that the session sees, with the figures of the monitor's last round.
     pub(in crate::server) fn list_views(&self, session: &Session) -> Vec<Json> {
-        let (views, checked) = (self.views(), self.0.monitor.checked());
+        let views = self.views();
+        let checked = self.0.monitor.checked();
         let row = |view: &Arc<View>| {
             let inputs = views.input_topics(view);
             let sees_input =
@@ -160,7 +161,7 @@ fn stopped(watched: &Watched, reason: &str, gap: u64, is_halted: bool) -> Findin
     if gap == 0 {
         return Finding::new(subject, Code::ViewStopped, reason);
     }
-    let name = &subject.name;
+    let name = subject.quoted_name();
     let remedy = format!(
         "Remove the cause. `ALTER MATERIALIZED VIEW {name} RESUME;` then continues without the deleted records."
     );

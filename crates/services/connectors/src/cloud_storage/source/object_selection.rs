@@ -160,7 +160,11 @@ impl Routes {
         objects.retain(|object| {
             !object.may_be_directory || (self.patterns.is_empty() && self.parse(&object.name).is_some())
         });
-        if objects.is_empty() && warns && self.share.0 == 0 {
+        let lacks_objects = objects.is_empty() && self.share.0 == 0;
+        self.warnings.set_awaited_input(
+            lacks_objects.then(|| format!("there is no object below {}/", self.directory)),
+        );
+        if lacks_objects && warns {
             tracing::warn!("there is no object below {}/ yet; see topics.dir", self.directory);
         }
         objects.sort_unstable_by(|one, other| one.name.cmp(&other.name));

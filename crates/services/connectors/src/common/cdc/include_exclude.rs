@@ -1,5 +1,7 @@
 //! The settings that all CDC connectors share: which tables, columns and operations are captured, and under which name.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use connect::config::{Config, ConfigKey, Properties, Type};
 use connect::{Error, Result, Warnings};
 use formats::regex::Regex;
@@ -102,6 +104,8 @@ pub(crate) struct Selection {
     masks: Vec<(Regex, Mask)>,
     namespaces: Choice,
     tables: Choice,
+    /// The entries of `table.include.list`, each with whether it has ever matched a table.
+    entries: Vec<(String, AtomicBool)>,
     columns: Choice,
     keys: Vec<(Regex, Vec<String>)>,
 }
@@ -120,10 +124,13 @@ impl Selection {
             config.string("message.key.columns").split(';').map(str::trim).filter(|pair| !pair.is_empty());
         let signal_table = config.string("signal.data.collection");
         if !signal_table.is_empty() && !signal_table.contains('.') {
-            tracing::warn!("signal.data.collection is not {namespace}.table, so no signals are read");
+            let problem = format_args!("it is not {namespace}.table, so no signals are read");
+            config.warnings().warn("signal.data.collection", problem);
         }
         let (field_names, schema_names) = Adjustment::of(config);
+        let [entries, _] = Choice::patterns(config, "table");
         Ok(Self {
+            entries: entries.into_iter().map(|entry| (entry, AtomicBool::new(false))).collect(),
             field_names,
             schema_names,
             warnings: config.warnings().clone(),
@@ -178,12 +185,40 @@ impl Selection {
         }
     }
 
+    /// Counts a gap in the log that the settings accept.
+    pub(crate) fn report_gap(&self, reason: impl std::fmt::Display) {
+        self.warnings.lost(
+            "missed changes",
+            format_args!("{reason}. Even after a snapshot, copies keep the rows that were deleted meanwhile"),
+        );
+    }
+
     pub(crate) fn takes_namespace(&self, namespace: &str) -> bool {
         self.namespaces.takes(namespace)
     }
 
     pub(crate) fn lists_tables(&self) -> bool {
         !self.tables.include.is_empty()
+    }
+
+    /// Takes the existing tables that are captured, as `namespace.table`. Reports an entry of the include list that has never
+    /// matched one as awaited, and returns the cause if one no longer does.
+    pub(crate) fn check_entries(&self, tables: &[String]) -> Option<String> {
+        let mut awaited = tables.is_empty().then(|| "no table matches the include lists".to_owned());
+        let mut gone = None;
+        for (pattern, (entry, has_matched)) in self.tables.include.iter().zip(&self.entries) {
+            if tables.iter().any(|table| pattern.is_match(table)) {
+                has_matched.store(true, Ordering::Relaxed);
+            } else if has_matched.load(Ordering::Relaxed) {
+                gone = Some(format!(
+                    "{entry} of table.include.list was dropped or renamed, so it has no changes"
+                ));
+            } else {
+                awaited.get_or_insert_with(|| format!("no table matches {entry} of table.include.list"));
+            }
+        }
+        self.warnings.set_awaited_input(awaited);
+        gone
     }
 
     pub(crate) fn takes_table(&self, namespace: &str, table: &str) -> bool {
@@ -235,7 +270,7 @@ impl Selection {
                 found.extend(columns.iter().filter(|column| pattern.is_match(column)));
             }
             if found.is_empty() {
-                tracing::warn!("message.key.columns: {name} has no column {entry}");
+                self.warnings.warn("message.key.columns", format_args!("{name} has no column {entry}"));
             }
             chosen.extend(found);
         }

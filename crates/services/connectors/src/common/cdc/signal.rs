@@ -119,11 +119,11 @@ impl Request {
     }
 
     /// A bad condition would fail again after each restart, so it only ends its snapshot.
-    pub(crate) fn tolerate(&self, error: Error) -> Result<()> {
+    pub(crate) fn tolerate(&self, error: Error, warnings: &connect::Warnings) -> Result<()> {
         if error.is_retriable() || self.conditions.is_empty() {
             return Err(error);
         }
-        tracing::error!(signal = self.id, "the snapshot is abandoned: {error}");
+        warnings.warn(&format!("signal {}", self.id), format_args!("the snapshot is abandoned: {error}"));
         Ok(())
     }
 }

@@ -64,6 +64,8 @@ pub(super) struct Tail {
     /// Whether the end of a non-empty file was reached, and whether it has grown since.
     was_drained: bool,
     is_growing: bool,
+    /// Whether the file was removed before it was read to its end.
+    is_cut_short: bool,
 }
 
 /// Identifies a file for as long as it exists, whatever its name.
@@ -116,6 +118,7 @@ pub(super) fn begin(
         changed: Instant::now(),
         was_drained: false,
         is_growing: false,
+        is_cut_short: false,
     };
     if let Some(stored) = stored {
         if !tail.open()? {
@@ -213,6 +216,11 @@ impl Tail {
     /// Returns whether the file has been rotated away and fully read.
     pub(super) fn is_over(&self) -> bool {
         self.renamed && self.ended
+    }
+
+    /// Returns its path if records were removed with the file.
+    pub(super) fn lost_path(&self) -> Option<&std::path::Path> {
+        self.is_cut_short.then_some(&*self.path)
     }
 
     /// Returns whether the file has been rotated away but has unread records.
@@ -340,9 +348,7 @@ impl Tail {
     /// Reads more, from the start if the file was overwritten. Returns false at its end.
     fn fill(&mut self) -> Result<bool> {
         if !self.open()? {
-            if self.renamed && !self.was_drained {
-                tracing::warn!(file = %self.path.display(), "the file was removed before it was read to its end");
-            }
+            self.is_cut_short = self.renamed && !self.was_drained;
             return Ok(false);
         }
         let dropped = self.taken.saturating_sub(WINDOW);

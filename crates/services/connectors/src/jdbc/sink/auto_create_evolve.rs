@@ -25,6 +25,8 @@ pub(super) struct Structure {
     tables: HashMap<TableId, Vec<TableColumn>>,
     /// The tables that this task created.
     created: HashSet<TableId>,
+    /// The tables that this task has found to exist.
+    seen: HashSet<TableId>,
 }
 
 impl Structure {
@@ -43,6 +45,7 @@ impl Structure {
             mapping: config.list("topics.to.tables.mapping").iter().map(pair).collect::<Result<_>>()?,
             tables: HashMap::new(),
             created: HashSet::new(),
+            seen: HashSet::new(),
         })
     }
 
@@ -52,7 +55,22 @@ impl Structure {
 
     /// Invalidates the cached table definitions.
     pub(super) fn forget(&mut self) {
-        self.tables.clear();
+        self.seen
+            .extend(self.tables.drain().filter(|(_, columns)| !columns.is_empty()).map(|(table, _)| table));
+    }
+
+    pub(super) fn creates_tables(&self) -> bool {
+        self.create
+    }
+
+    /// Returns whether a table that it has described no longer exists.
+    pub(super) async fn has_lost_table(&self, database: &mut dyn Database) -> bool {
+        for (table, known) in &self.tables {
+            if !known.is_empty() && database.columns(table).await.is_ok_and(|columns| columns.is_empty()) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Returns the table for a topic.
@@ -127,6 +145,13 @@ impl Structure {
                     return Err(Error::fatal(format!(
                         "there is no table {name}, and auto.create=false forbids creating it"
                     )));
+                }
+                if self.seen.remove(table) || self.tables.get(table).is_some_and(|known| !known.is_empty()) {
+                    self.warnings.lost(
+                        &format!("table {name}"),
+                        "it was dropped or renamed, and auto.create has made a new one without the earlier rows. To write \
+                         them again, reset the connector's offsets",
+                    );
                 }
                 self.created.insert(table.clone());
                 vec![writing.create_table(&name, &missing)?]

@@ -12,6 +12,7 @@ use connect::{
 };
 use tokio::time::Instant;
 
+use super::low_ids::LowIds;
 use crate::jdbc::database::{Database, Query, Row, Rows, TableId, places};
 use crate::jdbc::dialect::Writing;
 use crate::jdbc::types::Reading;
@@ -62,6 +63,7 @@ pub(super) struct Querier {
     /// The table whose ids alone are the position, and its identity once that is known.
     table: Option<TableId>,
     identity: Option<String>,
+    low_ids: LowIds,
     /// When to read next.
     pub(super) due: Instant,
     reading: Option<Open>,
@@ -151,6 +153,7 @@ impl Querier {
             delay_ms: config.int("timestamp.delay.interval.ms"),
             source_partition: Arc::new(partition),
             identity,
+            low_ids: LowIds::default(),
             table: match what {
                 What::Table(table) if by_id && !by_moment => Some(table),
                 _ => None,
@@ -197,6 +200,9 @@ impl Querier {
                 // Bulk mode has no position. The empty offset marks the end of a pass, where a transaction can commit.
                 self.context.advance(self.source_partition.clone(), OffsetMap::new());
             }
+            if open.done == 0 {
+                self.check_ids(database).await?;
+            }
             return Ok(None);
         }
         let next = open.held.as_ref().and_then(|row| row.moment);
@@ -234,11 +240,34 @@ impl Querier {
         }
         // Advance only now, when nothing can fail before the records are returned.
         self.position = position;
+        self.low_ids.reset(&self.query.warnings);
         open.done += records.len() as u64;
         if !ended {
             self.reading = Some(open);
         }
         Ok(Some(records))
+    }
+
+    /// Notices new rows whose ids are not above the offset, as after `TRUNCATE … RESTART IDENTITY`.
+    async fn check_ids(&mut self, database: &mut dyn Database) -> Result<()> {
+        let (Some(table), Some(id), Some(offset)) = (&self.table, &self.id, self.position.id) else {
+            return Ok(());
+        };
+        if !self.low_ids.is_due() {
+            return Ok(());
+        }
+        let id = self.writing.name(id);
+        let sql = format!(
+            "SELECT {id} FROM {} WHERE {id} IS NOT NULL ORDER BY {id} DESC LIMIT 1",
+            self.writing.table(table)
+        );
+        let mut rows = database.select(Query { sql, name: None, ..self.query.clone() }).await?;
+        let mut highest = None;
+        while let Some(batch) = rows.batches.recv().await {
+            highest = highest.or(batch?.first().and_then(|row| whole_number(row.values.first()?)));
+        }
+        self.low_ids.observe(table, highest, offset, &self.query.warnings);
+        Ok(())
     }
 
     async fn ask(&mut self, database: &mut dyn Database) -> Result<Open> {

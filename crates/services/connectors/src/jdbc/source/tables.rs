@@ -55,6 +55,14 @@ impl Wanted {
         self.included.iter().filter(|name| !found.contains(*name)).map(String::as_str).collect()
     }
 
+    /// Returns a sentence about those entries, if there are any.
+    pub(super) fn complaint(&self, tables: &[TableId]) -> Option<String> {
+        let missing = self.missing(tables).join(", ");
+        (!missing.is_empty()).then(|| {
+            format!("table.whitelist names tables that do not exist or are not of table.types: {missing}")
+        })
+    }
+
     /// Returns the tables that pass the filters.
     ///
     /// # Errors

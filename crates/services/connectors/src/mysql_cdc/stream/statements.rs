@@ -75,6 +75,7 @@ impl Stream {
         {
             settings.selection.check_truncation(&name.database, &name.table)?;
         }
+        self.may_have_other_tables |= change.is_some() || matches!(statement, Statement::Ddl(_));
         if let Some(change) = &change {
             for ((database, table), column) in change.filled_columns() {
                 if settings.takes_table(database, table) {
