@@ -403,6 +403,9 @@ def ids_begin_again(pipe):
 
 @fault
 def dropped_target_table(pipe):
+    pipe.target.sql("GRANT CREATE ON SCHEMA public TO app")
+    pipe.connector("warehouse", pipe.config("warehouse") | {"auto.create": True})
+    pipe.await_flow()
     pipe.target.sql("DROP TABLE totals")
     pipe.order()
     yield Expect("connector warehouse", "records_skipped", "totals.*without the earlier rows")
@@ -413,7 +416,7 @@ def dropped_target_table(pipe):
 def reset_policy_skips_records(pipe):
     pipe.ottla("topic", "create", "visits")
     pipe.produce("visits", "a")
-    pipe.connector("lenient", {"connector.class": "FileStreamSink", "topics": "visits", "file": HOME / "visits.txt", "consumer.override.auto.offset.reset": "earliest"})
+    pipe.connector("lenient", {"connector.class": "FileStreamSink", "topics": "visits", "file": HOME / "visits.txt", "value.converter": "StringConverter", "consumer.override.auto.offset.reset": "earliest"})
     until("the first line", lambda: (HOME / "visits.txt").read_text(), pause=1, retry=(OSError,))
     pipe.ottla("connector", "stop", "lenient")
     until("the stop", lambda: not json.loads(pipe.ottla("group", "describe", "connect-lenient", "-o", "json").stdout)["members"], pause=1)
