@@ -125,7 +125,7 @@ impl Errors {
             return Err(error);
         }
         TaskMetrics::add(&metrics.records_skipped, 1);
-        self.warnings.skipped(self.dead_letters.as_ref().map(|queue| queue.topic.as_str()));
+        self.warnings.skipped(self.dead_letters.as_ref().map(|queue| queue.topic.as_str()), &error);
         let skipped = metrics.records_skipped.load(std::sync::atomic::Ordering::Relaxed);
         if !self.log && skipped.is_power_of_two() {
             tracing::warn!(task = %self.task, stage = stage.name(), skipped, "records are skipped; errors.log.enable=true logs each cause");

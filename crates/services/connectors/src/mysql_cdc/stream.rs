@@ -98,6 +98,8 @@ pub(super) struct Stream {
     snapshot: Option<Box<Snapshot>>,
     /// Whether that transaction has ended. Its commit is deferred until the snapshots are complete.
     is_paused: bool,
+    /// Whether tables may have come or gone since the task last listed them.
+    pub(super) may_have_other_tables: bool,
 }
 
 impl Stream {
@@ -128,6 +130,7 @@ impl Stream {
             replay: VecDeque::new(),
             pending_ddl: PendingDdl::default(),
             definitions: HashMap::new(),
+            may_have_other_tables: true,
             tables: Vec::new(),
             history: position.history.clone(),
             origin: Origin {
@@ -256,7 +259,7 @@ impl Stream {
             self.snapshot = None;
             self.context.progress(None);
         }
-        rows.or_else(|error| request.tolerate(error).map(|()| Vec::new()))
+        rows.or_else(|error| request.tolerate(error, &self.settings.selection.warnings).map(|()| Vec::new()))
     }
 
     /// Puts a heartbeat after the last complete transaction, if one is due.
@@ -289,6 +292,7 @@ impl Stream {
                 if self.committed_records.is_some() { Duration::ZERO } else { self.settings.poll_interval };
             let Ok(filled) = timeout_at(started + wait, self.binlog.fill()).await else {
                 self.silence += started.elapsed();
+                self.context.report_silence(self.silence, "MySQL sends no heartbeats");
                 return if self.silence > SILENCE_MAX {
                     Err(Error::retriable("the server sends no heartbeats"))
                 } else {

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::catalog_and_publication::Session;
 use super::config::Settings;
 use super::pgoutput::{self, Change};
+use super::published_tables::PublishedTables;
 use super::replication_connection::{Event, Log, Reader};
 use super::snapshot::Snapshot;
 use super::source_info::{self, Origin};
@@ -180,6 +181,9 @@ pub(super) struct Stream {
     /// The earliest time for the next offset without a record.
     idle_due: Instant,
     publication_checked: Instant,
+    published: PublishedTables,
+    /// When the server last sent a change or a keepalive.
+    heard_at: Instant,
     heartbeat: Heartbeat,
     signals: Option<SignalReader>,
     transactions: TransactionMetadata,
@@ -201,6 +205,7 @@ impl Stream {
         };
         Ok(Self {
             log,
+            published: PublishedTables::load(&session),
             signals: SignalReader::open(settings.signal_topic.as_ref(), &session.context).await?,
             session,
             heartbeat: settings.heartbeat.clone(),
@@ -217,6 +222,7 @@ impl Stream {
             seen: slot.position,
             idle_due: Instant::now(),
             publication_checked: Instant::now(),
+            heard_at: Instant::now(),
         })
     }
 
@@ -234,11 +240,16 @@ impl Stream {
             self.requests.extend(signals.next().await?);
         }
         if self.is_paused() {
+            self.heard_at = Instant::now();
             return Box::pin(self.requested_rows()).await;
         }
         if !self.in_transaction && self.publication_checked.elapsed() >= self.settings.status_interval {
-            Box::pin(self.session.follow_publication()).await?;
             self.publication_checked = Instant::now();
+            if self.session.chooses_tables() {
+                Box::pin(self.session.follow_publication()).await?;
+            } else if Box::pin(self.published.check(&self.session)).await? {
+                return Ok(Vec::new());
+            }
         }
         let (mut records, deadline) = (Vec::new(), Instant::now() + self.settings.patience);
         self.beat(&mut records).await?;
@@ -252,6 +263,11 @@ impl Stream {
                 if records.is_empty() { deadline } else { Instant::now() + Duration::from_millis(1) };
             let Ok(filled) = tokio::time::timeout_at(deadline, self.log.fill()).await else { break };
             filled?;
+            self.heard_at = Instant::now();
+        }
+        if records.is_empty() {
+            let cause = "PostgreSQL does not respond on the replication connection";
+            self.session.context.report_silence(self.heard_at.elapsed(), cause);
         }
         Ok(records)
     }
@@ -277,7 +293,10 @@ impl Stream {
                 self.snapshot.insert(Box::new(begun.await?))
             }
         };
-        let rows = snapshot.next().await.or_else(|error| request.tolerate(error).map(|()| None))?;
+        let rows = snapshot
+            .next()
+            .await
+            .or_else(|error| request.tolerate(error, &self.settings.selection.warnings).map(|()| None))?;
         self.session.context.progress(rows.is_some().then(|| snapshot.progress()));
         if rows.is_none() {
             self.requests.pop_front();

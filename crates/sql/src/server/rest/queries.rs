@@ -168,6 +168,8 @@ struct StreamRequest {
     properties: Map<String, Json>,
     #[serde(default)]
     session_variables: Map<String, Json>,
+    /// `any` lets standard SQL run a query that ksqlDB's dialect cannot parse or plan. ksqlDB ignores it.
+    dialect: Option<String>,
 }
 
 pub(super) const DELIMITED: &str = "application/vnd.ksqlapi.delimited.v1";
@@ -182,24 +184,53 @@ pub(super) async fn query_stream(
     headers: HeaderMap,
     bytes: Bytes,
 ) -> Answer {
-    let StreamRequest { sql, properties, session_variables } = read(&bytes)?;
+    let StreamRequest { sql, properties, session_variables, dialect } = read(&bytes)?;
     let session = Session { properties: texts(properties), variables: texts(session_variables), ..session };
-    let statement = only(&server, &sql, &session)?;
+    let is_any_dialect = dialect.as_deref() == Some("any");
+    let statement = match only(&server, &sql, &session) {
+        Err(refusal) if is_any_dialect && crate::syntax::standard::is_query(&sql) => {
+            let both = |error: Error| refusal.with_line(format!("In standard SQL: {}", error.message));
+            return in_standard_sql(&server, &sql, &session, both).await;
+        }
+        statement => statement?,
+    };
     let accepts = accepted(&headers);
     let is_array = accepts.contains(JSON);
     if let (Statement::Print { .. }, false) = (&statement, is_array) {
         return super::print_topic::print(&server, &statement, &sql, &session).await;
     }
-    let results = begin(&server, &statement, &sql, &session).await?;
+    let results = match begin(&server, &statement, &sql, &session).await {
+        Err(refusal) if is_any_dialect && server.cannot_plan(&statement, &session).await => {
+            return in_standard_sql(&server, &sql, &session, |_| refusal).await;
+        }
+        results => results?,
+    };
     if accepts.contains(OBJECTS) {
         return Ok(objects(results, OBJECTS).await);
     }
     Ok(arrays(results, is_array, uri.query() == Some("warnings=true")).await)
 }
 
+/// Runs a query that ksqlDB's dialect has refused. If standard SQL refuses it too, `refusal` makes the response of
+/// that error, unless the query names a view.
+async fn in_standard_sql(
+    server: &Server,
+    sql: &str,
+    session: &Session,
+    refusal: impl FnOnce(Error) -> Failure,
+) -> Answer {
+    match server.standard_query(StandardRequest::new(sql), session).await {
+        Ok(results) => Ok(arrays(results, false, true).await),
+        Err(rejection) if server.names_view(sql, session) => {
+            Err(Failure::rejected(rejection, sql, Vec::new()))
+        }
+        Err(rejection) => Err(refusal(rejection.into_error())),
+    }
+}
+
 /// Like `/query-stream?warnings=true`, for standard SQL.
 pub(super) async fn standard_query(State(server): State<Server>, session: Session, bytes: Bytes) -> Answer {
-    let StreamRequest { sql, properties, session_variables } = read(&bytes)?;
+    let StreamRequest { sql, properties, session_variables, .. } = read(&bytes)?;
     if !session_variables.is_empty() {
         return Err(Failure::generic(400, "Standard SQL has no sessionVariables."));
     }
