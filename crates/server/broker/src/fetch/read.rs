@@ -313,6 +313,12 @@ impl Reader<'_> {
                 ),
                 None => Ok(Found::Nothing),
             },
+            // This follower may be behind, and the consumer would reset a valid position. Only the leader can tell.
+            Err(ReadError::OffsetOutOfRange { .. })
+                if self.fetcher.rack.is_some() && !partition.leads() && from > ends.log_end =>
+            {
+                Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            }
             Err(ReadError::OffsetOutOfRange { .. }) if !partition.is_remote(from) => {
                 Err(ErrorCode::OFFSET_OUT_OF_RANGE)
             }

@@ -367,6 +367,25 @@ fn a_topic_that_is_created_again_is_read_from_its_new_log() {
     assert_eq!(summary(&connection.poll().unwrap()), ["0: 0..1 +1"]);
 }
 
+#[test]
+fn only_the_leader_tells_a_consumer_that_its_offset_is_past_the_end() {
+    let mut node = Node::new(&[]);
+    let followed = PartitionRecord {
+        topic_id: TOPIC,
+        partition_id: 3,
+        replicas: vec![2, 1],
+        isr: vec![2],
+        leader: 2,
+        leader_epoch: 0,
+        directories: vec![DirectoryId::UNASSIGNED.0; 2],
+        ..PartitionRecord::default()
+    };
+    node.publish([MetadataRecord::Partition(followed)]);
+
+    let response = node.connect("alice").fetch(&request(NO_SESSION, &[(0, 5), (3, 5)]));
+    assert_eq!(summary(&response), ["0: OFFSET_OUT_OF_RANGE", "3: NOT_LEADER_OR_FOLLOWER"]);
+}
+
 /// Returns a node on which only alice may read.
 fn node_with_acl() -> Node {
     let mut node =
