@@ -428,6 +428,21 @@ def reset_policy_skips_records(pipe):
     pipe.ottla("connector", "restart", "lenient")
 
 
+@fault
+def rotated_file_is_compressed(pipe):
+    log = HOME / "web.log"
+    log.write_text("first\n")
+    pipe.connector("web", {"connector.class": "ottla.FileSourceConnector", "file": log, "topic": "web"})
+    until("the first line", lambda: pipe.ottla("consume", "web", check=False).stdout, pause=1)
+    pipe.ottla("connector", "stop", "web")
+    until("the offset", lambda: "web.log" in pipe.ottla("connector", "offsets", "web").stdout, pause=1)
+    command("gzip", log)
+    log.write_text("other\n")
+    pipe.ottla("connector", "resume", "web")
+    yield Expect("connector web", "connector_warning", "later lines in it are missing")
+    pipe.ottla("connector", "delete", "web", "--yes")
+
+
 def seconds_until(what, places):
     """Waits until each place has agreed once. Returns the time of the last."""
     began, places = time.monotonic(), dict(places)

@@ -70,10 +70,13 @@ impl<T, C> Entry<T, C> {
             self.failures = 0;
         }
         let mut wait = delay.saturating_mul(1 << self.failures.min(20)).min(longest);
-        if !has_written && !connector.contains_key(DELAY_MAX) {
-            wait = wait.min(CHEAP_DELAY_MAX.max(delay));
+        let cheap_max = CHEAP_DELAY_MAX.max(delay);
+        if !has_written && !connector.contains_key(DELAY_MAX) && wait >= cheap_max {
+            // Counting these would make the first restart after the next outage very late.
+            wait = cheap_max;
+        } else {
+            self.failures += 1;
         }
-        self.failures += 1;
         // Each attempt repeats the records since the last offset, such as a whole snapshot.
         let again = !delay.is_zero() && !error.recurs();
         self.phase = Phase::Down(again.then(|| Instant::now() + wait));

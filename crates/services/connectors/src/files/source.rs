@@ -218,7 +218,15 @@ impl FileSourceTask {
         }
         let mut new: Vec<_> = found.into_values().filter(|(_, _, named)| *named || is_first).collect();
         new.sort_by_cached_key(|(path, metadata, _)| (metadata.modified().ok(), path.clone()));
-        self.tails.extend(rotation::begin_all(wanted, &new, &self.context, format)?);
+        let (started, continues) = rotation::begin_all(wanted, &new, &self.context, format)?;
+        self.tails.extend(started);
+        if is_first && !continues && !wanted.contains('*') && tail::was_ever_read(wanted, &self.context) {
+            self.warnings.warn(
+                wanted,
+                "the file that was read last has been removed, compressed or overwritten while the task was down, so any \
+                 later lines in it are missing",
+            );
+        }
         // The files of a pattern come and go.
         let is_missing = self.tails.is_empty() && !wanted.contains('*');
         self.warnings.set_awaited_input(is_missing.then(|| format!("the file {wanted} does not exist")));

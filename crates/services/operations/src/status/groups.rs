@@ -25,12 +25,18 @@ pub(super) async fn old_transactions(session: &Session) -> Result<Vec<Finding>> 
     let of = |transaction: &cluster::Transaction| {
         let age_ms = transaction.age_ms.filter(|age_ms| *age_ms >= OLD_TRANSACTION_MS)?;
         let cause = format!(
-            "It has been open for {} s, and holds back the consumers of committed records.",
-            age_ms / 1000
+            "It has been open for {} s, and holds back the views and other consumers of committed records in {}.",
+            age_ms / 1000,
+            transaction.partitions.join(", ")
         );
         let finding =
             Finding::new(Subject::new(Kind::Transaction, &transaction.id), Code::TransactionOpen, cause);
-        Some(finding.since(time::now_ms() - age_ms))
+        let remedy = format!(
+            "Check its producer, or run `ottla kafka-transactions --bootstrap-server HOST:PORT forceTerminateTransaction \
+             --transactionalId {}`.",
+            finding.subject.quoted_name()
+        );
+        Some(finding.since(time::now_ms() - age_ms).with_remedy(remedy))
     };
     Ok(cluster::open_transactions(session).await?.iter().filter_map(of).collect())
 }

@@ -23,12 +23,13 @@ fn rotations(current: &[u8], candidates: &[usize], entries: &[Entry]) -> Vec<usi
 }
 
 /// Starts the files with a matching name, and the rotated ones that have unread records. `entries` are sorted by modification time.
+/// Also returns whether any entry continues a stored offset.
 pub(super) fn begin_all(
     wanted: &str,
     entries: &[Entry],
     context: &SourceTaskContext,
     format: &Format,
-) -> Result<Vec<Tail>> {
+) -> Result<(Vec<Tail>, bool)> {
     let stored = |entry: &Entry| context.offset(&tail::partition(wanted, &entry.1));
     let mut tails = entries
         .iter()
@@ -53,10 +54,12 @@ pub(super) fn begin_all(
             rotated[last_read + 1..].iter().for_each(|index| is_wanted[*index] = true);
         }
     }
+    let continues = tails.iter().any(|tail| position(tail) > 0);
     let all = tails.into_iter().zip(entries).zip(is_wanted);
-    Ok(all
+    let started = all
         .filter_map(|((tail, entry), is_wanted)| {
             tail.filter(|tail| is_wanted || (1..entry.1.len()).contains(&tail.consumed()))
         })
-        .collect())
+        .collect();
+    Ok((started, continues))
 }

@@ -91,6 +91,10 @@ pub(super) fn partition(wanted: &str, metadata: &Metadata) -> OffsetMap {
     OffsetMap::from_iter([(FILE.to_owned(), wanted.into()), (NUMBER.to_owned(), number(metadata).into())])
 }
 
+pub(super) fn was_ever_read(wanted: &str, context: &connect::SourceTaskContext) -> bool {
+    context.has_offset_with(FILE, wanted)
+}
+
 /// Starts a file at `stored`, or at its beginning if that offset belongs to other content. Returns `None` if the file is gone.
 pub(super) fn begin(
     wanted: &str,
