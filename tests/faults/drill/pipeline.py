@@ -94,6 +94,11 @@ class CatalogProxy(socketserver.ThreadingTCPServer):
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
 
+def own_findings(status):
+    """The findings of a status, without the one that depends on how full this machine's disk is."""
+    return [finding for finding in status["findings"] if finding["code"] != "low_disk_space"]
+
+
 class Pipeline:
     """`servers` are the brokers, `console` is a port, and `metrics` has the port of each node."""
 
@@ -175,13 +180,14 @@ class Pipeline:
         done = self.ottla("status", "--all", "-o", "json", check=False)
         if not done.stdout:
             raise Wrong(f"ottla status has failed: {done.stderr}")
-        return json.loads(done.stdout) | {"exit_code": done.returncode}
+        status = json.loads(done.stdout)
+        return status | {"exit_code": done.returncode, "findings": own_findings(status)}
 
     def in_console(self):
         """The findings that the overview shows."""
         request = urllib.request.Request(f"http://127.0.0.1:{self.console}/api/status", b"{}", {"x-ottla-console": "1"})
         with urllib.request.urlopen(request, timeout=60) as response:
-            return json.load(response)["findings"]
+            return own_findings(json.load(response))
 
     def in_metrics(self):
         """The subject and code of each series that a node has."""

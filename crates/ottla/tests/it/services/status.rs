@@ -10,9 +10,15 @@ use super::{Platform, request};
 
 const VIEW: &str = "CREATE MATERIALIZED VIEW shares AS SELECT 1000 / n AS share FROM divisors";
 
+/// Returns the findings of a status, without the one that depends on how full this machine's disk is.
+fn own_findings(status: &Value) -> Value {
+    let all = status["findings"].as_array().unwrap().iter();
+    all.filter(|one| one["code"] != "low_disk_space").cloned().collect()
+}
+
 impl Platform {
-    fn status(&self) -> Value {
-        serde_json::from_str(&self.try_tool("status -o json").1).unwrap()
+    fn findings(&self) -> Value {
+        own_findings(&serde_json::from_str(&self.try_tool("status -o json").1).unwrap())
     }
 
     /// Waits until the status has exactly these findings, as `SUBJECT CODE`, and the node's metrics have them too.
@@ -22,10 +28,8 @@ impl Platform {
             let words = [&one["subject"]["kind"], &one["subject"]["name"], &one["code"]];
             words.map(|word| word.as_str().unwrap()).join(" ")
         };
-        let has_them = |status: &Value| {
-            status["findings"].as_array().unwrap().iter().map(line).eq(expected.iter().copied())
-        };
-        let status = eventually(&format!("the findings are {expected:?}"), || self.status(), has_them);
+        let has_them = |all: &Value| all.as_array().unwrap().iter().map(line).eq(expected.iter().copied());
+        let findings = eventually(&format!("the findings are {expected:?}"), || self.findings(), has_them);
         let series = || {
             let page = self.get(1, "/metrics");
             let all = page.lines().filter(|line| line.starts_with("ottla_finding{"));
@@ -37,7 +41,7 @@ impl Platform {
             all.len() == expected.len() && all.iter().all(|one| expected.contains(&&**one))
         };
         eventually("the metrics agree", series, agree);
-        status["findings"].clone()
+        findings
     }
 
     /// Runs `ottla sql`, and returns whether it succeeded and what it printed.
@@ -89,7 +93,7 @@ async fn a_failed_sink_is_named_with_its_cause_but_fails_only_the_status_of_all(
     assert!(text.contains("problem: connector out: t-0@0: value.converter cannot read the value"), "{text}");
     assert!(text.contains("`ottla connector restart out`"), "{text}");
     assert!(!platform.try_tool("status --all").0);
-    assert_eq!(platform.console("status", json!({})).await["findings"], findings);
+    assert_eq!(own_findings(&platform.console("status", json!({})).await), findings);
 
     platform.tool("connector pause out", "").unwrap();
     platform.await_findings(&[]);
@@ -234,7 +238,7 @@ async fn a_view_appears_wherever_queries_do_and_its_groups_do_not() {
     })
     .await;
     assert_eq!(health().await["isHealthy"], true);
-    assert_eq!(platform.console("status", json!({})).await["findings"], json!([]));
+    assert_eq!(own_findings(&platform.console("status", json!({})).await), json!([]));
     let groups = platform.try_tool("group list").1;
     assert!(!groups.contains("_confluent"), "{groups}");
     let groups = platform.try_tool("group list --all").1;
