@@ -135,6 +135,12 @@ impl RegistryClient {
         self
     }
 
+    /// Like [`Self::retry_for`], but only while the registry does not respond or has a server error. A wrong login fails at once.
+    pub fn retry_outages_for(mut self, duration: Duration) -> Self {
+        self.transport.retries_refusals = false;
+        self.retry_for(duration)
+    }
+
     /// Returns the schema with this id.
     ///
     /// # Errors

@@ -31,6 +31,15 @@ pub(super) struct Transport {
     /// Present if the registry has TLS or proxy settings of its own.
     client: Option<Client>,
     pub(super) retry_for: Duration,
+    /// Whether that time also applies to a status such as 401, which a restart of the registry does not explain.
+    pub(super) retries_refusals: bool,
+}
+
+struct Response {
+    code: u16,
+    /// The code with its reason, such as `401 Unauthorized`.
+    status: String,
+    body: Vec<u8>,
 }
 
 impl Transport {
@@ -51,20 +60,20 @@ impl Transport {
             ("", token) => Some(format!("Bearer {token}")),
             (user, _) => Some(format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(user))),
         };
-        Ok(Self { urls, authorization, client, retry_for: Duration::from_secs(5) })
+        Ok(Self { urls, authorization, client, retry_for: Duration::from_secs(5), retries_refusals: true })
     }
 
     pub(super) fn request(&self, method: Method, path: &str, body: Option<Json>) -> Result<Json> {
         let retry = || {
             let (started, mut attempts) = (Instant::now(), 0_usize);
             loop {
-                let result =
-                    self.attempt(&self.urls[attempts % self.urls.len()], method.clone(), path, body.as_ref());
+                let url = &self.urls[attempts % self.urls.len()];
+                let response = self.attempt(url, method.clone(), path, body.as_ref());
+                let is_refusal = response.as_ref().is_ok_and(|response| response.code < 500);
+                let may_wait = (self.retries_refusals || !is_refusal) && started.elapsed() < self.retry_for;
                 attempts += 1;
-                match result {
-                    Err(error @ Error::Unavailable(_))
-                        if attempts < self.urls.len() || started.elapsed() < self.retry_for =>
-                    {
+                match response.and_then(|response| interpret(url, path, response)) {
+                    Err(error @ Error::Unavailable(_)) if attempts < self.urls.len() || may_wait => {
                         if attempts.is_power_of_two() {
                             tracing::warn!(%error, attempts, "retrying");
                         }
@@ -80,11 +89,8 @@ impl Transport {
         }
     }
 
-    fn attempt(&self, url: &Url, method: Method, path: &str, body: Option<&Json>) -> Result<Json> {
-        let unavailable = |why: &dyn std::fmt::Display| {
-            Error::Unavailable(format!("{}: {why}", url.origin().ascii_serialization()))
-        };
-        let (runtime, client) = BACKGROUND.as_ref().map_err(|error| unavailable(error))?;
+    fn attempt(&self, url: &Url, method: Method, path: &str, body: Option<&Json>) -> Result<Response> {
+        let (runtime, client) = BACKGROUND.as_ref().map_err(|error| unavailable(url, error))?;
         let client = self.client.as_ref().unwrap_or(client);
         let mut request =
             client.request(method, format!("{}{path}", url.as_str().trim_end_matches('/'))).timeout(TIMEOUT);
@@ -98,21 +104,29 @@ impl Transport {
         }
         let exchange = async {
             let response = request.send().await.map_err(http::describe)?;
-            Ok::<_, String>((response.status(), http::read_body(response, RESPONSE_MAX).await?))
+            let status = response.status();
+            let body = http::read_body(response, RESPONSE_MAX).await?;
+            Ok::<_, String>(Response { code: status.as_u16(), status: status.to_string(), body })
         };
         let (sender, receiver) = std::sync::mpsc::channel();
         runtime.spawn(async move { sender.send(exchange.await) });
-        let (status, body) =
-            receiver.recv().map_err(|error| unavailable(&error))?.map_err(|error| unavailable(&error))?;
-        let body: Json = serde_json::from_slice(&body)
-            .map_err(|_| unavailable(&format!("{status}, and the response is not JSON")))?;
-        let message = body["message"].as_str().unwrap_or_default().to_owned();
-        match (status.as_u16(), body["error_code"].as_u64()) {
-            (200..300, _) => Ok(body),
-            // A plain 404 means that the URL is not a registry's.
-            (404, Some(40400..)) => Err(Error::NotFound(format!("{message} ({path})"))),
-            (400 | 409 | 413 | 422, _) => Err(Error::Invalid(message)),
-            _ => Err(unavailable(&format!("{status} {message}"))),
-        }
+        receiver.recv().map_err(|error| unavailable(url, error))?.map_err(|error| unavailable(url, error))
+    }
+}
+
+fn unavailable(url: &Url, why: impl std::fmt::Display) -> Error {
+    Error::Unavailable(format!("{}: {why}", url.origin().ascii_serialization()))
+}
+
+fn interpret(url: &Url, path: &str, Response { code, status, body }: Response) -> Result<Json> {
+    let body: Json = serde_json::from_slice(&body)
+        .map_err(|_| unavailable(url, format_args!("{status}, and the response is not JSON")))?;
+    let message = body["message"].as_str().unwrap_or_default().to_owned();
+    match (code, body["error_code"].as_u64()) {
+        (200..300, _) => Ok(body),
+        // A plain 404 means that the URL is not a registry's.
+        (404, Some(40400..)) => Err(Error::NotFound(format!("{message} ({path})"))),
+        (400 | 409 | 413 | 422, _) => Err(Error::Invalid(message)),
+        _ => Err(unavailable(url, format_args!("{status} {message}"))),
     }
 }

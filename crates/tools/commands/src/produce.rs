@@ -262,6 +262,10 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     }
     // A missing file must not leave a new topic behind.
     let files = command.file.read()?;
+    #[cfg(feature = "services")]
+    if matches!(command.encoding.value_format, Format::Auto | Format::Registry) {
+        session.wait_for_registry();
+    }
     let mut destination = match Destination::open(session, topic, command.options()?).await {
         Err(error) if error.kind == ErrorKind::NotFound => {
             return Err(Error::new(

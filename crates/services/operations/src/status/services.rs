@@ -39,7 +39,11 @@ pub(super) async fn pipelines(session: &Session, services: Services) -> Report {
 
 async fn ask_named(session: &Session) -> Vec<(Service, Result<Report>)> {
     let named = SERVICES.into_iter().filter(|service| session.target().url(*service).is_some());
-    let ask = |service| async move { (service, in_time(report_of(session, service)).await) };
+    let unless_unused = async |service| match session.is_unused(service).await {
+        true => Ok(Report::default()),
+        false => report_of(session, service).await,
+    };
+    let ask = |service| async move { (service, in_time(unless_unused(service)).await) };
     join_all(Vec::from_iter(named.map(ask))).await
 }
 

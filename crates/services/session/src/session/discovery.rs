@@ -25,6 +25,8 @@ use crate::{Error, ErrorKind, Result};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_MAX: usize = 64 << 10;
+/// How many more addresses of a service are tried if the first cannot be used.
+const OTHER_BROKERS_MAX: usize = 2;
 
 /// A place where a service may be. See [`Session::candidates`].
 pub struct Candidate {
@@ -44,10 +46,14 @@ struct Published {
 }
 
 impl Published {
-    fn url(&self, service: Service) -> Option<Url> {
+    /// Returns the address as it was published.
+    fn entry(&self, service: Service) -> Option<&str> {
         let mut entries = self.urls.split(',').filter_map(|entry| entry.split_once('='));
-        let (_, url) = entries.find(|(name, _)| *name == service.name())?;
-        let mut url = Url::parse(url).ok()?;
+        entries.find(|(name, _)| *name == service.name()).map(|(_, url)| url)
+    }
+
+    fn url(&self, service: Service) -> Option<Url> {
+        let mut url = Url::parse(self.entry(service)?).ok()?;
         if ip_address(url.host_str()?).is_some_and(|address| address.is_unspecified()) {
             url.set_host(Some(&self.broker_host)).ok()?;
         }
@@ -128,7 +134,13 @@ impl Session {
             self.ask_broker_if_reachable().await
         };
         for service in missing {
-            match self.find(service, &published, need).await {
+            let mut found = self.find(service, &published, need).await;
+            if let (Err(_), Ok(first)) = (&found, &published)
+                && let Some(url) = self.find_on_other_broker(service, first, need).await
+            {
+                found = Ok(Some(url));
+            }
+            match found {
                 Ok(url) => self.target.urls[service as usize] = url,
                 Err(error) => {
                     let problem = format!("{error} --{}-url names its address.", service.name());
@@ -145,11 +157,50 @@ impl Session {
     /// # Errors
     /// No broker responds in time.
     pub async fn candidates(&self, services: &[Service]) -> Result<Vec<Candidate>> {
+        // Earlier releases have only the second.
+        let all = self.ask_all_brokers(&[findings::USED_SERVICES_CONFIG, SERVICE_URLS]).await?;
+        if all.is_empty() && services.iter().any(|service| self.target.urls[*service as usize].is_none()) {
+            return Err(unavailable("no broker has said in time where the services are".to_owned()));
+        }
+        let mut candidates = Vec::new();
+        for &service in services {
+            let is_known = all.iter().any(|published| published.entry(service).is_some());
+            if !is_known || self.target.urls[service as usize].is_some() {
+                candidates.push(Candidate { service, published: Published::default() });
+                continue;
+            }
+            let mut seen = BTreeSet::new();
+            let distinct = all
+                .iter()
+                .filter(|one| one.url(service).is_some_and(|url| seen.insert((url, &one.broker_host))));
+            candidates.extend(distinct.map(|published| Candidate { service, published: published.clone() }));
+        }
+        Ok(candidates)
+    }
+
+    /// Returns whether the session's URL of a service is that of a node on which it has never been used. A request would start it.
+    pub async fn is_unused(&self, service: Service) -> bool {
+        let Some(own) = self.target.url(service).and_then(|url| Url::parse(url).ok()) else { return false };
+        let asked = tokio::try_join!(
+            self.ask_all_brokers(&[SERVICE_URLS]),
+            self.ask_all_brokers(&[findings::USED_SERVICES_CONFIG])
+        );
+        let Ok((all, used)) = asked else { return false };
+        let is_own = |one: &Published| {
+            one.url(service).is_some_and(|url| url == own)
+                || one.entry(service).is_some_and(|url| Url::parse(url).as_ref() == Ok(&own))
+        };
+        all.iter().any(is_own)
+            && used.iter().any(|one| one.entry(service) == Some(""))
+            && used.iter().all(|one| one.url(service).is_none())
+    }
+
+    /// Returns, for each broker that responds in time, the first of these configs that it has.
+    async fn ask_all_brokers(&self, keys: &[&str]) -> Result<Vec<Published>> {
         let admin = self.admin().await?;
         let ask = async |broker: &client::cluster::Broker| {
             let mut urls = None;
-            // Earlier releases have only the second.
-            for key in [findings::USED_SERVICES_CONFIG, SERVICE_URLS] {
+            for &key in keys {
                 let described =
                     timeout(CONNECT_TIMEOUT, admin.describe_broker_configs(broker.id, &[key])).await.ok()?;
                 urls = described
@@ -163,27 +214,20 @@ impl Session {
             Some(Published { urls: urls.unwrap_or_default(), broker_host: broker.host.clone(), cluster_id })
         };
         let brokers = admin.describe_cluster().await?.brokers;
-        let all =
-            Vec::from_iter(join_all(Vec::from_iter(brokers.iter().map(ask))).await.into_iter().flatten());
-        if all.is_empty() && services.iter().any(|service| self.target.urls[*service as usize].is_none()) {
-            return Err(unavailable("no broker has said in time where the services are".to_owned()));
-        }
-        let mut candidates = Vec::new();
-        for &service in services {
-            let prefix = format!("{}=", service.name());
-            let is_known =
-                all.iter().any(|published| published.urls.split(',').any(|entry| entry.starts_with(&prefix)));
-            if !is_known || self.target.urls[service as usize].is_some() {
-                candidates.push(Candidate { service, published: Published::default() });
-                continue;
+        Ok(join_all(Vec::from_iter(brokers.iter().map(ask))).await.into_iter().flatten().collect())
+    }
+
+    /// A node that shuts down stops its services before its broker.
+    async fn find_on_other_broker(&self, service: Service, first: &Published, need: Need) -> Option<String> {
+        let failed = first.url(service)?;
+        let all = timeout(RESPONSE_TIMEOUT, self.ask_all_brokers(&[SERVICE_URLS])).await.ok()?.ok()?;
+        let others = all.iter().filter_map(|one| Some((one, one.url(service).filter(|url| *url != failed)?)));
+        for (published, url) in Vec::from_iter(others.take(OTHER_BROKERS_MAX)) {
+            if let Ok(url) = self.check_published(service, &url, published, need).await {
+                return Some(url);
             }
-            let mut seen = BTreeSet::new();
-            let distinct = all
-                .iter()
-                .filter(|one| one.url(service).is_some_and(|url| seen.insert((url, &one.broker_host))));
-            candidates.extend(distinct.map(|published| Candidate { service, published: published.clone() }));
         }
-        Ok(candidates)
+        None
     }
 
     /// Returns a session for requests to the service of a candidate, or `None` if there is no such service.

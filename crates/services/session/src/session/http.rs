@@ -1,6 +1,7 @@
 //! The requests of a session to the schema registry, Connect and SQL.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::config::Properties;
@@ -19,6 +20,7 @@ const RESPONSE_MAX: usize = 64 << 20;
 pub(super) struct Clients {
     http: [OnceLock<Result<http::Client>>; 3],
     registry: OnceLock<Result<RegistryClient>>,
+    waits_for_registry: AtomicBool,
 }
 
 impl Service {
@@ -61,10 +63,16 @@ impl Session {
                 .target
                 .trust(Service::Registry)
                 .map(|(name, value)| (format!("schema.registry.{name}"), value));
-            Ok(RegistryClient::from_properties(&trust.chain([url]).chain(user).collect())?
-                .retry_for(Duration::ZERO))
+            Ok(RegistryClient::from_properties(&trust.chain([url]).chain(user).collect())?)
         };
-        self.clients.registry.get_or_init(create).clone()
+        let waits = self.clients.waits_for_registry.load(Ordering::Relaxed);
+        let patience = if waits { self.target.kafka.api_timeout } else { Duration::ZERO };
+        Ok(self.clients.registry.get_or_init(create).clone()?.retry_outages_for(patience))
+    }
+
+    /// Makes later clients from [`Self::registry`] wait for a registry that is restarting, as long as for a broker.
+    pub fn wait_for_registry(&self) {
+        self.clients.waits_for_registry.store(true, Ordering::Relaxed);
     }
 
     fn url(&self, service: Service) -> Result<&str> {
