@@ -4,6 +4,12 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use base::time::{MonoTime, Now, WallTime};
 
+/// Returns the milliseconds since the Unix epoch.
+#[expect(clippy::disallowed_methods, reason = "this is the sanctioned reader of the wall clock")]
+pub fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
+}
+
 /// The clocks of the operating system.
 #[derive(Clone, Copy, Debug)]
 pub struct SystemClock {
@@ -18,10 +24,8 @@ impl SystemClock {
     }
 
     /// Returns the wall-clock and monotonic time.
-    #[expect(clippy::disallowed_methods, reason = "this type is the sanctioned reader of the system clock")]
     pub fn now(&self) -> Now {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-        Now { wall: WallTime(wall), mono: self.mono() }
+        Now { wall: WallTime(now_ms()), mono: self.mono() }
     }
 
     /// Returns the monotonic time.

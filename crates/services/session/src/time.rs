@@ -2,13 +2,9 @@
 
 use jiff::tz::Offset;
 use jiff::{Timestamp, civil};
+pub use net::clock::now_ms;
 
 use crate::{Error, Result};
-
-/// Milliseconds since the epoch.
-pub fn now_ms() -> i64 {
-    Timestamp::now().as_millisecond()
-}
 
 /// Formats a timestamp in UTC, or as its number if it is beyond the year 9999.
 pub fn format(ms: i64) -> String {

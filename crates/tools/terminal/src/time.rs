@@ -1,17 +1,10 @@
 //! The wall clock, and dates as the tools print them. Times are UTC.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use jiff::{SignedDuration, civil};
+pub use net::clock::now_ms;
 use regex_lite::Regex;
 
 const EPOCH: civil::Date = civil::date(1970, 1, 1);
-
-/// Milliseconds since the epoch.
-pub fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-}
 
 /// A time by a pattern of Java's `SimpleDateFormat`, as far as numbers go: `y M d H m s S`. Other letters stay as they are.
 pub fn format(ms: i64, pattern: &str) -> String {

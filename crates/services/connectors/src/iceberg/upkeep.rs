@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use connect::{Config, Error, Properties, Release, Result};
+use net::clock::now_ms;
 use serde_json::Value as Json;
 use tokio::task::JoinHandle;
 
@@ -62,10 +63,6 @@ pub(super) fn add_defaults(properties: &mut Properties, config: &Config) {
     ] {
         properties.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     }
-}
-
-fn now_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
 }
 
 /// Starts the rounds of one table.

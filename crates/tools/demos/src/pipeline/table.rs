@@ -1,10 +1,11 @@
 //! The source table: a column of every type, and rows derived from the seed.
 
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rusqlite::{Connection, params};
 use terminal::failure::{Failure, Result};
+use terminal::time::now_ms;
 
 use super::super::numbers::mix;
 
@@ -41,11 +42,6 @@ fn open(file: &Path) -> Result<Connection> {
     let connection = Connection::open(file).map_err(refused)?;
     connection.busy_timeout(Duration::from_secs(30)).map_err(refused)?;
     Ok(connection)
-}
-
-fn now_ms() -> i64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(now.as_millis()).unwrap_or(i64::MAX)
 }
 
 impl Table {
