@@ -5,7 +5,7 @@
 
 mod context;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use client::{RecordMetadata, TopicPartition};
@@ -51,6 +51,12 @@ pub trait Connector: Send + Sync {
     /// # Errors
     /// The call is retried if the error is retriable.
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>>;
+
+    /// Takes topics that a source has written, and keeps only those that it certainly does not write with these configs. `ottla status`
+    /// warns if they still have readers. It is called without `start`, and must not block.
+    fn keep_abandoned_topics(&self, _config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        topics.clear();
+    }
 
     /// Stops the connector. Its tasks have already stopped.
     async fn stop(&mut self) {}

@@ -275,9 +275,9 @@ pub(crate) const OTTLA: &[ConfigKey] = &[
         "task.restart.delay.max.ms",
         Type::Long,
         Importance::Low,
-        "Maximum delay before a failed task restarts. Unless it is set, a task that has written no record since its last start waits at most 30 seconds.",
+        "Maximum delay before a failed task restarts. Unless it is set, it is at least task.restart.delay.ms.",
     )
-    .default("300000")
+    .default("30000")
     .validator(Validator::AtLeast(0))
     .shown(ERRORS, 11, Width::Medium, "Maximum Task Restart Delay"),
     ConfigKey::new(

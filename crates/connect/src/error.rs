@@ -25,6 +25,7 @@ pub struct Error {
     /// The Kafka error code, if a broker returned the error.
     code: Option<ErrorCode>,
     depends_on_external_state: bool,
+    remedy: Option<&'static str>,
 }
 
 /// The result type of this crate.
@@ -33,7 +34,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 impl Error {
     /// Creates an error of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), code: None, depends_on_external_state: false }
+        Self { kind, message: message.into(), code: None, depends_on_external_state: false, remedy: None }
     }
 
     /// Creates a retriable error.
@@ -80,6 +81,15 @@ impl Error {
     /// Marks an error that a change in the schema registry may end, as when a mirrored schema has arrived.
     pub(crate) fn depending_on_registry(self) -> Self {
         Self { depends_on_external_state: true, ..self }
+    }
+
+    /// Adds a sentence that says how to remove the cause. `ottla status` shows it if the error fails the task.
+    pub fn with_remedy(self, remedy: &'static str) -> Self {
+        Self { remedy: Some(remedy), ..self }
+    }
+
+    pub(crate) fn remedy(&self) -> Option<&'static str> {
+        self.remedy
     }
 
     /// Returns whether a restarted task would fail in the same way.

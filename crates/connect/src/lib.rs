@@ -60,4 +60,4 @@ pub use record::{ConnectRecord, OffsetMap, SinkRecord, SourceRecord};
 pub use release::Release;
 pub use status::{State, Status, TaskId};
 pub use topic_identity::TopicIdentity;
-pub use warnings::{Warning, Warnings};
+pub use warnings::{InputProblem, Warning, Warnings};

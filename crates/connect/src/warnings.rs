@@ -6,16 +6,19 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use base::sync::Mutex;
+use net::clock::now_ms;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Properties;
 use crate::error::{Error, Result};
 use crate::release::Release;
-use crate::worker::{Flow, now_ms};
+use crate::worker::Flow;
 
 /// Further kinds of warnings are counted together.
 const KINDS_MAX: usize = 50;
 const MESSAGE_CHARS_MAX: usize = 1000;
+/// The subject of the warning about repeated failures.
+const RESTARTS: &str = "restarts";
 
 /// One kind of warning, as a task's status shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +30,18 @@ pub struct Warning {
     pub count: u64,
     /// Whether data was changed or left out.
     pub lossy: bool,
+}
+
+/// Why a source does not read some of its input, although its polls succeed. The first that applies is shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum InputProblem {
+    /// The settings name it, and it does not exist. That is a problem in `ottla status` at once.
+    Missing,
+    /// It cannot be read. That is a problem after a minute.
+    Unreadable,
+    /// It may yet appear, as a file may. That is a warning after a minute.
+    Awaited,
 }
 
 /// Collects the warnings of a task. Clones share them.
@@ -108,20 +123,19 @@ impl Warnings {
         );
     }
 
-    /// Says why some of a source's input cannot be read although its polls succeed, or with `None` that all can. After a minute
-    /// that is a problem in `ottla status`.
-    pub fn set_unreadable_input(&self, cause: Option<String>) {
-        self.flow.set_unreadable_input(cause, now_ms());
+    /// Gives the cause of a problem with a source's input, or ends that problem with `None`.
+    pub fn set_input_problem(&self, problem: InputProblem, cause: Option<String>) {
+        self.flow.set_input_problem(problem, cause, now_ms());
     }
 
-    /// Like [`Self::set_unreadable_input`], for input that the settings name and that does not exist. That is a problem at once.
-    pub fn set_missing_input(&self, cause: Option<String>) {
-        self.flow.set_missing_input(cause, now_ms());
+    /// Returns the cause of a current problem with the input. For tests of connectors.
+    pub fn input_problem(&self, problem: InputProblem) -> Option<String> {
+        self.flow.input_problem(problem)
     }
 
-    /// Like [`Self::set_unreadable_input`], for input that may yet appear, such as a file. That is only a warning.
-    pub fn set_awaited_input(&self, cause: Option<String>) {
-        self.flow.set_awaited_input(cause, now_ms());
+    /// Counts another restart of a task, which looks healthy between its failures.
+    pub(crate) fn count_restart(&self) {
+        self.warn(RESTARTS, "the task has failed repeatedly; the worker's log has the causes");
     }
 
     /// Counts a bad record that `errors.tolerance=all` skips. Its error could quote the record, so the message leaves it out.
@@ -142,6 +156,12 @@ impl Warnings {
     /// Returns the kinds of warnings, in the order of their first cases.
     pub fn list(&self) -> Vec<Warning> {
         self.kinds.lock().iter().map(|kind| kind.warning.clone()).collect()
+    }
+
+    /// Like [`Self::list`], without the restarts: a failure has its own finding.
+    pub(crate) fn about_data(&self) -> Vec<Warning> {
+        let kinds = self.kinds.lock();
+        kinds.iter().filter(|kind| kind.subject != RESTARTS).map(|kind| kind.warning.clone()).collect()
     }
 
     fn count(&self, subject: &str, outcome: Option<&str>, message: &dyn Display) {

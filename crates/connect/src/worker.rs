@@ -26,10 +26,11 @@ mod submitted_records;
 mod task;
 mod topic_creation;
 
+pub(crate) use client_configs::reads_committed;
 pub use config::WorkerConfig;
 #[doc(hidden)]
 pub use converter_choice::LEGACY_PREFIX;
-pub(crate) use flow::{Flow, RESTARTS, now_ms};
+pub(crate) use flow::Flow;
 pub use metrics::TaskMetrics;
 pub use offset_store::{OffsetStore, SourceOffset};
 

@@ -198,10 +198,9 @@ impl SourceTaskContext {
         self.reports.lock().offsets.push((partition, offset));
     }
 
-    /// Returns whether a source partition that has this field with this text has a stored offset.
-    pub fn has_offset_with(&self, field: &str, text: &str) -> bool {
-        let all = self.offsets.by_partition.read();
-        all.values().any(|(partition, _)| partition.get(field).is_some_and(|value| value == text))
+    /// Returns all source partitions of the connector, with their stored offsets.
+    pub fn all_offsets(&self) -> Vec<(OffsetMap, OffsetMap)> {
+        self.offsets.all()
     }
 
     /// Reports, during a poll, how long ago the source last heard from its system, and what it makes of that. After a minute

@@ -236,10 +236,16 @@ struct RegistryConverter {
 
 /// Converts the error of a request to the registry.
 fn failed(error: formats::Error) -> Error {
-    if matches!(error, formats::Error::Unavailable(_)) {
-        Error::retriable(error.to_string())
-    } else {
-        registry_mismatch(error.to_string())
+    let message = error.to_string();
+    match error {
+        formats::Error::Unavailable(_) => Error::retriable(message),
+        // Confluent's registry has the same words.
+        _ if message.contains("incompatible with an earlier schema") => registry_mismatch(message).with_remedy(
+            "Undo the change of the schema, or adapt the topic's readers and run `ottla schema compatibility SUBJECT NONE`.",
+        ),
+        formats::Error::NotFound(_) => registry_mismatch(message)
+            .with_remedy("Register the schema, or name the registry that has it in the converter's schema.registry.url."),
+        _ => registry_mismatch(message),
     }
 }
 

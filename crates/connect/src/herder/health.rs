@@ -1,16 +1,20 @@
 //! The findings of all connectors. Each task's worker stores them with its status, so any worker has the whole list.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use findings::{Code, Finding, Kind, PATIENCE_MS, Part, Report, Subject};
+use net::clock::now_ms;
 use service::http::Caller;
 
 use super::Herder;
 use super::ownership::HIDDEN;
+use crate::Plugin;
+use crate::config::{Config, Properties};
 use crate::status::{State, Status, TaskId};
-use crate::store::{Snapshot, Target};
-use crate::worker::now_ms;
+use crate::store::{Remarks, Snapshot, Target};
+use crate::worker::reads_committed;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -42,7 +46,7 @@ impl Herder {
         all.into_iter().map(|suspicion| suspicion.finding).collect()
     }
 
-    /// Gives findings their times while nobody asks for them.
+    /// Notes when each finding begins, so that its age does not depend on the time of the first status request.
     pub(super) async fn sample_findings(&self) -> Infallible {
         loop {
             tokio::time::sleep(SAMPLE_INTERVAL).await;
@@ -69,23 +73,26 @@ impl Herder {
             let used = self.shared.statuses.topics(name).into_iter();
             let mut part = Part::new(Subject::new(Kind::Connector, name));
             part.is_paused = configs.target(name) != Target::Started;
-            if self.plugin_of(config).is_ok_and(|plugin| plugin.is_source()) {
+            if let Some(plugin) = self.plugin_of(config).ok().filter(|plugin| plugin.is_source()) {
                 part.writes = used.filter(is_visible).collect();
+                part.abandoned =
+                    self.abandoned_topics(name, &plugin, &configs, &part.writes).unwrap_or_default();
             } else {
                 part.reads = used.chain(listed).filter(is_visible).collect();
+                part.reads_committed = reads_committed(&self.shared.worker, config);
             }
             report.parts.push(part);
         }
         report
     }
 
-    /// Tasks with the same kind of finding share one.
+    /// A connector and its tasks share one finding of each kind, with the earliest time.
     fn suspicions(&self, name: &str, configs: &Snapshot) -> Vec<Suspicion> {
         let statuses = &self.shared.statuses;
         let subject = Subject::new(Kind::Connector, name);
         let own = statuses.connector(name);
         let task_count = configs.tasks_of(name).len();
-        let mut all = Vec::from_iter(of_state(&subject, own.as_ref()));
+        let mut all = of_status(&subject, own.as_ref(), statuses.connector_remarks(name));
         match own.filter(|status| status.state == State::Running).map(|status| status.trace) {
             Some(Some(trace)) => {
                 all.push(Suspicion::if_lasting(Finding::new(
@@ -105,17 +112,49 @@ impl Herder {
             _ => {}
         }
         for task in (0..task_count).map(|number| TaskId::new(name, number)) {
-            let stored = statuses.remarks(&task).findings;
-            let has_problem = stored.iter().any(Finding::is_problem);
-            all.extend(stored.into_iter().map(Suspicion::certain));
-            if !has_problem {
-                all.extend(of_state(&subject, statuses.task(&task).as_ref()));
-            }
+            all.extend(of_status(&subject, statuses.task(&task).as_ref(), statuses.remarks(&task)));
         }
         all.sort_by_key(|suspicion| (suspicion.finding.code, suspicion.patience_ms));
-        all.dedup_by_key(|suspicion| suspicion.finding.code);
+        all.dedup_by(|other, kept| {
+            let is_same = other.finding.code == kept.finding.code;
+            if is_same {
+                kept.finding.since_ms = kept.finding.since_ms.into_iter().chain(other.finding.since_ms).min();
+            }
+            is_same
+        });
         all
     }
+
+    /// Returns those of a source's active topics that it no longer writes, as far as that is certain.
+    fn abandoned_topics(
+        &self,
+        name: &str,
+        plugin: &Plugin,
+        configs: &Snapshot,
+        used: &BTreeSet<String>,
+    ) -> Option<BTreeSet<String>> {
+        let tasks = configs.tasks_of(name);
+        let applied = configs.applied.get(name).filter(|applied| !tasks.is_empty() && !may_route(applied))?;
+        let config = Config::parse(&[plugin.keys], &self.shared.providers.resolve(applied).ok()?).ok()?;
+        let mut abandoned = used.clone();
+        (plugin.connector)().keep_abandoned_topics(&config, tasks, &mut abandoned);
+        Some(abandoned)
+    }
+}
+
+/// Returns whether a connector's transforms may change the topic of a record.
+fn may_route(config: &Properties) -> bool {
+    config.iter().filter(|(name, _)| name.starts_with("transforms.")).any(|(name, value)| {
+        let is_router = ["Router", "ExtractTopic", "ChangeTopicCase"].iter().any(|word| value.contains(word));
+        name.ends_with(".route.by.field") || name.ends_with(".type") && is_router
+    })
+}
+
+/// Takes the findings that were stored with a status, and judges its state unless they have a problem.
+fn of_status(subject: &Subject, status: Option<&Status>, remarks: Remarks) -> Vec<Suspicion> {
+    let has_problem = remarks.findings.iter().any(Finding::is_problem);
+    let of_state = of_state(subject, status).filter(|_| !has_problem);
+    remarks.findings.into_iter().map(Suspicion::certain).chain(of_state).collect()
 }
 
 /// Judges a connector or task that should be running.

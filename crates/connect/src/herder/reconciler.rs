@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::clock::now_ms;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -19,7 +20,8 @@ use crate::plugin::{Plugin, find_plugin};
 use crate::status::{State, Status, TaskId};
 use crate::store::{Remarks, RestartRequest, Snapshot, Target};
 use crate::worker::{
-    ConnectorEvent, Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector, start_task,
+    ConnectorEvent, Flow, Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector,
+    start_task,
 };
 use permits::{Clearance, Permits};
 use task_history::TaskHistory;
@@ -73,6 +75,8 @@ struct Runner {
     connectors: BTreeMap<String, Entry<RunningConnector, ConnectorSpec>>,
     tasks: BTreeMap<TaskId, Entry<Arc<RunningTask>, TaskSpec>>,
     histories: BTreeMap<TaskId, TaskHistory>,
+    /// The connectors that have failed, until they generate task configs again.
+    failing: BTreeMap<String, Flow>,
     connector_permits: Permits,
     task_permits: Permits,
     /// The last restart request that was applied, by connector.
@@ -106,6 +110,7 @@ pub(super) async fn run(
         connectors: BTreeMap::new(),
         tasks: BTreeMap::new(),
         histories: BTreeMap::new(),
+        failing: BTreeMap::new(),
         connector_permits: Permits::default(),
         task_permits: Permits::default(),
         restarts,
@@ -272,6 +277,7 @@ impl Runner {
         service::suspension::resume(|work| names.iter().any(|name| name == work));
         let mut ending = Vec::new();
         for name in names {
+            self.failing.remove(&name);
             // Dropping the handle stops the connector.
             if let Some(Entry { phase: Phase::Up(_, ended), .. }) = self.connectors.remove(&name) {
                 ending.push((name, ended));
@@ -349,6 +355,9 @@ impl Runner {
             let result = ended.await;
             let _ = orders.send(Order::ConnectorEnded(own, number, result));
         });
+        if let Some(flow) = self.failing.get(&name) {
+            flow.start(now_ms());
+        }
         let entry = Entry { since: Instant::now(), ..down(Phase::Up(running, ended)) };
         self.connectors.insert(name.clone(), entry);
         if self.herder.shared.statuses.connector(&name).is_some() {
@@ -391,12 +400,8 @@ impl Runner {
         let connector = self.herder.with_release(&id.connector, connector);
         let new_history = || TaskHistory::new(&id.connector, &connector);
         let history = self.histories.entry(id.clone()).or_insert_with(new_history).clone();
-        // Between its failures, such a task looks healthy.
         if failures > 1 {
-            history.warnings.warn(
-                crate::worker::RESTARTS,
-                "the task has failed repeatedly; the worker's log has the causes",
-            );
+            history.warnings.count_restart();
         }
         let setup = TaskSetup {
             id: id.clone(),
@@ -457,7 +462,8 @@ impl Runner {
                 else {
                     return;
                 };
-                if let Some(trace) = entry.failed(result, &entry.made_of.0.clone(), false) {
+                let flow = self.failing.entry(name.clone()).or_default();
+                if let Some(trace) = entry.failed(result, &entry.made_of.0.clone(), flow) {
                     let trace = self.herder.shared.providers.redactor(&entry.made_of.0)(&trace);
                     tracing::error!(connector = name, "the connector failed: {trace}");
                     self.say_connector(&name, State::Failed, Some(trace));
@@ -467,12 +473,14 @@ impl Runner {
                 let Some(entry) = self.tasks.get_mut(&id).filter(|entry| entry.number == number) else {
                     return;
                 };
+                let flow =
+                    self.histories.get(&id).map(|history| history.warnings.flow.clone()).unwrap_or_default();
                 if self.task_permits.of(&id.connector).denial().is_some() {
                     // It has not failed: the next pass shows it as paused.
                     self.tasks.remove(&id);
                     self.histories.remove(&id);
                     self.observed(|observed| drop(observed.remove(&id)));
-                } else if let Some(trace) = entry.task_failed(result, self.histories.get(&id)) {
+                } else if let Some(trace) = entry.failed(result, &entry.made_of.0.clone(), &flow) {
                     let trace = self.herder.shared.providers.redactor(&entry.made_of.0)(&trace);
                     tracing::error!(task = %id, "the task failed: {trace}");
                     self.observed(|observed| drop(observed.remove(&id)));
@@ -501,11 +509,7 @@ impl Runner {
                 }
             }
             Order::Topic(id, topic) => {
-                let now =
-                    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-                if let Err(error) =
-                    self.herder.shared.statuses.add_topic(&id, &topic, now.as_millis() as i64).await
-                {
+                if let Err(error) = self.herder.shared.statuses.add_topic(&id, &topic, now_ms()).await {
                     tracing::warn!(task = %id, %error, "cannot record {topic} as an active topic");
                 }
             }
@@ -549,7 +553,8 @@ impl Runner {
             redact(&format!("{}: {error}; retrying\n", error.class()))
         });
         let shown = self.said.connectors.get(name).cloned().or_else(|| herder.statuses.connector(name));
-        if shown.and_then(|status| status.trace) != trace {
+        let has_recovered = self.failing.remove(name).is_some();
+        if has_recovered || shown.and_then(|status| status.trace) != trace {
             trace.iter().for_each(|trace| tracing::warn!(connector = name, "{}", trace.trim_end()));
             self.say_connector(name, State::Running, trace);
         }
@@ -574,6 +579,14 @@ impl Runner {
         history.remarks(&|message| redactor(message))
     }
 
+    fn connector_remarks(&self, name: &str) -> Remarks {
+        let (Some(flow), Some(entry)) = (self.failing.get(name), self.connectors.get(name)) else {
+            return Remarks::default();
+        };
+        let redactor = self.herder.shared.providers.redactor(&entry.made_of.0);
+        Remarks { warnings: Vec::new(), findings: Vec::from_iter(flow.failure(name, &redactor)) }
+    }
+
     /// Writes the pending statuses, except those of deleted connectors and tasks.
     async fn tell(&mut self) {
         let Said { connectors, tasks } = std::mem::take(&mut self.said);
@@ -582,16 +595,15 @@ impl Runner {
         }
         let now = self.herder.shared.configs.now();
         let connectors = connectors.into_iter().map(|(name, status)| {
-            let status = now.connectors.contains_key(&name).then_some(status);
+            let status = now.connectors.contains_key(&name).then(|| (status, self.connector_remarks(&name)));
             (name, status)
         });
-        let remarks = tasks.keys().map(|id| (id.clone(), self.remarks(id))).collect();
         let tasks = tasks.into_iter().map(|(id, status)| {
-            let status = (id.task < now.tasks_of(&id.connector).len()).then_some(status);
+            let status = (id.task < now.tasks_of(&id.connector).len()).then(|| (status, self.remarks(&id)));
             (id, status)
         });
         let statuses = &self.herder.shared.statuses;
-        if let Err(error) = statuses.set_with_remarks(connectors.collect(), tasks.collect(), &remarks).await {
+        if let Err(error) = statuses.set_with_remarks(connectors.collect(), tasks.collect()).await {
             tracing::warn!(%error, "statuses cannot be written");
         }
     }

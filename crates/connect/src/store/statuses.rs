@@ -4,8 +4,8 @@
 //! status-connector-N, status-task-N-i   {"state", "trace", "worker_id", "generation", "version"}
 //! status-topic-T:connector-N            {"topic": {"name", "connector", "task", "discoverTimestamp"}}
 //! ```
-//! A task's status may also have `"warnings": [{"message", "count", "lossy"}]` and `"findings"`, a list of [`Finding`]. Apache
-//! Kafka's workers ignore both.
+//! A task's status may also have `"warnings": [{"message", "count", "lossy"}]` and `"findings"`, a list of [`Finding`]. A
+//! connector's may have the latter. Apache Kafka's workers ignore both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct Statuses {
     log: Box<dyn Log>,
 }
 
-/// What a task's status has beyond Apache Kafka's fields.
+/// What a status has beyond Apache Kafka's fields.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Remarks {
     pub(crate) warnings: Vec<Warning>,
@@ -47,6 +47,7 @@ struct Known {
     connectors: BTreeMap<String, Status>,
     tasks: BTreeMap<TaskId, Status>,
     remarks: BTreeMap<TaskId, Remarks>,
+    connector_remarks: BTreeMap<String, Remarks>,
     /// By connector.
     topics: BTreeMap<String, BTreeSet<String>>,
 }
@@ -54,6 +55,10 @@ struct Known {
 impl Known {
     fn replay(&mut self, key: &str, value: Option<&Json>) {
         if let Some(name) = key.strip_prefix("status-connector-") {
+            match value.map(Remarks::parse) {
+                Some(remarks) => drop(self.connector_remarks.insert(name.to_owned(), remarks)),
+                None => drop(self.connector_remarks.remove(name)),
+            }
             match value.and_then(parse) {
                 Some(status) => drop(self.connectors.insert(name.to_owned(), status)),
                 None => drop(self.connectors.remove(name)),
@@ -97,8 +102,8 @@ fn parse(value: &Json) -> Option<Status> {
     })
 }
 
-fn entry(key: String, status: Option<&Status>, remarks: Option<&Remarks>) -> Entry {
-    let value = status.map(|status| {
+fn entry(key: String, status: Option<(Status, Remarks)>) -> Entry {
+    let value = status.map(|(status, remarks)| {
         let mut value = json!({
             "state": status.state.to_string(),
             "trace": status.trace,
@@ -106,10 +111,10 @@ fn entry(key: String, status: Option<&Status>, remarks: Option<&Remarks>) -> Ent
             "generation": status.generation,
             "version": status.version,
         });
-        if let Some(remarks) = remarks.filter(|remarks| !remarks.warnings.is_empty()) {
+        if !remarks.warnings.is_empty() {
             value["warnings"] = json!(remarks.warnings);
         }
-        if let Some(remarks) = remarks.filter(|remarks| !remarks.findings.is_empty()) {
+        if !remarks.findings.is_empty() {
             value["findings"] = json!(remarks.findings);
         }
         value
@@ -176,6 +181,11 @@ impl Statuses {
         self.look(|known| known.remarks.get(id).cloned().unwrap_or_default())
     }
 
+    /// Returns the findings in a connector's status.
+    pub(crate) fn connector_remarks(&self, name: &str) -> Remarks {
+        self.look(|known| known.connector_remarks.get(name).cloned().unwrap_or_default())
+    }
+
     /// Returns a connector's active topics.
     pub fn topics(&self, name: &str) -> Vec<String> {
         self.look(|known| known.topics.get(name).into_iter().flatten().cloned().collect())
@@ -190,21 +200,20 @@ impl Statuses {
         connectors: BTreeMap<String, Option<Status>>,
         tasks: BTreeMap<TaskId, Option<Status>>,
     ) -> Result<()> {
-        self.set_with_remarks(connectors, tasks, &BTreeMap::new()).await
+        let plain = |status: Option<Status>| status.map(|status| (status, Remarks::default()));
+        let connectors = connectors.into_iter().map(|(name, status)| (name, plain(status))).collect();
+        let tasks = tasks.into_iter().map(|(id, status)| (id, plain(status))).collect();
+        self.set_with_remarks(connectors, tasks).await
     }
 
     pub(crate) async fn set_with_remarks(
         &self,
-        connectors: BTreeMap<String, Option<Status>>,
-        tasks: BTreeMap<TaskId, Option<Status>>,
-        remarks: &BTreeMap<TaskId, Remarks>,
+        connectors: BTreeMap<String, Option<(Status, Remarks)>>,
+        tasks: BTreeMap<TaskId, Option<(Status, Remarks)>>,
     ) -> Result<()> {
-        let connectors = connectors
-            .iter()
-            .map(|(name, status)| entry(format!("status-connector-{name}"), status.as_ref(), None));
-        let tasks = tasks
-            .iter()
-            .map(|(id, status)| entry(format!("status-task-{id}"), status.as_ref(), remarks.get(id)));
+        let connectors =
+            connectors.into_iter().map(|(name, status)| entry(format!("status-connector-{name}"), status));
+        let tasks = tasks.into_iter().map(|(id, status)| entry(format!("status-task-{id}"), status));
         self.log.append(connectors.chain(tasks).collect()).await
     }
 
@@ -233,10 +242,8 @@ impl Statuses {
     /// # Errors
     /// Those of the log.
     pub async fn forget(&self, name: &str) -> Result<()> {
-        let mut entries = vec![entry(format!("status-connector-{name}"), None, None)];
-        entries.extend(
-            self.tasks(name).keys().map(|task| entry(format!("status-task-{name}-{task}"), None, None)),
-        );
+        let mut entries = vec![entry(format!("status-connector-{name}"), None)];
+        entries.extend(self.tasks(name).keys().map(|task| entry(format!("status-task-{name}-{task}"), None)));
         entries.extend(self.topics(name).iter().map(|topic| (topic_key(topic, name), None)));
         self.log.append(entries).await
     }

@@ -180,6 +180,12 @@ pub(crate) fn consumer(
     Ok(options)
 }
 
+/// Whether a sink's consumer has `isolation.level=read_committed`.
+pub(crate) fn reads_committed(worker: &WorkerConfig, connector: &Properties) -> bool {
+    consumer(worker, connector, "", "")
+        .is_ok_and(|options| options.isolation_level == client::IsolationLevel::ReadCommitted)
+}
+
 /// Whether the worker or the connector sets `auto.offset.reset` for a sink's consumer.
 pub(crate) fn has_reset_policy(worker: &WorkerConfig, connector: &Properties) -> Result<bool> {
     Ok(settings(worker, connector, Client::Consumer)?.iter().any(|(name, _)| name == "auto.offset.reset"))

@@ -3,27 +3,21 @@
 //!
 //! A task owes a sign of progress all the time. An idle one gives it with each empty turn of its loop.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use base::sync::Mutex;
 use findings::{Code, Finding, Kind, PATIENCE_MS, Progress, Skips, Subject};
 
 use super::isolation_and_deadline::Heart;
-use crate::warnings::Warning;
+use crate::error::Error;
+use crate::warnings::{InputProblem, Warning};
 
 /// A restarted task that has nothing to commit counts as repaired once it has run for so long.
 const PROBATION_MS: i64 = 30_000;
 /// A new topic takes a moment to appear in the metadata.
 const MISSING_TOPIC_MS: i64 = 30_000;
-
-/// The subject of the warning about repeated failures, which have their own finding.
-pub(crate) const RESTARTS: &str = "restarts";
-
-pub(crate) fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
-}
 
 /// It outlasts a failure and the automatic restart after it. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -39,9 +33,7 @@ struct State {
     wants_rejection: bool,
     rejected: u64,
     /// Each with the time since which it has been reported.
-    unreadable_input: Option<(i64, String)>,
-    awaited_input: Option<(i64, String)>,
-    missing_input: Option<(i64, String)>,
+    inputs: BTreeMap<InputProblem, (i64, String)>,
     skips: Skips,
     notices: Skips,
     failure: Option<Failure>,
@@ -54,7 +46,7 @@ struct State {
 struct Failure {
     /// Of the first of the failures from which it has not recovered.
     since_ms: i64,
-    cause: String,
+    error: Error,
     restart: Restart,
 }
 
@@ -131,16 +123,14 @@ impl Flow {
         self.0.lock().rejected
     }
 
-    pub(crate) fn set_unreadable_input(&self, cause: Option<String>, now_ms: i64) {
-        replace_cause(&mut self.0.lock().unreadable_input, cause, now_ms);
+    pub(crate) fn set_input_problem(&self, problem: InputProblem, cause: Option<String>, now_ms: i64) {
+        let mut state = self.0.lock();
+        let since_ms = state.inputs.remove(&problem).map_or(now_ms, |(since_ms, _)| since_ms);
+        state.inputs.extend(cause.map(|cause| (problem, (since_ms, cause))));
     }
 
-    pub(crate) fn set_awaited_input(&self, cause: Option<String>, now_ms: i64) {
-        replace_cause(&mut self.0.lock().awaited_input, cause, now_ms);
-    }
-
-    pub(crate) fn set_missing_input(&self, cause: Option<String>, now_ms: i64) {
-        replace_cause(&mut self.0.lock().missing_input, cause, now_ms);
+    pub(crate) fn input_problem(&self, problem: InputProblem) -> Option<String> {
+        self.0.lock().inputs.get(&problem).map(|(_, cause)| cause.clone())
     }
 
     pub(super) fn set_missing_topic(&self, topic: Option<MissingTopic>, now_ms: i64) {
@@ -150,11 +140,18 @@ impl Flow {
         }
     }
 
-    pub(crate) fn fail(&self, cause: &str, restart_at_ms: Option<i64>, now_ms: i64) {
+    pub(crate) fn fail(&self, error: Error, restart_at_ms: Option<i64>, now_ms: i64) {
         let mut state = self.0.lock();
         let since_ms = state.failure.as_ref().map_or(now_ms, |earlier| earlier.since_ms);
         let restart = restart_at_ms.map_or(Restart::Never, Restart::DueAt);
-        state.failure = Some(Failure { since_ms, cause: cause.to_owned(), restart });
+        state.failure = Some(Failure { since_ms, error, restart });
+    }
+
+    /// Returns the finding about a failure from which it has not recovered. `redact` is as for [`Self::findings`].
+    pub(crate) fn failure(&self, connector: &str, redact: &dyn Fn(&str) -> String) -> Option<Finding> {
+        self.0.lock().failed(&|code, cause| {
+            Finding::new(Subject::new(Kind::Connector, connector), code, redact(cause))
+        })
     }
 
     /// Returns at most one problem, and the warnings. `redact` removes secrets, which must happen before a cause is shortened.
@@ -186,32 +183,23 @@ impl Flow {
     }
 }
 
-fn replace_cause(known: &mut Option<(i64, String)>, cause: Option<String>, now_ms: i64) {
-    let since_ms = known.as_ref().map_or(now_ms, |(since_ms, _)| *since_ms);
-    *known = cause.map(|cause| (since_ms, cause));
-}
-
 type NewFinding<'a> = &'a dyn Fn(Code, &str) -> Finding;
 
 impl State {
     fn failed(&self, new: NewFinding<'_>) -> Option<Finding> {
         let failure = self.failure.as_ref()?;
-        let finding = new(Code::ConnectorFailed, &failure.cause).since(failure.since_ms);
-        let name = finding.subject.quoted_name();
-        let remedy = format!(
-            "Remove the cause. It restarts by itself, or at once with `ottla connector restart {name}`."
-        );
-        Some(match failure.restart {
-            Restart::Never => finding,
-            Restart::BegunAt(_) => {
-                finding.with_remedy("It is being restarted. If it fails again, remove the cause.")
-            }
+        let mut finding = new(Code::ConnectorFailed, &failure.error.to_string()).since(failure.since_ms);
+        let restart = format!("`ottla connector restart {}`", finding.subject.quoted_name());
+        let sequel = match failure.restart {
+            Restart::Never => format!("Then run {restart}."),
+            Restart::BegunAt(_) => "It is being restarted.".to_owned(),
             Restart::DueAt(at_ms) => {
-                let mut finding = finding.with_remedy(remedy);
                 finding.retry_at_ms = Some(at_ms);
-                finding
+                format!("It restarts by itself, or at once with {restart}.")
             }
-        })
+        };
+        let remedy = failure.error.remedy().unwrap_or("Remove the cause.");
+        Some(finding.with_remedy(format!("{remedy} {sequel}")))
     }
 
     fn stalled(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
@@ -235,13 +223,12 @@ impl State {
     }
 
     fn lacks_input(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
-        let inputs = [
-            (Code::ConnectorIncomplete, &self.missing_input, 0),
-            (Code::ConnectorIncomplete, &self.unreadable_input, PATIENCE_MS),
-            (Code::ConnectorWithoutInput, &self.awaited_input, PATIENCE_MS),
-        ];
-        inputs.into_iter().find_map(|(code, known, patience_ms)| {
-            let (since_ms, cause) = known.as_ref()?;
+        self.inputs.iter().find_map(|(problem, (since_ms, cause))| {
+            let (code, patience_ms) = match problem {
+                InputProblem::Missing => (Code::ConnectorIncomplete, 0),
+                InputProblem::Unreadable => (Code::ConnectorIncomplete, PATIENCE_MS),
+                InputProblem::Awaited => (Code::ConnectorWithoutInput, PATIENCE_MS),
+            };
             Some(new(code, cause).since(*since_ms)).filter(|finding| finding.has_lasted(patience_ms, now_ms))
         })
     }
@@ -257,9 +244,7 @@ impl State {
     }
 
     fn noticed(&mut self, new: NewFinding<'_>, warnings: &[Warning], now_ms: i64) -> Option<Finding> {
-        let is_notice =
-            |warning: &&Warning| !warning.lossy && warning.message.split(':').next() != Some(RESTARTS);
-        let notices = || warnings.iter().filter(is_notice);
+        let notices = || warnings.iter().filter(|warning| !warning.lossy);
         let since_ms = self.notices.observe(notices().map(|warning| warning.count).sum(), now_ms)?;
         let messages = Vec::from_iter(notices().map(|warning| warning.message.as_str()));
         Some(new(Code::ConnectorWarning, &messages.join("; ")).since(since_ms))
@@ -310,41 +295,49 @@ mod tests {
     #[test]
     fn a_task_that_fails_after_each_restart_never_looks_healthy() {
         let flow = Flow::default();
-        flow.fail("first", Some(5000), 0);
+        flow.fail(Error::fatal("first"), Some(5000), 0);
         flow.start(5000);
         flow.advance(6000);
         assert_eq!(shown(&flow, 6), "connector_failed 0 first");
-        flow.fail("second", Some(17_000), 7000);
+        flow.fail(Error::fatal("second"), Some(17_000), 7000);
         assert_eq!(shown(&flow, 8), "connector_failed 0 second");
         flow.start(17_000);
         flow.advance(17_000 + PROBATION_MS);
         assert_eq!(shown(&flow, 48), "");
-        flow.fail("third", None, 50_000);
+        flow.fail(Error::fatal("third"), None, 50_000);
         flow.start(51_000);
         flow.commit();
         assert_eq!(shown(&flow, 52), "");
     }
 
     #[test]
+    fn the_remedy_is_that_of_the_error() {
+        let flow = Flow::default();
+        flow.fail(Error::fatal("refused").with_remedy("Relax it.").within("t-0"), Some(5000), 0);
+        let remedy = flow.failure("in", &str::to_owned).unwrap().remedy;
+        assert_eq!(remedy, "Relax it. It restarts by itself, or at once with `ottla connector restart in`.");
+    }
+
+    #[test]
     fn input_that_cannot_be_read_is_a_problem_although_polls_succeed() {
         let flow = Flow::default();
-        flow.set_unreadable_input(Some("a is down".into()), 0);
-        flow.set_unreadable_input(Some("a is still down".into()), 30_000);
+        flow.set_input_problem(InputProblem::Unreadable, Some("a is down".into()), 0);
+        flow.set_input_problem(InputProblem::Unreadable, Some("a is still down".into()), 30_000);
         flow.advance(59_000);
         assert_eq!(shown(&flow, 59), "");
         assert_eq!(shown(&flow, 60), "connector_incomplete 0 a is still down");
-        flow.set_unreadable_input(None, 61_000);
+        flow.set_input_problem(InputProblem::Unreadable, None, 61_000);
         assert_eq!(shown(&flow, 61), "");
-        flow.set_missing_input(Some("b is gone".into()), 62_000);
+        flow.set_input_problem(InputProblem::Missing, Some("b is gone".into()), 62_000);
         assert_eq!(shown(&flow, 62), "connector_incomplete 62 b is gone");
     }
 
     #[test]
     fn the_warnings_of_a_task_are_findings() {
         let warnings = crate::Warnings::default();
-        warnings.warn(RESTARTS, "often");
+        warnings.count_restart();
         let causes = || {
-            let findings = warnings.flow.findings("in", &warnings.list(), &str::to_owned, 0);
+            let findings = warnings.flow.findings("in", &warnings.about_data(), &str::to_owned, 0);
             Vec::from_iter(findings.iter().map(|one| format!("{} {}", one.code.name(), one.cause)))
         };
         assert_eq!(causes(), [""; 0]);

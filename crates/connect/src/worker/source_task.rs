@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use base::sync::Mutex;
 use client::{Admin, Record, RecordHeader};
+use net::clock::now_ms;
 use security::quota::QuotaType;
 use service::http::Operation;
 use tokio::time::Instant;
 
 use super::error_tolerance_and_dlq::{Stage, is_record_error};
-use super::flow::now_ms;
 use super::metrics::TaskMetrics;
 use super::schema_headers::SchemaHeaders;
 use super::source_producer::{Outlet, produce_error};

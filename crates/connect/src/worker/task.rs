@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::clock::now_ms;
 use tokio::sync::watch;
 
 use super::config::WorkerConfig;
 use super::converter_choice::converter;
 use super::error_tolerance_and_dlq::Errors;
-use super::flow::{Flow, now_ms};
+use super::flow::Flow;
 use super::isolation_and_deadline::{Heart, Isolated};
 use super::metrics::TaskMetrics;
 use super::offset_store::OffsetStore;

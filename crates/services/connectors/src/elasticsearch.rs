@@ -4,6 +4,7 @@
 //! because every document has an id.
 
 mod authentication;
+mod deleted_indices;
 mod document;
 mod http_client;
 mod sink;

@@ -7,6 +7,7 @@ mod brokers;
 mod groups;
 #[cfg(feature = "services")]
 mod services;
+mod transactions;
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use client::admin::Health;
 use findings::{Code, Finding, Kind, Part, Report, Subject};
 use serde::Serialize;
 
-use crate::{ErrorKind, Result, Session, mirrors};
+use crate::{ErrorKind, Result, Session, cluster, mirrors, time};
 
 /// How long a service, the groups or the transactions may take. All are asked at once.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -24,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Services {
-    /// At the session's URLs.
+    /// At the session's URLs. One on a node where it has never been used is not started.
     Named,
     /// There, or else wherever brokers have published them. One that has never been used is not started.
     Discovered,
@@ -57,7 +58,7 @@ pub async fn check(session: &Session, services: Services) -> Result<Status> {
         Box::pin(check_cluster(admin, &mut status)),
         Box::pin(pipelines(session, services)),
         Box::pin(in_time(groups::check(session))),
-        Box::pin(in_time(groups::old_transactions(session))),
+        Box::pin(in_time(cluster::open_transactions(session))),
     );
     of_cluster?;
     status.report.merge(pipelines);
@@ -65,7 +66,15 @@ pub async fn check(session: &Session, services: Services) -> Result<Status> {
     let not_checked = |what: &str, error| {
         Finding::new(Subject::cluster(), Code::NotChecked, format!("{what} were not checked: {error}"))
     };
-    report.findings.extend(transactions.unwrap_or_else(|error| vec![not_checked("transactions", error)]));
+    match transactions {
+        Ok(open) => {
+            let found = Vec::from_iter(
+                open.iter().filter_map(|one| transactions::finding(one, report, time::now_ms())),
+            );
+            report.findings.extend(found);
+        }
+        Err(error) => report.findings.push(not_checked("transactions", error)),
+    }
     match groups {
         Ok(groups) => report.findings.extend(groups.findings(&report.parts)),
         Err(error) => report.findings.push(not_checked("groups", error)),
@@ -74,6 +83,7 @@ pub async fn check(session: &Session, services: Services) -> Result<Status> {
         let mirrors = tokio::time::timeout(Duration::from_secs(1), mirrors::list(admin)).await;
         report.parts.extend(mirrors.into_iter().flatten().flatten().map(part_of_mirror));
     }
+    report.find_abandoned_topics();
     report.put_causes_first();
     Ok(status)
 }

@@ -1,37 +1,39 @@
 //! Schedules the restart of a failed connector or task, with exponential backoff from
 //! `task.restart.delay.ms` up to `task.restart.delay.max.ms`.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use net::clock::now_ms;
 use tokio::time::Instant;
 
-use super::{Entry, Phase, TaskHistory, TaskSpec};
+use super::{Entry, Phase};
 use crate::config::{Config, Properties};
 use crate::connector_config;
 use crate::error::{Error, Result};
-use crate::worker::{RunningTask, now_ms};
+use crate::worker::Flow;
 
 const DELAY_MAX: &str = "task.restart.delay.max.ms";
-/// An attempt that writes no record costs little, so by default the next follows soon after its cause has ended.
-const CHEAP_DELAY_MAX: Duration = Duration::from_secs(30);
+/// A failure after a run of this length, or of the longest delay if that is more, counts as the first.
+const STABLE_RUN: Duration = Duration::from_secs(300);
 
-impl Entry<Arc<RunningTask>, TaskSpec> {
-    /// Like [`Self::failed`]. It also records the failure in the task's history.
-    pub(super) fn task_failed(
-        &mut self,
-        result: Result<()>,
-        history: Option<&TaskHistory>,
-    ) -> Option<String> {
-        let has_written = matches!(&self.phase, Phase::Up(task, _) if task.metrics.records_written.load(Ordering::Relaxed) > 0);
-        let cause = result.as_ref().err().map(Error::to_string);
-        let trace = self.failed(result, &self.made_of.0.clone(), has_written);
-        if let (Some(history), Some(cause)) = (history, cause) {
-            let wait = self.again().map(|at| at.saturating_duration_since(Instant::now()));
-            history.warnings.flow.fail(&cause, wait.map(|wait| now_ms() + wait.as_millis() as i64), now_ms());
-        }
-        trace
+/// The delays of a connector's settings.
+struct Backoff {
+    first: Duration,
+    longest: Duration,
+}
+
+impl Backoff {
+    fn of(connector: &Properties) -> Self {
+        let values = Config::parse(&[connector_config::OTTLA], connector).unwrap_or_else(|_| {
+            Config::parse(&[connector_config::OTTLA], &Properties::new()).expect("the defaults are valid")
+        });
+        let first = values.millis("task.restart.delay.ms");
+        let longest = values.millis(DELAY_MAX);
+        Self { first, longest: if connector.contains_key(DELAY_MAX) { longest } else { longest.max(first) } }
+    }
+
+    fn delay(&self, earlier_failures: u32) -> Duration {
+        self.first.saturating_mul(1 << earlier_failures.min(20)).min(self.longest)
     }
 }
 
@@ -49,42 +51,66 @@ impl<T, C> Entry<T, C> {
         self.again().is_some_and(|again| again <= Instant::now())
     }
 
-    /// Records that it has stopped. After a failure, schedules the restart and returns the trace for its
+    /// Records that it has stopped. After a failure, schedules the restart, tells `flow`, and returns the trace for its
     /// status.
     pub(super) fn failed(
         &mut self,
         result: Result<()>,
         connector: &Properties,
-        has_written: bool,
+        flow: &Flow,
     ) -> Option<String> {
         let Err(error) = result else {
             self.phase = Phase::Down(None);
             return None;
         };
-        let values = Config::parse(&[connector_config::OTTLA], connector).unwrap_or_else(|_| {
-            Config::parse(&[connector_config::OTTLA], &Properties::new()).expect("the defaults are valid")
-        });
-        let delay = values.millis("task.restart.delay.ms");
-        let longest = values.millis(DELAY_MAX);
-        if self.since.elapsed() > longest {
+        let backoff = Backoff::of(connector);
+        if self.since.elapsed() > backoff.longest.max(STABLE_RUN) {
             self.failures = 0;
         }
-        let mut wait = delay.saturating_mul(1 << self.failures.min(20)).min(longest);
-        let cheap_max = CHEAP_DELAY_MAX.max(delay);
-        if !has_written && !connector.contains_key(DELAY_MAX) && wait >= cheap_max {
-            // Counting these would make the first restart after the next outage very late.
-            wait = cheap_max;
-        } else {
-            self.failures += 1;
-        }
         // Each attempt repeats the records since the last offset, such as a whole snapshot.
-        let again = !delay.is_zero() && !error.recurs();
-        self.phase = Phase::Down(again.then(|| Instant::now() + wait));
-        Some(trace(&error))
+        let restarts = !backoff.first.is_zero() && !error.recurs();
+        let delay = restarts.then(|| backoff.delay(self.failures));
+        self.failures = self.failures.saturating_add(1);
+        self.phase = Phase::Down(delay.map(|delay| Instant::now() + delay));
+        let trace = trace(&error);
+        let now_ms = now_ms();
+        flow.fail(error, delay.map(|delay| now_ms.saturating_add(delay.as_millis() as i64)), now_ms);
+        Some(trace)
     }
 }
 
 /// Formats a trace as tools expect it: the exception class, then the message.
 fn trace(error: &Error) -> String {
     format!("{}: {error}\n", error.class())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn by_default_no_restart_is_later_than_half_a_minute() {
+        for (settings, expected) in [
+            ("", [5, 10, 20, 30, 30, 30, 30, 30]),
+            ("task.restart.delay.max.ms=300000", [5, 10, 20, 40, 80, 160, 300, 300]),
+            ("task.restart.delay.ms=60000", [60; 8]),
+        ] {
+            let connector = settings.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let connector = Properties::from_iter(connector);
+            let mut entry: Entry<(), ()> = Entry {
+                made_of: (),
+                number: 1,
+                phase: Phase::Down(None),
+                failures: 0,
+                since: Instant::now(),
+            };
+            let delays = expected.map(|_| {
+                let flow = Flow::default();
+                entry.failed(Err(Error::fatal("it has failed")), &connector, &flow);
+                let finding = flow.failure("in", &str::to_owned).unwrap();
+                (finding.retry_at_ms.unwrap() - finding.since_ms.unwrap()) / 1000
+            });
+            assert_eq!(delays, expected, "{settings}");
+        }
+    }
 }

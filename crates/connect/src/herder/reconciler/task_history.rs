@@ -3,12 +3,12 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use net::clock::now_ms;
 use tokio::time::Instant;
 
 use crate::config::Properties;
 use crate::store::Remarks;
 use crate::warnings::Warnings;
-use crate::worker::now_ms;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const COUNT_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -28,7 +28,8 @@ impl TaskHistory {
     /// `redact` removes the secrets from a message.
     pub(super) fn remarks(&self, redact: &dyn Fn(&str) -> String) -> Remarks {
         let mut warnings = self.warnings.list();
-        let findings = self.warnings.flow.findings(&self.connector, &warnings, redact, now_ms());
+        let findings =
+            self.warnings.flow.findings(&self.connector, &self.warnings.about_data(), redact, now_ms());
         for warning in &mut warnings {
             warning.message = redact(&warning.message);
         }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use client::{Consumer, ErrorCode};
+use net::clock::now_ms;
 use tokio::time::Instant;
 
 use super::Core;
-use crate::worker::flow::{MissingTopic, now_ms};
+use crate::worker::flow::MissingTopic;
 
 const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

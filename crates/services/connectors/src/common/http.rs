@@ -90,6 +90,14 @@ impl Http {
         Ok(Self { target, client, timeout })
     }
 
+    /// Returns the address for messages. It lacks the login, the query, and those parts of the path that may be a token.
+    pub(crate) fn public_address(&self) -> String {
+        const WORD_BYTES_MAX: usize = 15;
+        let shown = |segment| if str::len(segment) > WORD_BYTES_MAX { "…" } else { segment };
+        let path = Vec::from_iter(self.target.path().split('/').map(shown)).join("/");
+        self.target.origin().ascii_serialization() + &path
+    }
+
     /// Changes the path and query of later requests. The server must stay the same.
     pub(crate) fn retarget(&mut self, address: &str) -> Result<()> {
         // A key of dots would be resolved to another path.

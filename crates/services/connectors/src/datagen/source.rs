@@ -1,5 +1,6 @@
 //! The source connector and its task.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,6 +83,10 @@ impl Connector for Generator {
             properties
         };
         Ok((0..tasks_max).map(task).collect())
+    }
+
+    fn keep_abandoned_topics(&self, config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        topics.remove(config.string("kafka.topic"));
     }
 
     async fn alter_offsets(&self, _config: &Properties, changes: &OffsetChanges) -> Result<bool> {

@@ -7,13 +7,14 @@ use std::collections::HashSet;
 
 use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
 use connect::{
-    Connector, Error, OffsetChanges, Plugin, Result, SinkRecord, SinkTask, SinkTaskContext, Tasks, Value,
-    async_trait,
+    Connector, Error, OffsetChanges, Plugin, Result, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext,
+    Tasks, Value, async_trait,
 };
 use serde_json::{Value as Json, json};
 use service::http::{Method, StatusCode, encode_segment};
 
 use super::authentication::Login;
+use super::deleted_indices::DeletedIndices;
 use super::http_client::Server;
 use super::{document, http_client};
 use crate::common::config_keys::key;
@@ -169,6 +170,7 @@ struct IndexTask {
     server: Option<Server>,
     /// The indices that are known to have a mapping.
     mapped: HashSet<String>,
+    deleted_indices: DeletedIndices,
     failures: u32,
 }
 
@@ -337,6 +339,7 @@ impl IndexTask {
             steps.push(match self.action(record, &index) {
                 Ok(Some(lines)) => {
                     self.map(record, &index).await?;
+                    self.deleted_indices.record_write(&index);
                     body += &lines;
                     Step::Sent
                 }
@@ -435,6 +438,18 @@ impl SinkTask for IndexTask {
 
     fn uses_schemas(&self) -> bool {
         false
+    }
+
+    async fn flush(&mut self, _offsets: &SinkOffsets) -> Result<()> {
+        let Some(server) = &mut self.server else { return Ok(()) };
+        for index in self.deleted_indices.check(server).await {
+            self.config.warnings().lost(
+                &format!("index {index}"),
+                "it was deleted, and the new one lacks the earlier documents and their mapping. To write them again, stop the \
+                 connector, delete the index, and reset the connector's offsets",
+            );
+        }
+        Ok(())
     }
 
     async fn put(&mut self, mut records: &[SinkRecord]) -> Result<()> {

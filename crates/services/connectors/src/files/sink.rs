@@ -95,9 +95,10 @@ fn open(name: &str) -> Result<File> {
     Ok(file)
 }
 
-fn has_name(file: &File, name: &str) -> bool {
+/// Returns whether `name` still leads to the open file with this metadata.
+pub(super) fn has_name(metadata: std::io::Result<std::fs::Metadata>, name: &str) -> bool {
     let identity = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
-    file.metadata().map(identity).ok() == std::fs::metadata(name).map(identity).ok()
+    metadata.map(identity).ok() == std::fs::metadata(name).map(identity).ok()
 }
 
 #[async_trait]
@@ -114,7 +115,7 @@ impl SinkTask for FileSinkTask {
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         // What is written to a file that was deleted or rotated away would be lost.
-        for (name, (file, _)) in self.files.extract_if(|name, (file, _)| !has_name(file, name)) {
+        for (name, (file, _)) in self.files.extract_if(|name, (file, _)| !has_name(file.metadata(), name)) {
             file.sync_data().map_err(|error| failed("flush", &name, &error))?;
         }
         for (_, lines) in self.files.values_mut() {

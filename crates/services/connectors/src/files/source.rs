@@ -4,7 +4,7 @@
 //! tail.rs: file and position ─► record_splitter.rs: any encoding ─► rows.rs: a line, a CSV row or a JSON value
 //! ```
 //! Invariant: a file is identified by its device and inode, not its name, so a renamed file is read to its
-//! end and never twice.
+//! end and never twice. Its offset says that it is followed, even before it can be read, so a later task notices if it is gone.
 
 mod record_splitter;
 mod rotation;
@@ -13,14 +13,14 @@ mod tail;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use connect::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
 use connect::{
-    ConnectRecord, Connector, Error, OffsetChanges, Plugin, Result, SourceRecord, SourceTask,
-    SourceTaskContext, Tasks, async_trait,
+    ConnectRecord, Connector, Error, InputProblem, OffsetChanges, OffsetMap, Plugin, Result, SourceRecord,
+    SourceTask, SourceTaskContext, Tasks, async_trait,
 };
 use regex::Regex;
 
@@ -87,6 +87,10 @@ impl Connector for FileSource {
         Ok(vec![config.originals().clone()])
     }
 
+    fn keep_abandoned_topics(&self, config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        topics.remove(config.string("topic"));
+    }
+
     async fn alter_offsets(&self, _config: &Properties, changes: &OffsetChanges) -> Result<bool> {
         let OffsetChanges::Source(changes) = changes else { return Ok(false) };
         for (partition, offset) in changes {
@@ -118,6 +122,8 @@ struct FileSourceTask {
     halt: bool,
     warnings: connect::Warnings,
     tails: Vec<Tail>,
+    /// The offsets of files that are no longer followed, until a poll stores them.
+    finished: Vec<(Arc<OffsetMap>, OffsetMap)>,
     /// The index of the file to read next, in round-robin order.
     next: usize,
 }
@@ -154,6 +160,11 @@ impl SourceTask for FileSourceTask {
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         if self.listed.is_none_or(|at| at.elapsed() >= WAIT) {
             self.look_around()?;
+            // The offsets of a poll that fails are not stored.
+            if self.tails.iter_mut().take(OPEN_MAX).any(|tail| !tail.is_on_record && tail.open().is_err()) {
+                self.store_followed_files();
+                return Ok(Vec::new());
+            }
         }
         // Finish renamed files first: they are older than the file that now has their name.
         let (count, first) = (self.tails.len(), self.next);
@@ -162,9 +173,11 @@ impl SourceTask for FileSourceTask {
             self.next = index + 1;
             let records = self.read(index)?;
             if let Some(records) = records {
+                self.store_followed_files();
                 return Ok(records);
             }
         }
+        self.store_followed_files();
         tokio::time::sleep(WAIT).await;
         Ok(Vec::new())
     }
@@ -177,6 +190,7 @@ impl FileSourceTask {
             return Ok(());
         };
         for tail in self.tails.extract_if(.., |tail| tail.is_over()) {
+            self.finished.push((tail.partition.clone(), tail.offset()));
             if let Some(path) = tail.lost_path() {
                 self.warnings
                     .lost("removed files", format_args!("{} was not read to its end", path.display()));
@@ -185,8 +199,10 @@ impl FileSourceTask {
         let entries = match std::fs::read_dir(folder) {
             Ok(entries) => entries,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                self.warnings
-                    .set_awaited_input(Some(format!("the directory {} does not exist", folder.display())));
+                self.warnings.set_input_problem(
+                    InputProblem::Awaited,
+                    Some(format!("the directory {} does not exist", folder.display())),
+                );
                 return Ok(());
             }
             Err(error) => return Err(Error::fatal(format!("cannot read {}: {error}", folder.display()))),
@@ -218,20 +234,62 @@ impl FileSourceTask {
         }
         let mut new: Vec<_> = found.into_values().filter(|(_, _, named)| *named || is_first).collect();
         new.sort_by_cached_key(|(path, metadata, _)| (metadata.modified().ok(), path.clone()));
-        let (started, continues) = rotation::begin_all(wanted, &new, &self.context, format)?;
-        self.tails.extend(started);
-        if is_first && !continues && !wanted.contains('*') && tail::was_ever_read(wanted, &self.context) {
-            self.warnings.warn(
-                wanted,
-                "the file that was read last has been removed, compressed or overwritten while the task was down, so any \
-                 later lines in it are missing",
-            );
+        let begun = rotation::begin_all(wanted, &new, &self.context, format)?;
+        self.tails.extend(begun.tails);
+        if is_first {
+            self.finished = self.check_followed_files(wanted, &begun.continued);
         }
         // The files of a pattern come and go.
         let is_missing = self.tails.is_empty() && !wanted.contains('*');
-        self.warnings.set_awaited_input(is_missing.then(|| format!("the file {wanted} does not exist")));
+        self.warnings.set_input_problem(
+            InputProblem::Awaited,
+            is_missing.then(|| format!("the file {wanted} does not exist")),
+        );
         self.listed = Some(Instant::now());
         Ok(())
+    }
+
+    /// Warns of the files that an earlier task was following, and whose offsets fit no file now. Returns the offsets of all those
+    /// files as they are once they are no longer followed.
+    fn check_followed_files(
+        &self,
+        wanted: &str,
+        continued: &[OffsetMap],
+    ) -> Vec<(Arc<OffsetMap>, OffsetMap)> {
+        let continued = BTreeSet::from_iter(continued.iter().map(tail::number_in));
+        let mut finished = Vec::new();
+        for (partition, mut offset) in self.context.all_offsets() {
+            let is_own = partition.get(tail::FILE).is_some_and(|file| file == wanted);
+            let Some(path) = offset.remove(tail::FOLLOWING).filter(|_| is_own) else { continue };
+            if !continued.contains(&tail::number_in(&partition)) {
+                self.warnings.warn(
+                    wanted,
+                    format_args!(
+                        "the file that was {path} has been removed, compressed, overwritten or made unreadable while the task was down, so any \
+                         later lines in it are missing"
+                    ),
+                );
+            }
+            finished.push((Arc::new(partition), offset));
+        }
+        finished
+    }
+
+    /// Stores which files are followed, as far as the offsets of records have not said so.
+    fn store_followed_files(&mut self) {
+        if !self.finished.is_empty() {
+            // Such a file is still followed, or a new one has its inode.
+            let followed = BTreeSet::from_iter(self.tails.iter().map(|tail| &*tail.number));
+            for (partition, offset) in self.finished.drain(..) {
+                if !followed.contains(tail::number_in(&partition)) {
+                    self.context.advance(partition, offset);
+                }
+            }
+        }
+        for tail in self.tails.iter_mut().filter(|tail| !tail.is_on_record) {
+            tail.is_on_record = true;
+            self.context.advance(tail.partition.clone(), tail.offset());
+        }
     }
 
     /// Returns `None` if the file has nothing new.
@@ -264,6 +322,7 @@ impl FileSourceTask {
         } else if has_read {
             self.context.advance(tail.partition.clone(), tail.offset());
         }
+        tail.is_on_record |= has_read;
         if index >= OPEN_MAX {
             tail.close();
         }

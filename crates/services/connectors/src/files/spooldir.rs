@@ -16,7 +16,7 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -80,6 +80,10 @@ impl Connector for SpoolDir {
 
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
         Ok(crate::common::task_distribution::numbered_tasks(config, tasks_max))
+    }
+
+    fn keep_abandoned_topics(&self, config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        topics.remove(config.string("topic"));
     }
 
     async fn alter_offsets(&self, _config: &Properties, _changes: &OffsetChanges) -> Result<bool> {

@@ -64,12 +64,13 @@ impl SinkTask for FileStreamSinkTask {
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         use std::io::Write;
-        use std::os::unix::fs::MetadataExt;
-        // What is written to a deleted file would be lost.
-        if let Some((name, file)) = self.file.as_mut().filter(|_| !records.is_empty())
-            && file.metadata().await.is_ok_and(|metadata| metadata.nlink() == 0)
+        // What is written to a file that was deleted or rotated away would be lost.
+        if let Some((name, file)) = self.file.as_ref().filter(|_| !records.is_empty())
+            && !super::sink::has_name(file.metadata().await, name)
         {
-            *file = open(name).await?;
+            let reopened = (name.clone(), open(name).await?);
+            self.flush(&SinkOffsets::new()).await?;
+            self.file = Some(reopened);
         }
         self.lines.clear();
         for record in records {
@@ -132,6 +133,9 @@ mod tests {
         std::fs::remove_file(&file).unwrap();
         task.put(&records[..1]).await.unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "one\n", "a deleted file is created again");
+        std::fs::rename(&file, folder.path().join("out.1")).unwrap();
+        task.put(&records[1..2]).await.unwrap();
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "null\n", "so is a renamed one");
     }
 
     #[tokio::test]

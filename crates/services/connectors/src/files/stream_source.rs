@@ -3,13 +3,14 @@
 //! A line ends with `\n`, `\r` or `\r\n`; an unterminated one is held back. The task fails when the file is replaced,
 //! so use `FileSource` for files that are rotated.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
 use connect::{
-    ConnectRecord, Connector, Error, OffsetChanges, OffsetMap, Plugin, Result, Schema, SchemaAndValue,
-    SchemaRef, SourceRecord, SourceTask, SourceTaskContext, Tasks, Value, async_trait,
+    ConnectRecord, Connector, Error, InputProblem, OffsetChanges, OffsetMap, Plugin, Result, Schema,
+    SchemaAndValue, SchemaRef, SourceRecord, SourceTask, SourceTaskContext, Tasks, Value, async_trait,
 };
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt};
@@ -44,6 +45,10 @@ struct FileStreamSource;
 impl Connector for FileStreamSource {
     async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
         Ok(vec![config.originals().clone()])
+    }
+
+    fn keep_abandoned_topics(&self, config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        topics.remove(config.string("topic"));
     }
 
     async fn alter_offsets(&self, config: &Properties, changes: &OffsetChanges) -> Result<bool> {
@@ -175,12 +180,15 @@ impl FileStreamSourceTask {
         let mut file = match File::open(name).await {
             Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                self.warnings.set_awaited_input(Some(format!("the file {name} does not exist")));
+                self.warnings.set_input_problem(
+                    InputProblem::Awaited,
+                    Some(format!("the file {name} does not exist")),
+                );
                 return Ok(None);
             }
             Err(error) => return Err(self.failed("open", &error)),
         };
-        self.warnings.set_awaited_input(None);
+        self.warnings.set_input_problem(InputProblem::Awaited, None);
         let length = file.metadata().await.map_err(|error| self.failed("open", &error))?.len();
         if length < self.position {
             return Err(Error::fatal(format!(

@@ -152,6 +152,8 @@ struct HttpSinkTask {
     warnings: connect::Warnings,
     retried: Vec<RangeInclusive<u16>>,
     url: String,
+    /// The URL as errors show it.
+    public_url: String,
     on_null: String,
     method: Method,
     headers: HeaderMap,
@@ -269,6 +271,7 @@ impl SinkTask for HttpSinkTask {
             client,
             patience,
         )?);
+        self.public_url = self.http.as_ref().map(Http::public_address).unwrap_or_default();
         self.method = config.string("request.method").to_ascii_uppercase().parse().unwrap_or(Method::POST);
         self.headers = headers(config)?;
         let batching = config.boolean("batching.enabled");
@@ -456,6 +459,7 @@ impl HttpSinkTask {
             Some(oauth) => oauth.send(http, &self.method, headers, body).await,
             None => http.send(&self.method, &headers, body).await,
         };
+        let with_url = |answer: &Answer| format!("{}: {}", self.public_url, describe(answer));
         let (error, wait) = match response {
             Ok(answer) if answer.status.is_success() => {
                 self.tries = 0;
@@ -463,7 +467,7 @@ impl HttpSinkTask {
                 return Ok(Outcome::Taken);
             }
             Ok(answer) if self.retried.iter().any(|range| range.contains(&answer.status.as_u16())) => {
-                (describe(&answer), answer.wait)
+                (with_url(&answer), answer.wait)
             }
             Ok(answer) => {
                 // These mean wrong credentials or a wrong URL, for which no record is at fault.
@@ -476,7 +480,7 @@ impl HttpSinkTask {
                 if answer.status.is_client_error() && !settings.contains(&answer.status) {
                     return Ok(Outcome::Refused(Error::data(describe(&answer))));
                 }
-                return self.fail(records, describe(&answer)).await;
+                return self.fail(records, with_url(&answer)).await;
             }
             Err(error) if error.is_retriable() => (error.to_string(), None),
             Err(error) => return Err(error),

@@ -7,12 +7,13 @@ mod low_ids;
 mod querier;
 mod tables;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Importance, Properties, Type, Validation, Validator, Width};
 use connect::{
-    Connector, ConnectorContext, Error, OffsetChanges, Plugin, Result, SourceRecord, SourceTask,
-    SourceTaskContext, Tasks, async_trait,
+    Connector, ConnectorContext, Error, InputProblem, OffsetChanges, Plugin, Result, SourceRecord,
+    SourceTask, SourceTaskContext, Tasks, async_trait,
 };
 use tokio::time::Instant;
 
@@ -263,6 +264,21 @@ impl Connector for JdbcSource {
         Ok(tasks.into_iter().map(task).collect())
     }
 
+    fn keep_abandoned_topics(&self, config: &Config, tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        if !config.string("query").is_empty() {
+            topics.remove(config.string("topic.prefix"));
+            return;
+        }
+        for task in tasks {
+            let Some(Ok(tables)) = task.get("tables").map(|text| tables::read(text)) else {
+                return topics.clear();
+            };
+            for table in tables {
+                topics.remove(&tables::topic(config, &table));
+            }
+        }
+    }
+
     async fn stop(&mut self) {
         if let Some(watcher) = self.watcher.take() {
             watcher.abort();
@@ -339,12 +355,12 @@ impl SourceTask for JdbcSourceTask {
             "" => tables::read(config.string("tables"))?.into_iter().map(What::Table).collect(),
             query => vec![What::Query(query.to_owned())],
         };
-        config.warnings().set_unreadable_input(None);
+        config.warnings().set_input_problem(InputProblem::Unreadable, None);
         // The tasks start again when a table comes or goes.
         if !config.list("table.whitelist").is_empty() {
             let wanted = Wanted::of(config)?;
             let existing = wanted.among(database.tables().await?)?;
-            config.warnings().set_missing_input(wanted.complaint(&existing));
+            config.warnings().set_input_problem(InputProblem::Missing, wanted.complaint(&existing));
         }
         self.queriers.clear();
         for what in what {

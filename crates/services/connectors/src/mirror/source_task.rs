@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use base::sync::Mutex;
 use client::{AutoOffsetReset, Consumer, ConsumerOptions, ConsumerRecord, RecordMetadata, TopicPartition};
 use connect::{
-    Config, ConnectRecord, DeliveryListener, Error, OffsetMap, Result, Schema, SchemaAndValue, SchemaRef,
-    SourceRecord, SourceTask, SourceTaskContext, TopicIdentity, Value, Warnings, async_trait,
+    Config, ConnectRecord, DeliveryListener, Error, InputProblem, OffsetMap, Result, Schema, SchemaAndValue,
+    SchemaRef, SourceRecord, SourceTask, SourceTaskContext, TopicIdentity, Value, Warnings, async_trait,
     consumer_position,
 };
 
@@ -46,6 +46,27 @@ struct Mirrored {
 }
 
 impl Mirrored {
+    /// Counts a loss if the reset policy has moved the consumer to `position`, past records that the source has deleted.
+    async fn report_gap(
+        &self,
+        consumer: &Consumer,
+        name: &TopicPartition,
+        position: i64,
+        warnings: &Warnings,
+    ) {
+        // One offset may be a transaction marker.
+        let Some(after_next) =
+            self.next.map(|next| next.saturating_add(1)).filter(|offset| position > *offset)
+        else {
+            return;
+        };
+        // Compaction and aborts leave gaps too, but not before the log's start.
+        let starts = consumer.beginning_offsets(std::slice::from_ref(name)).await.unwrap_or_default();
+        if starts.get(name).is_some_and(|start| start.0 > after_next) {
+            warnings.lost(&name.to_string(), "the source has deleted records that were not copied");
+        }
+    }
+
     fn check(&self, topic: &str, other: Option<TopicIdentity>) -> Result<()> {
         let Some(other) = other.filter(|other| !other.is_same_log(&self.identity)) else { return Ok(()) };
         Err(Error::fatal(format!(
@@ -251,6 +272,9 @@ impl MirrorTask {
             if let Some(position) = position
                 && Some(position) > mirrored.next
             {
+                if self.has_reset_policy {
+                    mirrored.report_gap(consumer, name, position, &self.warnings).await;
+                }
                 self.context.advance(mirrored.source_partition.clone(), mirrored.advance(position));
             }
         }
@@ -274,8 +298,10 @@ impl Contact {
         }
         self.checked_at = None;
         let has_responded = matches!(tokio::time::timeout(Self::TIMEOUT, cluster.refresh()).await, Ok(Ok(_)));
-        warnings
-            .set_unreadable_input((!has_responded).then(|| "the source cluster does not respond".to_owned()));
+        warnings.set_input_problem(
+            InputProblem::Unreadable,
+            (!has_responded).then(|| "the source cluster does not respond".to_owned()),
+        );
     }
 }
 
@@ -381,19 +407,17 @@ impl SourceTask for MirrorTask {
             self.contact.check(consumer.cluster(), &self.warnings).await;
         } else {
             self.contact = Contact::default();
-            self.warnings.set_unreadable_input(None);
+            self.warnings.set_input_problem(InputProblem::Unreadable, None);
         }
         let mut records = Vec::with_capacity(polled.len());
-        let mut gaps = Vec::new();
         for chunk in polled.chunk_by(|one, next| one.partition == next.partition && one.topic == next.topic) {
             let Some((last, others)) = chunk.split_last() else { continue };
             let name = TopicPartition { topic: last.topic.clone(), partition: last.partition };
             let Some(mirrored) = self.partitions.get_mut(&name) else { continue };
             mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
-            // One offset may be a transaction marker.
-            let after_next =
-                mirrored.next.filter(|_| self.has_reset_policy).map(|next| next.saturating_add(1));
-            gaps.extend(after_next.filter(|offset| chunk[0].offset.0 > *offset).map(|offset| (name, offset)));
+            if self.has_reset_policy {
+                mirrored.report_gap(consumer, &name, chunk[0].offset.0, &self.warnings).await;
+            }
             records.extend(others.iter().map(|record| mirrored.copy(record)));
             mirrored.last_record =
                 Some((last.offset.0, last.leader_epoch.0)).filter(|(_, epoch)| *epoch >= 0);
@@ -402,13 +426,6 @@ impl SourceTask for MirrorTask {
                 source_offset: Some(mirrored.advance(last.offset.0 + 1)),
                 ..mirrored.copy(last)
             });
-        }
-        for (name, offset) in gaps {
-            // Compaction and aborts leave gaps too, but not before the log's start.
-            let starts = consumer.beginning_offsets(std::slice::from_ref(&name)).await.unwrap_or_default();
-            if starts.get(&name).is_some_and(|start| start.0 > offset) {
-                self.warnings.lost(&name.to_string(), "the source has deleted records that were not copied");
-            }
         }
         Ok(records)
     }

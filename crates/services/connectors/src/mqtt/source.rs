@@ -1,6 +1,6 @@
 //! The source connector and its task.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,6 +82,10 @@ impl Connector for MqttSource {
     /// Every subscriber gets every message, so a second task would only duplicate them.
     async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
         Ok(vec![config.originals().clone()])
+    }
+
+    fn keep_abandoned_topics(&self, config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        topics.remove(config.string("kafka.topic"));
     }
 }
 

@@ -3,13 +3,14 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use connect::config::{Config, Properties, Validation};
 use connect::{
-    Connector, Error, OffsetChanges, Plugin, Result, SourceRecord, SourceTask, SourceTaskContext, Tasks,
-    async_trait,
+    Connector, Error, InputProblem, OffsetChanges, Plugin, Result, SourceRecord, SourceTask,
+    SourceTaskContext, Tasks, async_trait,
 };
 
 use super::config::Settings;
@@ -52,6 +53,10 @@ impl Connector for MySqlCapture {
 
     async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
         Ok(vec![config.originals().clone()])
+    }
+
+    fn keep_abandoned_topics(&self, config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        include_exclude::keep_abandoned_topics(config, "database", topics);
     }
 
     async fn alter_offsets(&self, _config: &Properties, changes: &OffsetChanges) -> Result<bool> {
@@ -173,7 +178,10 @@ async fn check_tables(settings: &Arc<Settings>) -> Result<()> {
     let tables = captured_tables(&mut connection, settings).await?;
     connection.close().await;
     let names = Vec::from_iter(tables.iter().map(|table| format!("{}.{}", table.database, table.name)));
-    settings.selection.warnings.set_unreadable_input(settings.selection.check_entries(&names));
+    settings
+        .selection
+        .warnings
+        .set_input_problem(InputProblem::Unreadable, settings.selection.check_entries(&names));
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use connect::{Error, Result, SourceTaskContext};
+use connect::{Error, InputProblem, Result, SourceTaskContext};
 use tokio_postgres::Client;
 
 use super::columns::SqlType;
@@ -191,7 +191,9 @@ impl Session {
         };
         let names = Vec::from_iter(tables.iter().map(|(_, schema, name)| format!("{schema}.{name}")));
         let gone = selection.check_entries(&names);
-        selection.warnings.set_unreadable_input(unpublished.first().map(cause).or(gone));
+        selection
+            .warnings
+            .set_input_problem(InputProblem::Unreadable, unpublished.first().map(cause).or(gone));
         if unpublished.iter().any(|(table, _)| !self.reported.contains(table)) {
             self.publish_tables(tables, true).await?;
         }

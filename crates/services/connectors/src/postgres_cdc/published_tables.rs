@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use connect::{OffsetMap, Result};
+use connect::{InputProblem, OffsetMap, Result};
 
 use super::catalog_and_publication::Session;
 use crate::common::cdc::include_exclude::SNAPSHOT_ADVICE;
@@ -40,7 +40,7 @@ impl PublishedTables {
         let sql = "SELECT FROM pg_publication WHERE pubname = $1 AND puballtables";
         let of_all_tables = session.client.query_opt(sql, &[publication]).await;
         if of_all_tables.map_err(|error| failed("read the publication", &error))?.is_some() {
-            warnings.set_unreadable_input(None);
+            warnings.set_input_problem(InputProblem::Unreadable, None);
             return Ok(false);
         }
         let chosen = Vec::from_iter(session.tables().await?.into_iter().map(|(oid, ..)| oid));
@@ -70,7 +70,7 @@ impl PublishedTables {
         let cause = |table| {
             format!("{table} is no longer in the publication {publication}, so its changes are not captured")
         };
-        warnings.set_unreadable_input(missing.first().map(cause));
+        warnings.set_input_problem(InputProblem::Unreadable, missing.first().map(cause));
         self.missing = missing;
         let text = serde_json::json!(self.known).to_string();
         let is_stored = self.known.len() > known_before && text.len() <= STORED_BYTES_MAX;

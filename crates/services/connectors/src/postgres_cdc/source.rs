@@ -1,5 +1,6 @@
 //! The source connector and its task.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use connect::config::{Config, Properties, Validation};
@@ -41,6 +42,10 @@ impl Connector for PostgresCapture {
     async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
         // One task reads the WAL, to keep its order.
         Ok(vec![config.originals().clone()])
+    }
+
+    fn keep_abandoned_topics(&self, config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        include_exclude::keep_abandoned_topics(config, "schema", topics);
     }
 
     async fn alter_offsets(&self, _config: &Properties, changes: &OffsetChanges) -> Result<bool> {

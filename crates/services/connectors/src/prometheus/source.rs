@@ -1,12 +1,13 @@
 //! The source connector and its task.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
 use connect::{
-    ConnectRecord, Connector, Error, OffsetMap, Plugin, Result, Schema, SchemaAndValue, SchemaRef,
-    SourceRecord, SourceTask, SourceTaskContext, Struct, Tasks, Value, async_trait,
+    ConnectRecord, Connector, Error, InputProblem, OffsetMap, Plugin, Result, Schema, SchemaAndValue,
+    SchemaRef, SourceRecord, SourceTask, SourceTaskContext, Struct, Tasks, Value, async_trait,
 };
 use formats::regex::Regex;
 use service::http::{self, Client, Url};
@@ -91,6 +92,10 @@ impl Connector for PrometheusSource {
             );
         }
         Ok(configs)
+    }
+
+    fn keep_abandoned_topics(&self, config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        topics.remove(config.string("topic"));
     }
 }
 
@@ -189,7 +194,7 @@ impl ScrapeTask {
             };
             format!("cannot scrape {}{}{others}: {error}", url.origin().ascii_serialization(), url.path())
         });
-        self.config.warnings().set_unreadable_input(cause);
+        self.config.warnings().set_input_problem(InputProblem::Unreadable, cause);
     }
 
     fn schedule(&mut self, index: usize) {

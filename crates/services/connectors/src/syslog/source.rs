@@ -1,5 +1,6 @@
 //! The source connector and its task.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +58,10 @@ struct SyslogSource;
 impl Connector for SyslogSource {
     async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
         Ok(vec![config.originals().clone()])
+    }
+
+    fn keep_abandoned_topics(&self, config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
+        topics.remove(config.string("topic"));
     }
 }
 

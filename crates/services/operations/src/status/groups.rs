@@ -1,4 +1,4 @@
-//! The warnings about consumer groups and transactions. They belong to applications, so none is a problem of the cluster.
+//! The warnings about consumer groups. They belong to applications, so none is a problem of the cluster.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -9,37 +9,16 @@ use findings::{Code, Finding, Kind, Part, Subject};
 use futures_util::future::join_all;
 
 use crate::offset_snapshot::{self, Backlog, Group, Topics};
-use crate::{Result, Session, cluster, groups, records, time};
+use crate::{Result, Session, groups, records, time};
 
 /// A group is stalled if its next record has waited this long.
 const STALLED_MS: i64 = 5 * 60_000;
-const OLD_TRANSACTION_MS: i64 = 60_000;
 /// The next record is read for this many groups that seem stalled: first those with members, and then those with the most lag.
 const GROUPS_MAX: usize = 20;
 /// The groups that one finding names.
 const NAMES_MAX: usize = 3;
 /// How long the next records of a group may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-
-pub(super) async fn old_transactions(session: &Session) -> Result<Vec<Finding>> {
-    let of = |transaction: &cluster::Transaction| {
-        let age_ms = transaction.age_ms.filter(|age_ms| *age_ms >= OLD_TRANSACTION_MS)?;
-        let cause = format!(
-            "It has been open for {} s, and holds back the views and other consumers of committed records in {}.",
-            age_ms / 1000,
-            transaction.partitions.join(", ")
-        );
-        let finding =
-            Finding::new(Subject::new(Kind::Transaction, &transaction.id), Code::TransactionOpen, cause);
-        let remedy = format!(
-            "Check its producer, or run `ottla kafka-transactions --bootstrap-server HOST:PORT forceTerminateTransaction \
-             --transactionalId {}`.",
-            finding.subject.quoted_name()
-        );
-        Some(finding.since(time::now_ms() - age_ms).with_remedy(remedy))
-    };
-    Ok(cluster::open_transactions(session).await?.iter().filter_map(of).collect())
-}
 
 /// The groups with a warning, by name.
 #[derive(Default)]

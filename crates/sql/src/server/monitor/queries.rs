@@ -16,6 +16,7 @@ impl Server {
         part.reads = query.planned.reads.iter().map(|source| source.topic.clone()).collect();
         part.writes = [query.sink.topic.clone()].into();
         part.is_paused = query.is_paused;
+        part.reads_committed = true;
         Watched {
             part,
             group: internal_topics::application(&self.0.options.service_id, &query.id),

@@ -24,6 +24,7 @@ impl Server {
         let mut part = Part::new(subject(view));
         part.reads = views.input_topics(view).into_iter().collect();
         part.writes = [view.topic()].into();
+        part.reads_committed = true;
         let owner = view.owner.as_ref().map(|owner| owner.principal.clone());
         Watched { part, group: self.view_application(view.id), owner }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use connect::{Config, Error, Result, Warnings};
+use connect::{Config, Error, InputProblem, Result, Warnings};
 use formats::regex::Regex;
 
 use crate::common::object_storage::Listed;
@@ -161,7 +161,8 @@ impl Routes {
             !object.may_be_directory || (self.patterns.is_empty() && self.parse(&object.name).is_some())
         });
         let lacks_objects = objects.is_empty() && self.share.0 == 0;
-        self.warnings.set_awaited_input(
+        self.warnings.set_input_problem(
+            InputProblem::Awaited,
             lacks_objects.then(|| format!("there is no object below {}/", self.directory)),
         );
         if lacks_objects && warns {

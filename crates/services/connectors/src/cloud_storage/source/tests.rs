@@ -412,3 +412,25 @@ async fn records_that_alternate_between_directories_stop_the_task() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_empty_bucket_is_awaited_input_until_it_has_an_object() {
+    let bucket = Bucket::new();
+    let settings = [
+        ("store.url", &*bucket.url),
+        ("s3.poll.interval.ms", "1"),
+        ("format.class", "JsonFormat"),
+        ("mode", "GENERIC"),
+        ("topic.regex.list", "t:.*"),
+    ];
+    let config = Config::parse(&[PLUGIN.keys], &crate::common::testing::properties(&settings)).unwrap();
+    let Tasks::Source(make) = PLUGIN.tasks else { panic!("it is a source") };
+    let mut task = make();
+    task.start(bucket.context.clone(), &config).await.unwrap();
+    let awaited = || config.warnings().input_problem(connect::InputProblem::Awaited);
+    assert!(task.poll().await.unwrap().is_empty());
+    assert_eq!(awaited().as_deref(), Some("there is no object below topics/"));
+    bucket.put("a.json", "{}\n");
+    bucket.take(&mut *task, 1).await.unwrap();
+    assert_eq!(awaited(), None);
+}

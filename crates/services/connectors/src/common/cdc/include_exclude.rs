@@ -1,15 +1,17 @@
 //! The settings that all CDC connectors share: which tables, columns and operations are captured, and under which name.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use connect::config::{Config, ConfigKey, Properties, Type};
-use connect::{Error, Result, Warnings};
+use connect::{Error, InputProblem, Result, Warnings};
 use formats::regex::Regex;
 
 use super::binary_encoding::{self, BinaryEncoding};
 use super::column_masking::Mask;
 use super::config::key;
 use super::name_adjustment::Adjustment;
+use super::record_layout::topic_name;
 use super::snapshot_scope::{self, SnapshotScope};
 use crate::common::config_keys::joined;
 
@@ -48,6 +50,37 @@ pub(crate) fn check(
         }
     }
     Ok(())
+}
+
+fn prefix(config: &Config) -> &str {
+    config.optional("topic.prefix").or_else(|| config.optional("database.server.name")).unwrap_or_default()
+}
+
+/// Keeps the topics that have another prefix, or whose tables the lists leave out. `namespace` is as for [`Selection::of`].
+pub(crate) fn keep_abandoned_topics(config: &Config, namespace: &str, topics: &mut BTreeSet<String>) {
+    let (Ok(namespaces), Ok(tables)) = (Choice::of(config, namespace), Choice::of(config, "table")) else {
+        return topics.clear();
+    };
+    let prefix = topic_name(prefix(config));
+    let delimiter = topic_name(config.string("topic.delimiter"));
+    // In a topic's name, an underscore may stand for another character.
+    let lists = [namespace, "table"].map(|what| Choice::patterns(config, what).concat().concat()).concat();
+    let has_odd_names = !lists.is_ascii() || lists.contains(' ') || lists.contains("\\$");
+    topics.retain(|topic| {
+        let Some(rest) = topic.strip_prefix(&prefix).and_then(|rest| rest.strip_prefix(&delimiter)) else {
+            // The topic of heartbeats ends with the prefix.
+            return !topic.ends_with(&prefix);
+        };
+        match Vec::from_iter(rest.split(&delimiter))[..] {
+            [_, _] if has_odd_names && rest.contains('_') => false,
+            [namespace, table] => {
+                let name = format!("{namespace}.{table}");
+                let is_taken = namespaces.takes(namespace) && tables.takes(&name);
+                !is_taken && !name.eq_ignore_ascii_case(config.string("signal.data.collection"))
+            }
+            _ => false,
+        }
+    });
 }
 
 /// An include list and an exclude list.
@@ -134,11 +167,7 @@ impl Selection {
             field_names,
             schema_names,
             warnings: config.warnings().clone(),
-            prefix: config
-                .optional("topic.prefix")
-                .or_else(|| config.optional("database.server.name"))
-                .unwrap_or_default()
-                .to_owned(),
+            prefix: prefix(config).to_owned(),
             delimiter: config.string("topic.delimiter").to_owned(),
             skips_unchanged: config.boolean("skip.messages.without.change"),
             snapshot: SnapshotScope::of(config)?,
@@ -217,7 +246,7 @@ impl Selection {
                 awaited.get_or_insert_with(|| format!("no table matches {entry} of table.include.list"));
             }
         }
-        self.warnings.set_awaited_input(awaited);
+        self.warnings.set_input_problem(InputProblem::Awaited, awaited);
         gone
     }
 
@@ -275,5 +304,39 @@ impl Selection {
             chosen.extend(found);
         }
         Ok(Some(chosen).filter(|chosen| !chosen.is_empty()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::testing::properties;
+
+    #[test]
+    fn a_topic_is_abandoned_if_its_prefix_or_table_is_no_longer_in_the_settings() {
+        let used = [
+            "old.public.orders",
+            "shop.public.orders",
+            "shop.public.line_items",
+            "shop.transaction",
+            "__debezium-heartbeat.shop",
+        ];
+        for (list, expected) in [
+            ("", "old.public.orders"),
+            ("public.orders", "old.public.orders shop.public.line_items"),
+            ("public.line items", "old.public.orders shop.public.orders"),
+        ] {
+            let settings = properties(&[
+                ("topic.prefix", "shop"),
+                ("table.include.list", list),
+                ("database.hostname", "h"),
+                ("database.user", "u"),
+                ("database.dbname", "d"),
+            ]);
+            let config = Config::parse(&[crate::postgres_cdc::SOURCE.keys], &settings).unwrap();
+            let mut topics = used.map(str::to_owned).into();
+            keep_abandoned_topics(&config, "schema", &mut topics);
+            assert_eq!(Vec::from_iter(topics).join(" "), expected, "{list}");
+        }
     }
 }

@@ -156,3 +156,26 @@ async fn the_server_can_choose_the_ids() {
         assert!(requests.lock().pop().unwrap().1.starts_with(br#"{"index":{"_index":"t"}}"#));
     }
 }
+
+#[tokio::test]
+async fn an_index_that_was_deleted_and_created_again_is_a_loss() {
+    let created = (200, r#"{"items":[{"index":{"status":201}}]}"#);
+    let settings =
+        |index: &str, uuid: &str| json!({index: {"settings": {"index": {"uuid": uuid}}}}).to_string();
+    // The second is another index behind an alias, and the third a denial.
+    let checks = [
+        (200, settings("orders", "a")),
+        (200, settings("other", "b")),
+        (403, "{}".to_owned()),
+        (200, settings("orders", "c")),
+    ];
+    let responses = Vec::from_iter(checks.iter().flat_map(|(status, body)| [created, (*status, &**body)]));
+    let (mut task, requests) = task(&responses, &[]).await;
+    for (offset, warning_count) in [(0, 0), (1, 0), (2, 0), (3, 1)] {
+        task.put(&[json(offset)]).await.unwrap();
+        task.flush(&SinkOffsets::new()).await.unwrap();
+        assert_eq!(task.config.warnings().list().len(), warning_count, "{offset}");
+    }
+    assert!(task.config.warnings().list()[0].message.starts_with("index orders: it was deleted"));
+    assert_eq!(requests.lock()[1].0, "GET /orders/_settings/index.uuid");
+}

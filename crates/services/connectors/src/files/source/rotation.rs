@@ -1,6 +1,6 @@
 //! Decides which files to read, including those that were rotated while no task ran.
 
-use connect::{Result, SourceTaskContext};
+use connect::{OffsetMap, Result, SourceTaskContext};
 
 use super::rows::Format;
 use super::tail::{self, Entry, Tail};
@@ -22,14 +22,22 @@ fn rotations(current: &[u8], candidates: &[usize], entries: &[Entry]) -> Vec<usi
     found
 }
 
+/// The result of [`begin_all`].
+pub(super) struct Begun {
+    /// The files to read.
+    pub(super) tails: Vec<Tail>,
+    /// The source partitions whose offsets fit a file that has been or will be read to its end.
+    pub(super) continued: Vec<OffsetMap>,
+}
+
 /// Starts the files with a matching name, and the rotated ones that have unread records. `entries` are sorted by modification time.
-/// Also returns whether any entry continues a stored offset.
 pub(super) fn begin_all(
     wanted: &str,
     entries: &[Entry],
     context: &SourceTaskContext,
     format: &Format,
-) -> Result<(Vec<Tail>, bool)> {
+) -> Result<Begun> {
+    let mut continued = Vec::new();
     let stored = |entry: &Entry| context.offset(&tail::partition(wanted, &entry.1));
     let mut tails = entries
         .iter()
@@ -38,7 +46,11 @@ pub(super) fn begin_all(
     let position = |tail: &Option<Tail>| tail.as_ref().map_or(0, Tail::consumed);
     let (named, mut others): (Vec<_>, Vec<_>) = (0..entries.len()).partition(|index| entries[*index].2);
     others.sort_unstable_by_key(|index| name(&entries[*index]));
-    let mut is_wanted: Vec<_> = entries.iter().map(|entry| entry.2).collect();
+    let mut is_wanted: Vec<_> = entries
+        .iter()
+        .zip(&tails)
+        .map(|(entry, tail)| entry.2 || tail.as_ref().is_some_and(Tail::was_awaited))
+        .collect();
     for current in named {
         if position(&tails[current]) > 0 {
             continue;
@@ -47,19 +59,27 @@ pub(super) fn begin_all(
         // After a copy and a truncation, the offset of the current file fits the copy.
         for &index in &rotated {
             if position(&tails[index]) == 0 {
-                tails[index] = tail::begin(wanted, &entries[index], stored(&entries[current]), format)?;
+                let copy = tail::begin(wanted, &entries[index], stored(&entries[current]), format)?;
+                if let Some(mut copy) = copy.filter(|copy| copy.consumed() > 0) {
+                    copy.is_on_record = false;
+                    tails[index] = Some(copy);
+                    continued.push(tail::partition(wanted, &entries[current].1));
+                }
             }
         }
         if let Some(last_read) = rotated.iter().rposition(|index| position(&tails[*index]) > 0) {
             rotated[last_read + 1..].iter().for_each(|index| is_wanted[*index] = true);
         }
     }
-    let continues = tails.iter().any(|tail| position(tail) > 0);
-    let all = tails.into_iter().zip(entries).zip(is_wanted);
-    let started = all
-        .filter_map(|((tail, entry), is_wanted)| {
-            tail.filter(|tail| is_wanted || (1..entry.1.len()).contains(&tail.consumed()))
-        })
-        .collect();
-    Ok((started, continues))
+    let mut started = Vec::new();
+    for ((tail, entry), is_wanted) in tails.into_iter().zip(entries).zip(is_wanted) {
+        let Some(tail) = tail else { continue };
+        if tail.continues && (is_wanted || tail.consumed() > 0) {
+            continued.push(OffsetMap::clone(&tail.partition));
+        }
+        if is_wanted || (1..entry.1.len()).contains(&tail.consumed()) {
+            started.push(tail);
+        }
+    }
+    Ok(Begun { tails: started, continued })
 }

@@ -4,7 +4,7 @@ use std::fs::{File, Metadata};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use connect::{Error, OffsetMap, Result, SchemaAndValue};
 use serde_json::{Value as Json, json};
@@ -14,6 +14,7 @@ use super::rows::{self, Columns, Format, Kind};
 
 /// The fields of its offsets: `{"file": "logs/*.csv", "number": "65:1234"}` →
 /// `{"position": 120, "record": 7, "begin": "6e616d65", "crc": 1, "separator": ";", "columns": […]}`.
+/// Until a file has been rotated away and read to its end, they also have `"following": "logs/a.csv"`, and `"created"` in microseconds.
 pub(super) const FILE: &str = "file";
 pub(super) const POSITION: &str = "position";
 const NUMBER: &str = "number";
@@ -22,6 +23,8 @@ const BEGIN: &str = "begin";
 const CRC: &str = "crc";
 const SEPARATOR: &str = "separator";
 const COLUMNS: &str = "columns";
+pub(super) const FOLLOWING: &str = "following";
+const CREATED: &str = "created";
 
 /// A file counts as unchanged while this many bytes at its start, and `WINDOW` bytes before the position, are the same.
 const BEGIN_SIZE: usize = 64;
@@ -41,6 +44,12 @@ pub(super) type Entry = (PathBuf, Metadata, bool);
 pub(super) struct Tail {
     path: PathBuf,
     pub(super) number: String,
+    /// It tells an unread file from a later one with the same inode. Not every file system has it.
+    created_us: Option<u64>,
+    /// Whether it was started from a stored offset that fits it.
+    pub(super) continues: bool,
+    /// Whether a stored offset says that it is being followed.
+    pub(super) is_on_record: bool,
     /// Its first bytes.
     begin: Vec<u8>,
     file: Option<File>,
@@ -91,8 +100,13 @@ pub(super) fn partition(wanted: &str, metadata: &Metadata) -> OffsetMap {
     OffsetMap::from_iter([(FILE.to_owned(), wanted.into()), (NUMBER.to_owned(), number(metadata).into())])
 }
 
-pub(super) fn was_ever_read(wanted: &str, context: &connect::SourceTaskContext) -> bool {
-    context.has_offset_with(FILE, wanted)
+/// Returns the [`number`] in a source partition.
+pub(super) fn number_in(partition: &OffsetMap) -> &str {
+    partition.get(NUMBER).and_then(Json::as_str).unwrap_or_default()
+}
+
+fn created_us(metadata: &Metadata) -> Option<u64> {
+    metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_micros().try_into().ok()
 }
 
 /// Starts a file at `stored`, or at its beginning if that offset belongs to other content. Returns `None` if the file is gone.
@@ -106,6 +120,9 @@ pub(super) fn begin(
     let mut tail = Tail {
         path: path.to_owned(),
         number: number(metadata),
+        created_us: created_us(metadata),
+        continues: false,
+        is_on_record: false,
         begin: Vec::new(),
         file: None,
         format: format.clone(),
@@ -129,6 +146,7 @@ pub(super) fn begin(
             return Ok(None);
         }
         tail.resume(&stored)?;
+        tail.is_on_record = tail.continues && stored.contains_key(FOLLOWING);
         tail.close();
     }
     Ok(Some(tail))
@@ -136,7 +154,7 @@ pub(super) fn begin(
 
 impl Tail {
     /// Returns false if the path no longer leads to this file.
-    fn open(&mut self) -> Result<bool> {
+    pub(super) fn open(&mut self) -> Result<bool> {
         if self.file.is_none() {
             connect::path_policy::check(&self.path)?;
             self.file = match File::open(&self.path) {
@@ -180,8 +198,11 @@ impl Tail {
         let position = integer(POSITION).unwrap_or(0);
         let length = position.min(WINDOW as u64) as usize;
         let (begin, window) = (self.read_at(0, BEGIN_SIZE)?, self.read_at(position - length as u64, length)?);
-        if position == 0
-            || window.len() < length
+        if position == 0 {
+            self.continues = integer(CREATED) == self.created_us;
+            return Ok(());
+        }
+        if window.len() < length
             || !hex(&begin).starts_with(text(BEGIN))
             || integer(CRC).is_some_and(|crc| crc != checksum(&window))
         {
@@ -190,6 +211,7 @@ impl Tail {
         (self.position, self.buffer, self.taken) = (position - length as u64, window, length);
         self.record = integer(RECORD).unwrap_or(0);
         self.was_drained = true;
+        self.continues = true;
         self.set_begin(begin);
         let names = stored.get(COLUMNS).and_then(|names| serde_json::from_value(names.clone()).ok());
         self.columns = text(SEPARATOR)
@@ -215,6 +237,11 @@ impl Tail {
 
     pub(super) fn consumed(&self) -> u64 {
         self.position + self.taken as u64
+    }
+
+    /// Returns whether an earlier task has seen this very file, and has read nothing of it.
+    pub(super) fn was_awaited(&self) -> bool {
+        self.is_on_record && self.consumed() == 0 && self.created_us.is_some()
     }
 
     /// Returns whether the file has been rotated away and fully read.
@@ -259,6 +286,10 @@ impl Tail {
         if let Some(columns) = &self.columns {
             offset.insert(SEPARATOR.to_owned(), char::from(columns.separator).to_string().into());
             offset.insert(COLUMNS.to_owned(), json!(columns.names));
+        }
+        if !self.is_over() {
+            offset.insert(FOLLOWING.to_owned(), self.path.to_string_lossy().into());
+            offset.extend(self.created_us.map(|time| (CREATED.to_owned(), time.into())));
         }
         offset
     }

@@ -26,15 +26,11 @@ impl Reading {
         let mut all = Vec::new();
         loop {
             let records = self.task.poll().await.unwrap();
+            crate::common::testing::store(&self.offsets, &records, &self.task.context);
             if records.is_empty() {
                 return all;
             }
-            for record in records {
-                if let Some(offset) = record.source_offset {
-                    self.offsets.set((*record.source_partition).clone(), Some(offset));
-                }
-                all.push(record.record.value.value.to_string());
-            }
+            all.extend(records.iter().map(|record| record.record.value.value.to_string()));
         }
     }
 }
@@ -209,5 +205,50 @@ async fn two_rotations_while_stopped_lose_no_line() {
             std::fs::write(&file, next).unwrap();
         }
         assert_eq!(start(&file, &offsets, &[]).await.all().await, ["2", "3", "4"]);
+    }
+}
+
+#[tokio::test]
+async fn a_followed_file_that_vanishes_while_no_task_runs_is_a_warning() {
+    for pattern in ["app.log", "*.log"] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let (file, offsets) = (path("app.log"), StoredOffsets::default());
+        let rotate = |name: &str, next: &str| {
+            std::fs::rename(&file, path(name)).unwrap();
+            std::fs::write(&file, next).unwrap();
+        };
+        let run = async |lines: &[&str], warning_count: usize| {
+            let mut reading = start(&path(pattern), &offsets, &[]).await;
+            assert_eq!(reading.all().await, lines, "{pattern}");
+            let warnings = reading.task.warnings.list();
+            assert_eq!(warnings.len(), warning_count, "{pattern} {lines:?}: {warnings:?}");
+            assert!(
+                warnings.iter().all(|one| one.message.contains("app.log\" has been removed")),
+                "{warnings:?}"
+            );
+            reading
+        };
+        std::fs::write(&file, "1\n").unwrap();
+        let mut reading = run(&["1"], 0).await;
+        // A file that was finished may go.
+        rotate("app.log.1", "2\n");
+        assert_eq!(reading.all().await, ["2"]);
+        assert_eq!(reading.all().await, [""; 0]);
+        std::fs::remove_file(path("app.log.1")).unwrap();
+        rotate("app.log.2", "3\n");
+        run(&["3"], 0).await;
+        // The older file, which was read, remains.
+        rotate("app.log.3", "4\n");
+        std::fs::remove_file(path("app.log.3")).unwrap();
+        let mut reading = run(&["4"], 1).await;
+        // The task has seen a file, but has read nothing of it.
+        rotate("app.log.4", "");
+        assert_eq!(reading.all().await, [""; 0]);
+        assert_eq!(reading.all().await, [""; 0]);
+        rotate("app.log.5", "5\n");
+        std::fs::remove_file(path("app.log.5")).unwrap();
+        run(&["5"], 1).await;
+        run(&[], 0).await;
     }
 }

@@ -205,3 +205,15 @@ async fn key_and_topic_are_substituted_and_encoded() {
     let paths: Vec<_> = seen.lock().iter().map(|line| line.split(' ').nth(1).unwrap().to_owned()).collect();
     assert_eq!(paths, ["/t/7", "/t/..%2Fa%3Fb"]);
 }
+
+#[tokio::test]
+async fn a_failure_names_the_url_without_its_credentials() {
+    for status in [404, 503] {
+        let (address, _) = server(&[status]).await;
+        let (server, _) = address.split_once("/in").unwrap();
+        let url =
+            format!("{server}/hooks/T0123456789abcdefgh/in?token=secret").replace("://", "://me:secret@");
+        let error = task(&url, &[]).await.put(&[record(0, 1)]).await.unwrap_err().to_string();
+        assert!(error.starts_with(&format!("{server}/hooks/…/in: the server responds {status}")), "{error}");
+    }
+}

@@ -321,6 +321,18 @@ async fn a_new_column_takes_the_fractions_of_later_records_in_its_batch() {
 }
 
 #[tokio::test]
+async fn a_dropped_table_is_a_loss() {
+    let lake = Lake::new().await;
+    let mut task = lake.task("0").await;
+    task.put(&[record(0, &[])]).await.unwrap();
+    lake.edit(|metadata| metadata["table-uuid"] = "another".into());
+    let error = task.put(&[record(1, &[])]).await.unwrap_err().to_string();
+    assert!(error.contains("the table was dropped"), "{error}");
+    let loss = task.config.warnings().list().pop().unwrap();
+    assert!(loss.lossy && loss.message.starts_with("table db.t: it was dropped"), "{loss:?}");
+}
+
+#[tokio::test]
 async fn a_field_without_a_column_is_a_warning() {
     let lake = Lake::new().await;
     let mut task = lake.start("c/1", &[("iceberg.tables.evolve-schema-enabled", "false")]).await.unwrap();

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use connect::Warnings;
+use connect::{InputProblem, Warnings};
 use tokio::time::Instant;
 
 use crate::jdbc::database::TableId;
@@ -46,7 +46,7 @@ impl LowIds {
                 &table.to_string(),
                 format_args!("new rows were skipped, because their ids were not above {offset}"),
             );
-            warnings.set_unreadable_input(Some(format!(
+            warnings.set_input_problem(InputProblem::Unreadable, Some(format!(
                 "the new rows of {table} are skipped: their ids have reached {highest}, but the offset is {offset}. Stop the \
                  connector, and reset its offsets"
             )));
@@ -57,7 +57,7 @@ impl LowIds {
     pub(super) fn reset(&mut self, warnings: &Warnings) {
         self.highest = None;
         if std::mem::take(&mut self.is_reported) {
-            warnings.set_unreadable_input(None);
+            warnings.set_input_problem(InputProblem::Unreadable, None);
         }
     }
 }

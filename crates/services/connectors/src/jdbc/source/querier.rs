@@ -106,17 +106,12 @@ impl Querier {
             What::Table(table) => {
                 check_columns(table, &mut id, &moments, config.boolean("validate.non.null"), database)
                     .await?;
-                let name = if config.boolean("table.names.qualify") {
-                    table.to_string()
-                } else {
-                    table.name.clone()
-                };
                 old = Some(OffsetMap::from_iter([("table".to_owned(), table.name.as_str().into())]));
                 let partition = [("protocol", "1".to_owned()), ("table", table.to_string())];
                 let partition = partition.map(|(name, value)| (name.to_owned(), value.into()));
                 (
                     format!("SELECT * FROM {}", writing.table(table)),
-                    format!("{prefix}{name}"),
+                    super::tables::topic(config, table),
                     partition.into_iter().collect(),
                 )
             }

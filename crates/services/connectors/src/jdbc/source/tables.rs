@@ -108,6 +108,16 @@ fn whole(pattern: &str) -> Result<Regex> {
     Regex::new(&format!("^(?:{pattern})$")).map_err(|error| Error::config(error.to_string()))
 }
 
+/// Returns the topic of a table.
+pub(super) fn topic(config: &Config, table: &TableId) -> String {
+    let prefix = config.string("topic.prefix");
+    if config.boolean("table.names.qualify") {
+        format!("{prefix}{table}")
+    } else {
+        format!("{prefix}{}", table.name)
+    }
+}
+
 /// Divides the tables among the tasks, round-robin.
 pub(super) fn shared(tables: &[TableId], tasks_max: usize) -> Vec<Vec<TableId>> {
     let mut tasks = vec![Vec::new(); tasks_max.min(tables.len())];

@@ -517,14 +517,43 @@ async fn a_server_crash_is_survived_and_a_purged_binlog_is_reported() {
     database.run("RESET MASTER TO 9").await;
     let error = database.start(&[]).await.err().unwrap().to_string();
     assert!(error.starts_with("the binlog at binlog.0") && error.contains("was purged"), "{error}");
-    database
-        .expect(
-            &mut database.start(&[("snapshot.mode", "when_needed")]).await.unwrap(),
-            &["t {id=3} r null {id=3}"],
-        )
-        .await;
+    let mut task = database.start(&[("snapshot.mode", "when_needed")]).await.unwrap();
+    database.expect(&mut task, &["t {id=3} r null {id=3}"]).await;
+    let gap = task.settings.selection.warnings.list().pop().unwrap();
+    assert!(gap.lossy && gap.message.starts_with("missed changes: the binlog at"), "{gap:?}");
+    drop(task);
     database.run("SET GLOBAL server_id = 2").await;
     assert!(database.start(&[]).await.err().unwrap().to_string().contains("belongs to the server 1"));
     database.run("SET GLOBAL binlog_row_image = MINIMAL").await;
     assert!(database.start(&[]).await.err().unwrap().to_string().contains("binlog_row_image='FULL'"));
+}
+
+#[tokio::test]
+async fn a_listed_table_that_vanishes_is_a_problem_until_it_returns() {
+    testkit::long_test!(Connect);
+    for mut database in Database::both().await {
+        database.run("CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+        let mut task =
+            database.start(&[("table.include.list", &format!("{}.t", database.name))]).await.unwrap();
+        database.records(&mut task, 1).await;
+        for (statement, is_gone) in
+            [("DO 0", false), ("RENAME TABLE t TO u", true), ("RENAME TABLE u TO t", false)]
+        {
+            database.run(statement).await;
+            let started = Instant::now();
+            loop {
+                assert!(started.elapsed() < testkit::timeout(), "{statement}");
+                task.tables_checked_at = Instant::now() - TABLE_CHECK_INTERVAL;
+                database.poll(&mut task).await.unwrap();
+                let is_checked =
+                    matches!(&task.phase, Phase::Stream(stream) if !stream.may_have_other_tables);
+                let cause = task.settings.selection.warnings.input_problem(InputProblem::Unreadable);
+                if is_checked
+                    && cause.is_some_and(|cause| cause.contains("was dropped or renamed")) == is_gone
+                {
+                    break;
+                }
+            }
+        }
+    }
 }

@@ -91,8 +91,11 @@ async fn a_recreated_slot_is_noticed() {
             .to_string()
             .contains("starts after the stored offset")
     );
-    let mut task = database.task(&offsets, &[("snapshot.mode", "when_needed")]).await.unwrap();
+    let (mut task, warnings) =
+        database.watched_task(&offsets, &[("snapshot.mode", "when_needed")]).await.unwrap();
     assert_eq!(changes(&mut *task, &offsets, 2).await.len(), 2);
+    let gap = warnings.list().pop().unwrap();
+    assert!(gap.lossy && gap.message.starts_with("missed changes: the slot"), "{gap:?}");
 }
 
 #[tokio::test]

@@ -1,0 +1,39 @@
+//! Notices that an index was deleted. The server creates it again for the next document, without an error.
+
+use std::collections::{BTreeSet, HashMap};
+
+use service::http::{Method, encode_segment};
+
+use super::http_client::Server;
+
+#[derive(Default)]
+pub(super) struct DeletedIndices {
+    /// The indices, aliases and data streams that were written since the last check.
+    written: BTreeSet<String>,
+    /// By the name of the index itself, so an alias may move.
+    uuids: HashMap<String, String>,
+}
+
+impl DeletedIndices {
+    pub(super) fn record_write(&mut self, index: &str) {
+        if !self.written.contains(index) {
+            self.written.insert(index.to_owned());
+        }
+    }
+
+    /// Returns those of the written indices that have another UUID than at an earlier check. A login that may only write gets none.
+    pub(super) async fn check(&mut self, server: &mut Server) -> Vec<String> {
+        let mut deleted = Vec::new();
+        for name in std::mem::take(&mut self.written) {
+            let path = format!("/{}/_settings/index.uuid", encode_segment(&name));
+            let Ok(response) = server.send(Method::GET, &path, None).await else { break };
+            for (index, found) in response.body.as_object().into_iter().flatten() {
+                let Some(uuid) = found["settings"]["index"]["uuid"].as_str() else { continue };
+                if self.uuids.insert(index.clone(), uuid.to_owned()).is_some_and(|known| known != uuid) {
+                    deleted.push(index.clone());
+                }
+            }
+        }
+        deleted
+    }
+}
