@@ -340,7 +340,10 @@ impl Prompt {
             }
             Statement::Print { .. } => self.lines(text).await?,
             _ => {
-                let body = json!({"ksql": text, "streamsProperties": self.properties, "sessionVariables": self.variables});
+                let mut body = json!({"ksql": text, "streamsProperties": self.properties, "sessionVariables": self.variables});
+                if self.dialect != Some(Dialect::Ksql) {
+                    body["dialect"] = "any".into();
+                }
                 let (status, answer) = self.server.post("/ksql", &body).await?;
                 if status != 200 {
                     return Err(refused(&answer));

@@ -38,7 +38,7 @@ pub async fn run(
         Effect::StandardQuery | Effect::StandardChange | Effect::StandardDestroy => {
             ("/standard-query", json!({"sql": statement, "properties": properties}))
         }
-        _ => ("/ksql", json!({"ksql": statement, "streamsProperties": properties})),
+        _ => ("/ksql", json!({"ksql": statement, "streamsProperties": properties, "dialect": dialect})),
     };
     session.send(Sql, Method::POST, path, Some(&body)).await
 }

@@ -111,7 +111,9 @@ fn query(description: &Json) {
         outln!("{}\nstate: {}", text(&description["statementText"]), text(&description["state"]));
         outln!("owner: {}", description["owner"].as_str().unwrap_or("none"));
     }
-    columns(description);
+    if description["fields"].is_array() {
+        columns(description);
+    }
     for error in description["queryErrors"].as_array().into_iter().flatten() {
         outln!("problem: {}", text(&error["errorMessage"]));
     }
@@ -144,6 +146,11 @@ fn connector(description: &Json) {
     table::print(&["Task", "State", "Error"], &rows);
 }
 
+/// Returns the entries of a list. Those of SHOW QUERIES are followed by the materialized views.
+fn with_views<'a>(answer: &'a Json, field: &str) -> impl Iterator<Item = &'a Json> {
+    [&answer[field], &answer["views"]].into_iter().filter_map(Json::as_array).flatten()
+}
+
 pub(super) fn print(answer: &Json) {
     let found = answer["@type"].as_str().unwrap_or_default();
     if let Some((_, field, columns)) = LISTS.iter().find(|(known, ..)| *known == found) {
@@ -153,7 +160,7 @@ pub(super) fn print(answer: &Json) {
             _ => text(&one[field]),
         };
         let row = |one: &Json| columns.iter().map(|(_, field)| cell(one, field)).collect();
-        let rows = answer[*field].as_array().into_iter().flatten().map(row).collect::<Vec<_>>();
+        let rows = with_views(answer, field).map(row).collect::<Vec<_>>();
         return table::print(&columns.iter().map(|(name, _)| *name).collect::<Vec<_>>(), &rows);
     }
     match found {
@@ -164,7 +171,7 @@ pub(super) fn print(answer: &Json) {
             answer["sourceDescriptions"].as_array().into_iter().flatten().for_each(source)
         }
         "queryDescription" => query(&answer["queryDescription"]),
-        "query_descriptions" => answer["queryDescriptions"].as_array().into_iter().flatten().for_each(query),
+        "query_descriptions" => with_views(answer, "queryDescriptions").for_each(query),
         "describe_function" => function(answer),
         "connector_info" => outln!("Created connector {}", text(&answer["info"]["name"])),
         "drop_connector" => outln!("Dropped connector {}", text(&answer["connectorName"])),

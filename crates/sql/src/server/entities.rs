@@ -3,6 +3,7 @@
 mod connectors;
 mod describe;
 mod show;
+pub(super) mod views;
 
 use serde_json::{Value as Json, json};
 

@@ -61,7 +61,8 @@ function cellsOf(line) {
 /** Shows the response to a statement that is not a query. @param {any} entity */
 function describe(entity) {
   if (entity.commandStatus) return notice("good", entity.commandStatus.message);
-  const rows = entity.sourceDescription?.fields.map(({ name, schema, type }) => ({ name, type: schema.type, key: type })) ?? Object.entries(entity).find(([key, value]) => key !== "warnings" && Array.isArray(value))?.[1];
+  const queries = entity.views && [...(entity.queries ?? entity.queryDescriptions), ...entity.views];
+  const rows = queries ?? entity.sourceDescription?.fields.map(({ name, schema, type }) => ({ name, type: schema.type, key: type })) ?? Object.entries(entity).find(([key, value]) => key !== "warnings" && Array.isArray(value))?.[1];
   if (!rows || rows.some((row) => typeof row !== "object")) return code(JSON.stringify(entity), true);
   const keys = Object.keys(rows[0] ?? {}).filter((key) => rows.every((row) => typeof row[key] !== "object" || row[key] === null || typeof row[key][0] === "string"));
   return table({ name: "Results", rows, columns: keys.map((key) => ({ title: key, key })) });

@@ -66,7 +66,12 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
             all.extend(push_queries(server, *extended, session));
             let (kind, field) =
                 if *extended { ("query_descriptions", "queryDescriptions") } else { ("queries", "queries") };
-            Ok(entity(kind, text, &[(field, all.into())]))
+            // ksqlDB's clients take each entry of their list for a query that they can TERMINATE.
+            Ok(entity(
+                kind,
+                text,
+                &[(field, all.into()), ("views", super::views::materialized(server, session).into())],
+            ))
         }
         Show::Properties => {
             let properties = server.read(|state| state.engine.properties.clone());

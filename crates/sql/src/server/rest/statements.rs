@@ -7,6 +7,7 @@ use serde_json::{Map, Value as Json, json};
 use service::http::Operation;
 
 use super::super::Server;
+use super::super::entities::views;
 use super::super::session::{Refused, Session};
 use super::responses::{Answer, Failure, json, read, texts};
 
@@ -18,6 +19,8 @@ pub(super) struct Request {
     pub(super) streams_properties: Map<String, Json>,
     #[serde(default)]
     pub(super) session_variables: Map<String, Json>,
+    /// `any` lets EXPLAIN name a view. ksqlDB ignores it.
+    dialect: Option<String>,
 }
 
 impl Request {
@@ -33,8 +36,20 @@ impl Request {
 pub(super) async fn execute(State(server): State<Server>, session: Session, bytes: Bytes) -> Answer {
     let request: Request = read(&bytes)?;
     let sql = request.ksql.clone();
-    match server.execute(&sql, &mut request.session(session)).await {
+    let is_any_dialect = request.dialect.as_deref() == Some("any");
+    let mut session = request.session(session);
+    match server.execute(&sql, &mut session).await {
         Ok(answers) => Ok(json(&Json::Array(answers))),
+        Err(_)
+            if is_any_dialect
+                && let Some(explained) = Box::pin(views::explain(&server, &sql, &session)).await =>
+        {
+            Ok(json(&json!([explained.map_err(|rejection| Failure::rejected(
+                rejection,
+                &sql,
+                Vec::new()
+            ))?])))
+        }
         Err(Refused { error, statement, before }) => Err(Failure::rejected(error, &statement, before)),
     }
 }
