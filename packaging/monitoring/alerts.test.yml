@@ -216,6 +216,8 @@ tests:
       - {series: 'ottla_finding{job="ottla",instance="b",kind="view",name="totals",code="view_stopped",severity="problem"}', values: _x20 1+0x20}
       - {series: 'ottla_finding{job="ottla",instance="a",kind="connector",name="lake",code="records_skipped",severity="warning"}', values: _x20 1+0x20}
       - {series: 'ottla_finding{job="ottla",instance="a",kind="cluster",name="",code="under_replicated",severity="problem"}', values: 1+0x40}
+      - {series: 'ottla_finding{job="ottla",instance="a",kind="controller",name="2",code="controller_lagging",severity="problem"}', values: 1+0x40}
+      - {series: 'ottla_finding{job="ottla",instance="a",kind="group",name="billing",code="group_stalled",severity="warning"}', values: 1+0x40}
     alert_rule_test:
       - {alertname: OttlaPipelineProblem, eval_time: 19m}
       - alertname: OttlaPipelineProblem

@@ -92,12 +92,12 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "A service restarts repeatedly; its node's /readyz says why."}
       - alert: OttlaPipelineProblem
-        expr: max by (job, kind, name, code) (ottla_finding{severity="problem",kind!~"cluster|broker",code!="mirror_failing"}) > 0
+        expr: max by (job, kind, name, code) (ottla_finding{severity="problem",kind!~"cluster|broker|controller",code!="mirror_failing"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "Data does not flow; ottla status has the cause and a remedy."}
       - alert: OttlaPipelineWarning
-        expr: max by (job, kind, name, code) (ottla_finding{severity="warning",kind!~"cluster|broker"}) > 0
+        expr: max by (job, kind, name, code) (ottla_finding{severity="warning",kind!~"cluster|broker|groups?|transaction"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "Records were left out, or a connector has nothing to read; ottla status says why."}

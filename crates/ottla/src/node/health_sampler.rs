@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use broker::broker::Broker;
 use net::clock::SystemClock;
 
-/// Findings get their times even while nobody asks for them.
+/// How often the node notes which findings have begun, so that their age does not depend on the first status request.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Samples until the runtime shuts down.

@@ -12,8 +12,11 @@ mod page;
 mod relay;
 mod services;
 mod share_groups;
+mod status_sampler;
 mod tiered_storage;
 mod topics;
+
+use std::sync::Arc;
 
 use base::config::Properties;
 use client::{ClientOptions, Secured};
@@ -23,11 +26,13 @@ use crate::error::StartError;
 use exporter_names::Naming;
 pub use page::Format;
 use page::Page;
+use status_sampler::StatusSampler;
 
 /// The options of the page, and what it keeps between scrapes.
 pub struct Exporter {
     namings: Vec<Naming>,
     leaders: groups::Leaders,
+    status: Arc<StatusSampler>,
 }
 
 impl Exporter {
@@ -44,6 +49,7 @@ impl Exporter {
         Ok(Self {
             namings: Naming::parse_list(namings.unwrap_or_default())?,
             leaders: groups::Leaders::new(options),
+            status: StatusSampler::new(client).map_err(|error| StartError::Metrics(error.into()))?,
         })
     }
 }
@@ -51,6 +57,7 @@ impl Exporter {
 /// Returns the text of the page.
 pub async fn scrape(observed: Observed, format: Format) -> String {
     let coordinated = groups::Coordinated::collect(&observed).await;
+    let of_status = observed.exporter.status.scrape(&observed.broker);
     let render = move || {
         let mut page = Page::default();
         node::add(&mut page, &observed);
@@ -58,7 +65,7 @@ pub async fn scrape(observed: Observed, format: Format) -> String {
         topics::add(&mut page, &observed.broker);
         mirrors::add(&mut page, &observed.broker.mirrors().reports());
         health::add(&mut page, &observed.broker, observed.clock.now());
-        health::add_findings(&mut page, &observed);
+        health::add_findings(&mut page, &observed, of_status);
         relay::add(&mut page, &observed.broker);
         tiered_storage::add(&mut page, &observed.broker, observed.clock.now());
         coordinated.add(&mut page, observed.clock.now().wall);
