@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from confluent_kafka import Producer
 from pipeline import (
     HOME,
     LAKE,
@@ -441,6 +442,17 @@ def rotated_file_is_compressed(pipe):
     pipe.ottla("connector", "resume", "web")
     yield Expect("connector web", "connector_warning", "later lines in it are missing")
     pipe.ottla("connector", "delete", "web", "--yes")
+
+
+@fault
+def open_transaction(pipe):
+    producer = Producer({"bootstrap.servers": pipe.servers, "transactional.id": "billing", "transaction.timeout.ms": 900_000})
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce(ORDERS, key="-1", value=None)
+    producer.flush()
+    yield Expect("transaction billing", "transaction_blocking", ORDERS, AFTER_CAPTURE)
+    producer.abort_transaction()
 
 
 def seconds_until(what, places):

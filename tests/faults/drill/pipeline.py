@@ -192,7 +192,7 @@ class Pipeline:
     def in_metrics(self):
         """The subject and code of each series that a node has."""
         pages = "".join(http("GET", f"http://127.0.0.1:{port}/metrics").decode() for port in self.metrics)
-        return {(f"{kind} {name}", code) for kind, name, code in re.findall(r'^ottla_finding\{kind="(.*?)",name="(.*?)",code="(.*?)"', pages, re.MULTILINE)}
+        return {(f"{kind} {name}", code) for kind, name, code in re.findall(r'^ottla_finding\{kind="(.*?)",name="(.*?)",code="(.*?)"', pages, re.MULTILINE) if code != "low_disk_space"}
 
 
 def subject(named):

@@ -541,6 +541,7 @@ fn the_default_node_is_quiet_and_every_command_has_help_and_a_profile() {
         expect 1 '127.0.0.1:1 accepts no connections' ottla schema list
         expect 0 healthy ottla status -b localhost
         expect 0 '"findings": [' ottla status -b localhost --all -o json
+        grep '"code":' said | grep -v low_disk_space > codes || true; expect 1 0 grep -c . codes
         kill $!; wait $!; : > server.log; ottla server /dev/null >> server.log 2>&1 &
         expect 0 ottla.services timeout 60 sh -c 'until grep ottla.services server.log; do sleep 0.1; done'"#;
     let Some(output) = crate::manual::run_isolated(tempfile::tempdir().unwrap().path(), script) else {

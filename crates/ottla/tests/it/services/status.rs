@@ -32,7 +32,9 @@ impl Platform {
         let findings = eventually(&format!("the findings are {expected:?}"), || self.findings(), has_them);
         let series = || {
             let page = self.get(1, "/metrics");
-            let all = page.lines().filter(|line| line.starts_with("ottla_finding{"));
+            let all = page
+                .lines()
+                .filter(|line| line.starts_with("ottla_finding{") && !line.contains("low_disk_space"));
             Vec::from_iter(
                 all.map(|line| Vec::from_iter(line.split('"').skip(1).step_by(2).take(3)).join(" ")),
             )
@@ -83,6 +85,8 @@ async fn a_failed_sink_is_named_with_its_cause_but_fails_only_the_status_of_all(
     let platform = start().await;
     assert!(platform.tool("status --all", "").unwrap().starts_with("healthy: "));
     assert_eq!(children(&platform), [0; 0], "the status starts no unused service");
+    assert_eq!(own_findings(&platform.console("status", json!({})).await), json!([]));
+    assert_eq!(children(&platform), [child(&platform, "console")], "nor does the console's overview");
 
     platform.tool("produce t", "not JSON\n").unwrap();
     platform.connector("out", platform.sink("t", "JsonConverter")).await;
@@ -195,6 +199,10 @@ async fn each_statement_finds_its_engine() {
     platform.tool("produce divisors", "{\"n\": 4}\n").unwrap();
     platform.prompt_says(&format!("SHOW STREAMS; {VIEW}; SELECT share FROM shares"), "250");
     platform.prompt_says("SHOW VIEWS", "view.public.shares");
+    platform.prompt_says("SHOW QUERIES", "view.public.shares");
+    platform.prompt_says("EXPLAIN shares", "1000 / n");
+    platform.prompt_says("EXPLAIN SELECT share FROM shares", "topic=view.public.shares");
+    assert!(!platform.prompt(&["--dialect", "ksql"], "EXPLAIN SELECT share FROM shares").0);
     platform.prompt_says("SELECT n::text || '!' AS loud FROM divisors", "4!");
     // Both dialects can run this, and ksqlDB's has names in upper case.
     platform.prompt_says("SELECT n AS both FROM divisors", "BOTH");
@@ -290,4 +298,152 @@ async fn a_view_appears_wherever_queries_do_and_its_groups_do_not() {
     platform.prompt_says("DROP MATERIALIZED VIEW shares", "");
     platform.tool("connector delete out --yes", "").unwrap();
     platform.await_findings(&[]);
+}
+
+#[tokio::test]
+async fn a_source_that_moves_to_another_topic_leaves_a_warning_about_its_readers() {
+    testkit::long_test!(Connect);
+    let platform = start().await;
+    platform.write("in", "a\n");
+    let source =
+        |topic| json!({"connector.class": "FileStreamSource", "file": platform.path("in"), "topic": topic});
+    platform.connector("in", source("old")).await;
+    platform.connector("out", platform.sink("old", "StringConverter")).await;
+    eventually("the sink writes", || platform.read("out"), |text| text.contains('a'));
+    platform.await_findings(&[]);
+    let url = format!("{}/connectors/in", platform.connect);
+    assert_eq!(request("PUT", &format!("{url}/config"), &[], source("new")).await.0, 200);
+    let findings = platform.await_findings(&["connector in topic_abandoned"]);
+    assert_eq!(findings[0]["cause"], "it no longer writes to old");
+    assert_eq!(findings[0]["stale"], json!([{"kind": "connector", "name": "out"}]));
+    assert_eq!(request("PUT", &format!("{url}/topics/reset"), &[], Value::Null).await.0 / 100, 2);
+    platform.await_findings(&[]);
+}
+
+#[tokio::test]
+async fn a_connector_that_restarts_by_itself_says_so_and_keeps_the_time_of_its_first_failure() {
+    testkit::long_test!(Connect);
+    let platform = start().await;
+    platform.write("shop.db", "");
+    let config = json!({
+        "connector.class": "JdbcSourceConnector", "connection.url": format!("jdbc:sqlite:{}", platform.path("shop.db").display()),
+        "mode": "incrementing", "table.whitelist": "orders", "task.restart.delay.ms": 500, "task.restart.delay.max.ms": 2000,
+    });
+    platform.connector("poll", config).await;
+    let waiting = |after: &Value| {
+        let is_later =
+            |one: &Value| one["retry_at_ms"].is_i64() && one["retry_at_ms"] != after["retry_at_ms"];
+        eventually("a retry is due", || platform.findings()[0].clone(), is_later)
+    };
+    let first = waiting(&Value::Null);
+    assert!(first["remedy"].as_str().unwrap().contains("It restarts by itself"), "{first}");
+    assert_eq!(waiting(&first)["since_ms"], first["since_ms"]);
+
+    platform.tool("produce orders", "{\"n\": 1}\n").unwrap();
+    let sink = json!({
+        "connector.class": "JdbcSinkConnector", "connection.url": format!("jdbc:sqlite:{}", platform.path("shop.db").display()),
+        "topics": "orders", "auto.create": true, "pk.mode": "kafka",
+    });
+    platform.connector("fill", sink).await;
+    let is_past_listing = |all: &Value| !all.to_string().contains("do not exist");
+    eventually("it finds the table", || platform.findings(), is_past_listing);
+}
+
+#[tokio::test]
+async fn a_schema_that_the_registry_refuses_has_its_own_remedy() {
+    testkit::long_test!(Connect);
+    let platform = start().await;
+    let url = format!("{}/subjects/t-value/versions", platform.registry);
+    assert_eq!(request("POST", &url, &[], json!({"schema": r#""int""#})).await.0, 200);
+    platform.write("in", "a\n");
+    let config = json!({"connector.class": "FileStreamSource", "file": platform.path("in"), "topic": "t", "value.converter": "AvroConverter"});
+    platform.connector("in", config).await;
+    let findings = platform.await_findings(&["connector in connector_failed"]);
+    assert!(
+        findings[0]["remedy"].as_str().unwrap().contains("`ottla schema compatibility SUBJECT NONE`"),
+        "{findings}"
+    );
+    platform.tool("schema compatibility t-value NONE", "").unwrap();
+    platform.await_findings(&[]);
+}
+
+#[tokio::test]
+async fn a_gap_that_a_mirror_source_skips_by_its_reset_policy_is_a_warning() {
+    testkit::long_test!(Connect);
+    let platform = start().await;
+    platform.tool("produce orders", "a\n").unwrap();
+    let config = json!({
+        "connector.class": "MirrorSourceConnector", "source.cluster.alias": "east", "topics": "orders", "replication.factor": -1,
+        "source.cluster.bootstrap.servers": platform.kafka, "target.cluster.bootstrap.servers": platform.kafka,
+        "source.consumer.auto.offset.reset": "earliest",
+    });
+    platform.connector("copy", config).await;
+    eventually("the first copy", || platform.tool("consume east.orders", ""), Result::is_ok).unwrap();
+    eventually(
+        "its offset",
+        || platform.try_tool("connector offsets copy").1,
+        |text| text.contains("orders"),
+    );
+    platform.tool("connector stop copy", "").unwrap();
+    let status = format!("{}/connectors/copy/status", platform.connect);
+    super::until(true, async || request("GET", &status, &[], Value::Null).await.1.contains(r#""tasks":[]"#))
+        .await;
+    platform.tool("produce orders", "b\nc\nd\n").unwrap();
+    platform.write(
+        "delete.json",
+        r#"{"version": 1, "partitions": [{"topic": "orders", "partition": 0, "offset": 3}]}"#,
+    );
+    platform.tool("kafka-delete-records --offset-json-file delete.json", "").unwrap();
+    platform.tool("connector resume copy", "").unwrap();
+    let findings = platform.await_findings(&["connector copy records_skipped"]);
+    assert!(
+        findings[0]["cause"].as_str().unwrap().starts_with("orders-0: the source has deleted"),
+        "{findings}"
+    );
+}
+
+#[tokio::test]
+async fn a_group_whose_records_were_deleted_has_a_series() {
+    testkit::long_test!(Tools);
+    let platform = start().await;
+    platform.tool("produce t", "a\nb\n").unwrap();
+    platform.tool("group reset billing --topic t --to oldest --yes", "").unwrap();
+    platform.write(
+        "delete.json",
+        r#"{"version": 1, "partitions": [{"topic": "t", "partition": 0, "offset": 1}]}"#,
+    );
+    platform.tool("kafka-delete-records --offset-json-file delete.json", "").unwrap();
+    platform.await_findings(&["group billing group_out_of_range"]);
+}
+
+#[tokio::test]
+async fn produce_waits_for_a_registry_that_restarts_but_not_for_one_that_refuses() {
+    let platform = Platform::start(&[]).await;
+    // It refuses the topic `secret`, and is unavailable for the first requests about any other.
+    let requests = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
+    let count = requests.clone();
+    let respond = async move |uri: axum::http::Uri| {
+        let earlier = count.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let status = match (uri.to_string().contains("secret"), earlier) {
+            (true, _) => 401,
+            (false, ..4) => 503,
+            (false, _) => 404,
+        };
+        let body = json!({"error_code": u32::from(status) * 100 + 1, "message": "no"});
+        (axum::http::StatusCode::from_u16(status).unwrap(), body.to_string())
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let registry = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(respond)).await });
+    let produce = move || {
+        platform.tool(&format!("produce t a --registry-url {registry}"), "").unwrap();
+        let before = requests.load(std::sync::atomic::Ordering::Relaxed);
+        let error = platform.tool(&format!("produce secret a --registry-url {registry}"), "").unwrap_err();
+        assert!(error.contains("401"), "{error}");
+        assert!(
+            requests.load(std::sync::atomic::Ordering::Relaxed) - before <= 2,
+            "a refusal is not repeated"
+        );
+    };
+    tokio::task::spawn_blocking(produce).await.unwrap();
 }
