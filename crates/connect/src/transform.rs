@@ -52,6 +52,7 @@ mod timestamp_router;
 mod tombstone_handler;
 mod value_to_key;
 
+pub(crate) use chain::may_route;
 pub use chain::{Chain, check_chain};
 pub use date_format::DateFormat;
 pub use predicate::{PREDICATES, PredicatePlugin};

@@ -30,7 +30,7 @@ pub(crate) use client_configs::reads_committed;
 pub use config::WorkerConfig;
 #[doc(hidden)]
 pub use converter_choice::LEGACY_PREFIX;
-pub(crate) use flow::Flow;
+pub(crate) use flow::{Flow, is_about_data};
 pub use metrics::TaskMetrics;
 pub use offset_store::{OffsetStore, SourceOffset};
 

@@ -11,9 +11,10 @@ use service::http::Caller;
 use super::Herder;
 use super::ownership::HIDDEN;
 use crate::Plugin;
-use crate::config::{Config, Properties};
+use crate::config::Config;
 use crate::status::{State, Status, TaskId};
 use crate::store::{Remarks, Snapshot, Target};
+use crate::transform::may_route;
 use crate::worker::reads_committed;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -140,14 +141,6 @@ impl Herder {
         (plugin.connector)().keep_abandoned_topics(&config, tasks, &mut abandoned);
         Some(abandoned)
     }
-}
-
-/// Returns whether a connector's transforms may change the topic of a record.
-fn may_route(config: &Properties) -> bool {
-    config.iter().filter(|(name, _)| name.starts_with("transforms.")).any(|(name, value)| {
-        let is_router = ["Router", "ExtractTopic", "ChangeTopicCase"].iter().any(|word| value.contains(word));
-        name.ends_with(".route.by.field") || name.ends_with(".type") && is_router
-    })
 }
 
 /// Takes the findings that were stored with a status, and judges its state unless they have a problem.

@@ -2,12 +2,14 @@
 
 mod permits;
 mod restart_backoff;
+mod status_updates;
 mod task_history;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use findings::Finding;
 use net::clock::now_ms;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -18,7 +20,7 @@ use crate::config::Properties;
 use crate::error::{Error, Result};
 use crate::plugin::{Plugin, find_plugin};
 use crate::status::{State, Status, TaskId};
-use crate::store::{Remarks, RestartRequest, Snapshot, Target};
+use crate::store::{RestartRequest, Snapshot, Target};
 use crate::worker::{
     ConnectorEvent, Flow, Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector,
     start_task,
@@ -75,6 +77,8 @@ struct Runner {
     connectors: BTreeMap<String, Entry<RunningConnector, ConnectorSpec>>,
     tasks: BTreeMap<TaskId, Entry<Arc<RunningTask>, TaskSpec>>,
     histories: BTreeMap<TaskId, TaskHistory>,
+    /// The findings that remain of each task that has just been stopped, until its status is written.
+    remaining: BTreeMap<TaskId, Vec<Finding>>,
     /// The connectors that have failed, until they generate task configs again.
     failing: BTreeMap<String, Flow>,
     connector_permits: Permits,
@@ -110,6 +114,7 @@ pub(super) async fn run(
         connectors: BTreeMap::new(),
         tasks: BTreeMap::new(),
         histories: BTreeMap::new(),
+        remaining: BTreeMap::new(),
         failing: BTreeMap::new(),
         connector_permits: Permits::default(),
         task_permits: Permits::default(),
@@ -167,8 +172,12 @@ impl Runner {
         let (connectors, tasks) =
             (self.assigned_connectors(now, mine).await, self.assigned_tasks(now, mine).await);
         let gone = self.tasks.iter().filter(|(id, entry)| tasks.get(id) != Some(&entry.made_of));
-        let gone = gone.map(|(id, _)| id.clone()).collect();
+        let gone = Vec::from_iter(gone.map(|(id, _)| id.clone()));
+        // A restart on request and a new configuration end the warnings about data. A move to another worker does not.
+        let moving = gone.iter().filter(|id| !tasks.contains_key(id));
+        let remaining = Vec::from_iter(moving.map(|id| (id.clone(), self.warnings_about_data(id))));
         self.end_tasks(gone).await;
+        self.remaining.extend(remaining);
         let gone =
             self.connectors.iter().filter(|(name, entry)| connectors.get(*name) != Some(&entry.made_of));
         let gone = gone.map(|(name, _)| name.clone()).collect();
@@ -258,6 +267,7 @@ impl Runner {
         }
         for (entry, id) in ending {
             self.histories.remove(&id);
+            self.remaining.insert(id.clone(), Vec::new());
             self.observed(|observed| drop(observed.remove(&id)));
             if let Phase::Up(_, mut ended) = entry.phase {
                 if tokio::time::timeout_at(deadline, &mut ended).await.is_err() {
@@ -398,7 +408,12 @@ impl Runner {
         let fence = self.herder.fence_of(&self.forward, &id, &configs).filter(|_| plugin.is_source());
         let listener = Voice { herder: self.herder.clone(), number, plugin, generation };
         let connector = self.herder.with_release(&id.connector, connector);
-        let new_history = || TaskHistory::new(&id.connector, &connector);
+        let new_history = || {
+            let earlier = self.remaining.remove(&id).unwrap_or_else(|| herder.statuses.remarks(&id).findings);
+            let history = TaskHistory::new(&id.connector, &connector);
+            history.warnings.flow.inherit(earlier);
+            history
+        };
         let history = self.histories.entry(id.clone()).or_insert_with(new_history).clone();
         if failures > 1 {
             history.warnings.count_restart();
@@ -543,69 +558,6 @@ impl Runner {
             });
         }
         written.map_err(|error| error.within("cannot write the task configs"))
-    }
-
-    /// Shows in the status of a running connector why its tasks are missing or outdated, or removes that trace.
-    fn say_retrying(&mut self, name: &str, error: Option<Error>) {
-        let herder = &self.herder.shared;
-        let trace = error.map(|error| {
-            let redact = herder.providers.redactor(&self.connectors[name].made_of.0);
-            redact(&format!("{}: {error}; retrying\n", error.class()))
-        });
-        let shown = self.said.connectors.get(name).cloned().or_else(|| herder.statuses.connector(name));
-        let has_recovered = self.failing.remove(name).is_some();
-        if has_recovered || shown.and_then(|status| status.trace) != trace {
-            trace.iter().for_each(|trace| tracing::warn!(connector = name, "{}", trace.trim_end()));
-            self.say_connector(name, State::Running, trace);
-        }
-    }
-
-    fn say_connector(&mut self, name: &str, state: State, trace: Option<String>) {
-        let generation = self.herder.shared.assignment.borrow().generation;
-        self.said.connectors.insert(name.to_owned(), self.herder.status(name, state, trace, generation));
-    }
-
-    fn say_task(&mut self, id: &TaskId, state: State, trace: Option<String>) {
-        let generation = self.herder.shared.assignment.borrow().generation;
-        self.said.tasks.insert(id.clone(), self.herder.status(&id.connector, state, trace, generation));
-    }
-
-    fn remarks(&self, id: &TaskId) -> Remarks {
-        let (Some(history), Some(entry)) = (self.histories.get(id), self.tasks.get(id)) else {
-            return Remarks::default();
-        };
-        // Most tasks have no message, and resolving their secrets can read files.
-        let redactor = std::cell::LazyCell::new(|| self.herder.shared.providers.redactor(&entry.made_of.0));
-        history.remarks(&|message| redactor(message))
-    }
-
-    fn connector_remarks(&self, name: &str) -> Remarks {
-        let (Some(flow), Some(entry)) = (self.failing.get(name), self.connectors.get(name)) else {
-            return Remarks::default();
-        };
-        let redactor = self.herder.shared.providers.redactor(&entry.made_of.0);
-        Remarks { warnings: Vec::new(), findings: Vec::from_iter(flow.failure(name, &redactor)) }
-    }
-
-    /// Writes the pending statuses, except those of deleted connectors and tasks.
-    async fn tell(&mut self) {
-        let Said { connectors, tasks } = std::mem::take(&mut self.said);
-        if connectors.is_empty() && tasks.is_empty() {
-            return;
-        }
-        let now = self.herder.shared.configs.now();
-        let connectors = connectors.into_iter().map(|(name, status)| {
-            let status = now.connectors.contains_key(&name).then(|| (status, self.connector_remarks(&name)));
-            (name, status)
-        });
-        let tasks = tasks.into_iter().map(|(id, status)| {
-            let status = (id.task < now.tasks_of(&id.connector).len()).then(|| (status, self.remarks(&id)));
-            (id, status)
-        });
-        let statuses = &self.herder.shared.statuses;
-        if let Err(error) = statuses.set_with_remarks(connectors.collect(), tasks.collect()).await {
-            tracing::warn!(%error, "statuses cannot be written");
-        }
     }
 }
 

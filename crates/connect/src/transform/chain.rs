@@ -1,7 +1,7 @@
 //! The chain of transforms that a connector's configuration names.
 
 use super::predicate::{PREDICATES, Predicate, PredicatePlugin};
-use super::{Transform, TransformPlugin};
+use super::{TRANSFORMS, Transform, TransformPlugin};
 use crate::config::{
     Config, ConfigKey, ConfigValue, DefaultValue, Importance, Properties, Type, Validation, Width,
 };
@@ -73,6 +73,18 @@ impl Chain {
         }
         Ok(Some(record))
     }
+}
+
+/// Returns whether a connector's transforms may change the topic of a record. A plugin's transform may do anything.
+pub(crate) fn may_route(properties: &Properties) -> bool {
+    aliases(properties, "transforms").iter().any(|alias| {
+        let own = below(properties, &format!("transforms.{alias}."));
+        let plugin = own.get("type").and_then(|class| TransformPlugin::find(class.trim()));
+        let Some(class) = plugin.map(|plugin| plugin.class) else { return true };
+        let is_built_in = TRANSFORMS.iter().any(|plugin| plugin.class == class);
+        let is_router = ["Router", "ExtractTopic", "ChangeTopicCase"].iter().any(|word| class.contains(word));
+        !is_built_in || is_router || own.contains_key("route.by.field")
+    })
 }
 
 /// The names in a list such as `transforms=mask,route`.

@@ -198,3 +198,21 @@ fn a_timestamp_converter_for_numbers_reads_their_iso_text() {
         assert_eq!(outcome(&case).unwrap()["value"], 45_000, "{value}");
     }
 }
+
+#[test]
+fn only_a_built_in_transform_is_known_to_keep_the_topic() {
+    for (class, setting, expected) in [
+        ("TimestampConverter$Value", "target.type", false),
+        ("io.debezium.transforms.ExtractNewRecordState", "add.fields", false),
+        ("io.debezium.transforms.ExtractNewRecordState", "route.by.field", true),
+        ("RegexRouter", "regex", true),
+        ("com.example.Tenants", "field", true),
+    ] {
+        let properties = Properties::from([
+            ("transforms".to_owned(), "one".to_owned()),
+            ("transforms.one.type".to_owned(), class.to_owned()),
+            (format!("transforms.one.{setting}"), "string".to_owned()),
+        ]);
+        assert_eq!(super::may_route(&properties), expected, "{class} {setting}");
+    }
+}

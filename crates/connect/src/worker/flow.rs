@@ -36,6 +36,9 @@ struct State {
     inputs: BTreeMap<InputProblem, (i64, String)>,
     skips: Skips,
     notices: Skips,
+    /// The warnings about data that the task had before its worker restarted, or on another worker.
+    inherited: Vec<Finding>,
+    inherited_period: Skips,
     failure: Option<Failure>,
     missing_topic: Option<(i64, MissingTopic)>,
     is_paused: bool,
@@ -147,6 +150,12 @@ impl Flow {
         state.failure = Some(Failure { since_ms, error, restart });
     }
 
+    /// Takes over the warnings about data among the findings of the task's last status. They last for another hour.
+    pub(crate) fn inherit(&self, mut findings: Vec<Finding>) {
+        findings.retain(is_about_data);
+        self.0.lock().inherited = findings;
+    }
+
     /// Returns the finding about a failure from which it has not recovered. `redact` is as for [`Self::findings`].
     pub(crate) fn failure(&self, connector: &str, redact: &dyn Fn(&str) -> String) -> Option<Finding> {
         self.0.lock().failed(&|code, cause| {
@@ -179,8 +188,17 @@ impl Flow {
             all.extend(skipped);
         }
         all.extend(state.noticed(&new, warnings, now_ms));
+        if state.inherited_period.observe(1, now_ms).is_some() {
+            let own = Vec::from_iter(all.iter().map(|finding| finding.code));
+            all.extend(state.inherited.iter().filter(|finding| !own.contains(&finding.code)).cloned());
+        }
         all
     }
+}
+
+/// Returns whether a finding tells of something that has happened to records, which a restart does not undo.
+pub(crate) fn is_about_data(finding: &Finding) -> bool {
+    matches!(finding.code, Code::RecordsSkipped | Code::ConnectorWarning)
 }
 
 type NewFinding<'a> = &'a dyn Fn(Code, &str) -> Finding;
@@ -308,6 +326,17 @@ mod tests {
         flow.start(51_000);
         flow.commit();
         assert_eq!(shown(&flow, 52), "");
+    }
+
+    #[test]
+    fn only_warnings_about_data_are_inherited_and_only_for_an_hour() {
+        let stored = [Code::ConnectorFailed, Code::RecordsSkipped]
+            .map(|code| Finding::new(Subject::new(Kind::Connector, "in"), code, "earlier").since(0));
+        let flow = Flow::default();
+        flow.inherit(stored.into());
+        assert_eq!(shown(&flow, 100), "records_skipped 0 earlier");
+        assert_eq!(shown(&flow, 3699), "records_skipped 0 earlier");
+        assert_eq!(shown(&flow, 3700), "");
     }
 
     #[test]

@@ -126,13 +126,25 @@ async fn a_task_that_waits_for_its_schema_shows_its_next_retry() {
 #[tokio::test]
 async fn input_that_a_connector_skips_by_its_own_setting_is_a_warning() {
     testkit::long_test!(Connect);
-    let platform = start().await;
-    platform.write("in.json", "{\"n\": 1}\nnot JSON\n");
+    let mut platform = start().await;
+    platform.write("in.json", "not JSON\n{\"n\": 1}\n");
     let file = platform.path("in.json");
     let config = json!({"connector.class": "ottla.FileSourceConnector", "file": file, "topic": "t", "format": "json", "halt.on.error": false});
     platform.connector("in", config).await;
     let findings = platform.await_findings(&["connector in records_skipped"]);
     assert!(findings[0]["cause"].as_str().unwrap().contains("halt.on.error (count 1)"), "{findings}");
+    // The warning outlasts a graceful restart of the node, and then a crash, although the input is not read again.
+    for is_graceful in [true, false] {
+        if is_graceful {
+            assert!(platform.stop(1));
+        }
+        platform.restart(&[]).await;
+        let line = format!("{is_graceful}\"}}\n");
+        platform.write("in.json", &format!("{}{{\"after\": \"{line}", platform.read("in.json")));
+        let has_line = |text: &Result<String, _>| text.as_ref().is_ok_and(|text| text.contains(&line));
+        eventually("the task runs", || platform.tool("consume t", ""), has_line).unwrap();
+        assert_eq!(platform.await_findings(&["connector in records_skipped"]), findings);
+    }
     platform.tool("connector restart in", "").unwrap();
     platform.await_findings(&[]);
 }

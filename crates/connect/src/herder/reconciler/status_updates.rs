@@ -1,0 +1,81 @@
+//! Collects the statuses of this worker's connectors and tasks, and writes them in one batch, with their warnings and findings.
+
+use findings::Finding;
+
+use super::{Runner, Said};
+use crate::error::Error;
+use crate::status::{State, TaskId};
+use crate::store::Remarks;
+use crate::worker::is_about_data;
+
+impl Runner {
+    /// Shows in the status of a running connector why its tasks are missing or outdated, or removes that trace.
+    pub(super) fn say_retrying(&mut self, name: &str, error: Option<Error>) {
+        let herder = &self.herder.shared;
+        let trace = error.map(|error| {
+            let redact = herder.providers.redactor(&self.connectors[name].made_of.0);
+            redact(&format!("{}: {error}; retrying\n", error.class()))
+        });
+        let shown = self.said.connectors.get(name).cloned().or_else(|| herder.statuses.connector(name));
+        let has_recovered = self.failing.remove(name).is_some();
+        if has_recovered || shown.and_then(|status| status.trace) != trace {
+            trace.iter().for_each(|trace| tracing::warn!(connector = name, "{}", trace.trim_end()));
+            self.say_connector(name, State::Running, trace);
+        }
+    }
+
+    pub(super) fn say_connector(&mut self, name: &str, state: State, trace: Option<String>) {
+        let generation = self.herder.shared.assignment.borrow().generation;
+        self.said.connectors.insert(name.to_owned(), self.herder.status(name, state, trace, generation));
+    }
+
+    pub(super) fn say_task(&mut self, id: &TaskId, state: State, trace: Option<String>) {
+        let generation = self.herder.shared.assignment.borrow().generation;
+        self.said.tasks.insert(id.clone(), self.herder.status(&id.connector, state, trace, generation));
+    }
+
+    fn remarks(&self, id: &TaskId) -> Remarks {
+        let (Some(history), Some(entry)) = (self.histories.get(id), self.tasks.get(id)) else {
+            let findings = self.remaining.get(id).cloned().unwrap_or_default();
+            return Remarks { warnings: Vec::new(), findings };
+        };
+        // Most tasks have no message, and resolving their secrets can read files.
+        let redactor = std::cell::LazyCell::new(|| self.herder.shared.providers.redactor(&entry.made_of.0));
+        history.remarks(&|message| redactor(message))
+    }
+
+    pub(super) fn warnings_about_data(&self, id: &TaskId) -> Vec<Finding> {
+        self.remarks(id).findings.into_iter().filter(is_about_data).collect()
+    }
+
+    fn connector_remarks(&self, name: &str) -> Remarks {
+        let (Some(flow), Some(entry)) = (self.failing.get(name), self.connectors.get(name)) else {
+            return Remarks::default();
+        };
+        let redactor = self.herder.shared.providers.redactor(&entry.made_of.0);
+        Remarks { warnings: Vec::new(), findings: Vec::from_iter(flow.failure(name, &redactor)) }
+    }
+
+    /// Writes the pending statuses, except those of deleted connectors and tasks.
+    pub(super) async fn tell(&mut self) {
+        let Said { connectors, tasks } = std::mem::take(&mut self.said);
+        if connectors.is_empty() && tasks.is_empty() {
+            self.remaining.clear();
+            return;
+        }
+        let now = self.herder.shared.configs.now();
+        let connectors = connectors.into_iter().map(|(name, status)| {
+            let status = now.connectors.contains_key(&name).then(|| (status, self.connector_remarks(&name)));
+            (name, status)
+        });
+        let tasks = tasks.into_iter().map(|(id, status)| {
+            let status = (id.task < now.tasks_of(&id.connector).len()).then(|| (status, self.remarks(&id)));
+            (id, status)
+        });
+        let statuses = &self.herder.shared.statuses;
+        if let Err(error) = statuses.set_with_remarks(connectors.collect(), tasks.collect()).await {
+            tracing::warn!(%error, "statuses cannot be written");
+        }
+        self.remaining.clear();
+    }
+}
