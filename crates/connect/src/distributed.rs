@@ -112,7 +112,13 @@ pub(crate) async fn start_on(
     let [configs, statuses, offsets] = topics.clone();
     let configs = Configs::open(async |replay| open(&worker, &configs, replay).await).await?;
     let statuses = if is_alone {
-        Statuses::new(|replay| Box::new(crate::store::MemoryLog::new(replay)))
+        let described = admin.describe_topics(&[statuses.topic.as_str().into()]).await?;
+        let worker = worker.clone();
+        let open_topic = move |replay| {
+            let (worker, statuses) = (worker.clone(), statuses.clone());
+            async move { open(&worker, &statuses, replay).await }
+        };
+        Statuses::of_lone_worker(described.iter().all(client::error::Result::is_ok), open_topic).await?
     } else {
         Statuses::open(async |replay| open(&worker, &statuses, replay).await).await?
     };

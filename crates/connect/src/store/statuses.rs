@@ -7,6 +7,8 @@
 //! A task's status may also have `"warnings": [{"message", "count", "lossy"}]` and `"findings"`, a list of [`Finding`]. A
 //! connector's may have the latter. Apache Kafka's workers ignore both.
 
+mod lone_worker;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -133,6 +133,8 @@ async fn input_that_a_connector_skips_by_its_own_setting_is_a_warning() {
     platform.connector("in", config).await;
     let findings = platform.await_findings(&["connector in records_skipped"]);
     assert!(findings[0]["cause"].as_str().unwrap().contains("halt.on.error (count 1)"), "{findings}");
+    let stored = || platform.tool("consume _ottla_connect_status", "").unwrap_or_default();
+    eventually("the warning is stored", stored, |text| text.contains("records_skipped"));
     // The warning outlasts a graceful restart of the node, and then a crash, although the input is not read again.
     for is_graceful in [true, false] {
         if is_graceful {
