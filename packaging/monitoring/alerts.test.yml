@@ -231,3 +231,27 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: ottla, kind: connector, name: lake, code: records_skipped}
             exp_annotations: {summary: "Records were left out, or a connector has nothing to read; ottla status says why."}
+  - interval: 1m
+    input_series:
+      - {series: 'ottla_log_directory_stall_seconds{job="ottla",directory="/a"}', values: 3+0x19 30+60x20}
+      - {series: 'ottla_log_directory_write_duration_seconds_bucket{job="ottla",directory="/a",le="0.1"}', values: 0+100x19 1900+50x20}
+      - {series: 'ottla_log_directory_write_duration_seconds_bucket{job="ottla",directory="/a",le="4"}', values: 0+100x40}
+      - {series: 'ottla_log_directory_write_duration_seconds_bucket{job="ottla",directory="/a",le="+Inf"}', values: 0+100x40}
+      - {series: 'ottla_log_directory_sync_duration_seconds_bucket{job="ottla",directory="/b",le="0.1"}', values: 0+100x19 1900+50x20}
+      - {series: 'ottla_log_directory_sync_duration_seconds_bucket{job="ottla",directory="/b",le="4"}', values: 0+100x40}
+      - {series: 'ottla_log_directory_sync_duration_seconds_bucket{job="ottla",directory="/b",le="+Inf"}', values: 0+100x40}
+    alert_rule_test:
+      - {alertname: OttlaDiskStuck, eval_time: 19m}
+      - alertname: OttlaDiskStuck
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ottla, directory: /a}
+            exp_annotations: {summary: "A log directory does not respond."}
+      - {alertname: OttlaDiskSlow, eval_time: 19m}
+      - alertname: OttlaDiskSlow
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ottla, directory: /a}
+            exp_annotations: {summary: "Writes or syncs in a log directory take seconds."}
+          - exp_labels: {severity: warning, job: ottla, directory: /b}
+            exp_annotations: {summary: "Writes or syncs in a log directory take seconds."}

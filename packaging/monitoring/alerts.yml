@@ -72,6 +72,17 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "Less than 15 % of a log volume is free."}
+      - alert: OttlaDiskStuck
+        expr: ottla_log_directory_stall_seconds >= 10
+        labels: {severity: critical}
+        annotations: {summary: "A log directory does not respond."}
+      - alert: OttlaDiskSlow
+        expr: >-
+          histogram_quantile(0.99, rate(ottla_log_directory_write_duration_seconds_bucket[5m])) > 0.5
+          or histogram_quantile(0.9, rate(ottla_log_directory_sync_duration_seconds_bucket[5m])) > 2
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Writes or syncs in a log directory take seconds."}
       - alert: OttlaConsumerLag
         expr: max by (job, group) (ottla_group_lag_seconds) > 600
         for: 5m

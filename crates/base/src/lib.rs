@@ -5,6 +5,7 @@
 
 pub mod config;
 pub mod error_code;
+pub mod histogram;
 pub mod ids;
 pub mod internal_topics;
 pub mod platform;

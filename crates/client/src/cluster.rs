@@ -319,6 +319,14 @@ impl Cluster {
         self.connection_to(node, ConnectionKey::Broker(node)).await
     }
 
+    /// Returns a connection to a broker that the metadata need not list.
+    pub(crate) async fn connection_at(&self, broker: &Broker) -> Result<Connection> {
+        self.inner
+            .pool
+            .connection(ConnectionKey::Unlisted(broker.id), &broker.address(), &self.inner.options)
+            .await
+    }
+
     /// Returns the broker's connection for fetches. A broker serves a connection's requests in order, so
     /// other requests must not queue behind a fetch that waits for data.
     pub(crate) async fn fetch_connection(&self, node: NodeId) -> Result<Connection> {

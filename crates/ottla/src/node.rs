@@ -43,6 +43,7 @@ mod startup_shutdown;
 mod systemd;
 mod thread_wakers;
 mod tiered_storage;
+mod watchdog;
 mod worker_thread;
 mod write_back;
 

@@ -14,6 +14,7 @@ use protocol::messages::list_config_resources_response::ConfigResource;
 use super::Admin;
 use crate::boxed::BoxFuture;
 use crate::call::Call;
+use crate::cluster::Broker;
 use crate::error::{Error, Result};
 
 /// The type of a config resource.
@@ -192,16 +193,26 @@ impl Admin {
     /// If the broker cannot be reached or returns an error.
     pub async fn describe_broker_configs(&self, broker: NodeId, keys: &[&str]) -> Result<Vec<ConfigEntry>> {
         let name = broker.to_string();
-        let resource = DescribeConfigsResource {
-            resource_type: ResourceType::Broker.number(),
-            resource_name: name.clone(),
-            configuration_keys: Some(keys.iter().map(|key| (*key).to_owned()).collect()),
-        };
-        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let request = broker_configs_request(&name, keys);
         entries(
             &self.send_config_request("describing configs", ResourceType::Broker, &name, &request).await?,
             &name,
         )
+    }
+
+    /// Like [`Admin::describe_broker_configs`], for a fenced broker of [`Admin::list_endpoints`]. It makes one attempt.
+    ///
+    /// # Errors
+    /// If the broker cannot be reached or returns an error.
+    pub async fn describe_fenced_broker_configs(
+        &self,
+        broker: &Broker,
+        keys: &[&str],
+    ) -> Result<Vec<ConfigEntry>> {
+        let name = broker.id.to_string();
+        let connection = self.cluster.connection_at(broker).await?;
+        let request = broker_configs_request(&name, keys);
+        entries(&connection.call(&request, self.cluster.options().request_timeout).await?, &name)
     }
 
     fn send_describe_configs<'a>(
@@ -242,6 +253,15 @@ impl Admin {
         }
         self.cluster.retry(what, || async { self.cluster.call_any(request).await }).await
     }
+}
+
+fn broker_configs_request(name: &str, keys: &[&str]) -> DescribeConfigsRequest {
+    let resource = DescribeConfigsResource {
+        resource_type: ResourceType::Broker.number(),
+        resource_name: name.to_owned(),
+        configuration_keys: Some(keys.iter().map(|key| (*key).to_owned()).collect()),
+    };
+    DescribeConfigsRequest { resources: vec![resource], ..Default::default() }
 }
 
 impl ResourceType {

@@ -28,6 +28,8 @@ pub(super) enum ConnectionKey {
     Fetch(NodeId),
     /// A coordinator's connection for group membership requests.
     Membership(NodeId),
+    /// The connection to a fenced broker, which no other request may pick.
+    Unlisted(NodeId),
     /// A bootstrap server, by its index in `bootstrap.servers`.
     Bootstrap(usize),
 }

@@ -97,6 +97,8 @@ pub(crate) struct Field {
     pub(crate) nullable: Option<Versions>,
     pub(crate) default: Option<String>,
     pub(crate) tag: Option<u32>,
+    /// Apache Kafka does not have the field.
+    pub(crate) is_extension: bool,
     pub(crate) ignorable: bool,
     pub(crate) key: bool,
     pub(crate) classic: bool,

@@ -9,9 +9,11 @@
 //! ```
 //! Invariant: all randomness comes from this module's generator or its forks, so a seed determines the run.
 
+mod blackout;
 mod check;
 mod client;
 pub mod groups;
+mod hung_disks;
 mod incidents;
 mod ledger;
 mod link;
@@ -230,7 +232,10 @@ impl Run for World {
         if self.relaying.is_some() {
             self.check_relay()?;
         }
-        old_copies.map_or(Ok(()), |copies| self.lose_and_recover_metadata(&copies))
+        match old_copies {
+            Some(copies) => self.lose_and_recover_metadata(&copies),
+            None => self.check_hung_disks_if_planned().and_then(|()| self.black_out_if_planned()),
+        }
     }
 
     fn transcript(&self) -> &Transcript {
@@ -253,7 +258,9 @@ impl Run for Transactions {
         let (transactors, configs) = (random.range(1, 3) as usize, plan::compaction(200, &mut random));
         // The reader would see a flipped bit before the scrub does.
         let incidents = Incidents { bit_flips: false, ..Incidents::draw(&mut Random::new(!options.seed)) };
-        let plan = Plan { writers: 0, incidents, transactors, configs, ..Plan::draw(&mut random) };
+        let mut plan = Plan { writers: 0, incidents, transactors, configs, ..Plan::draw(&mut random) };
+        plan.configs.push(("transaction.max.timeout.ms".to_owned(), transactor::TIMEOUT_MAX_MS.to_string()));
+        plan.flushes_by_topic = plan.weak.is_none() && options.seed.is_multiple_of(2);
         Self(World::of(plan, random, options))
     }
 
@@ -318,8 +325,9 @@ impl World {
         }
         let writers =
             (0..plan.writers).map(|number| Writer::new(number, plan.weak.is_some(), random.fork())).collect();
-        let transactors: Vec<_> =
-            (0..plan.transactors).map(|number| Transactor::new(number, random.fork())).collect();
+        let transactors: Vec<_> = (0..plan.transactors)
+            .map(|number| Transactor::new(number, plan.flushes_by_topic, random.fork()))
+            .collect();
         let reader = (!transactors.is_empty()).then(|| CommittedReader::new(random.fork()));
         Self {
             plan,

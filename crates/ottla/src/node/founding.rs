@@ -22,29 +22,33 @@ const PROBE_TIMEOUT_MS: i64 = 5000;
 const CONTROLLER_ENDPOINTS: i8 = 2;
 
 /// If this node is about to found a cluster, fails if its bootstrap server belongs to one, and warns otherwise.
-pub(super) async fn check(config: &NodeConfig, machine: &Machine) -> Result<(), StartError> {
-    let [server] = &config.bootstrap_servers[..] else { return Ok(()) };
+/// Returns a note for the status, if it has warned.
+pub(super) async fn check(config: &NodeConfig, machine: &Machine) -> Result<Option<String>, StartError> {
     let mut dirs = config.log_dirs.iter().chain([&config.metadata_log_dir]);
     let is_formatted = dirs.any(|dir| Path::new(dir).join(storage::meta_properties::FILE_NAME).exists());
-    if is_formatted || !config.roles.controller || !config.voters.is_empty() {
-        return Ok(());
+    let controllers =
+        if config.voters.is_empty() { config.bootstrap_servers.len() } else { config.voters.len() };
+    if is_formatted || !config.roles.controller || controllers > 1 {
+        return Ok(None);
     }
-    let HostPort { host, port } = server;
-    let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    if !is_only_controller(config)
-        && let Some(cluster_id) = cluster_at(&address, config, machine).await
+    if let [HostPort { host, port }] = &config.bootstrap_servers[..]
+        && config.voters.is_empty()
+        && !is_only_controller(config)
     {
-        return Err(StartError::ClusterExists { dirs: config.log_dirs.join(", "), address, cluster_id });
+        let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        if let Some(cluster_id) = cluster_at(&address, config, machine).await {
+            return Err(StartError::ClusterExists { dirs: config.log_dirs.join(", "), address, cluster_id });
+        }
     }
     warn(config);
-    Ok(())
+    Ok(Some(format!(
+        "{} was empty at the start, so this is a new cluster. If you expected data, stop the node and mount its volume",
+        config.metadata_log_dir
+    )))
 }
 
-/// Says that this node founds a cluster without proof that there is none, unless it is configured as a single node.
+/// Says that this node founds a cluster without proof that there is none.
 pub fn warn(config: &NodeConfig) {
-    if is_only_controller(config) && config.broker.offsets_topic_replication_factor == 1 {
-        return;
-    }
     tracing::warn!(
         "{} is not formatted, so this node founds a new cluster. If it belongs to an existing one, stop it and mount its \
          volume, or empty the directory and run ottla storage format with that cluster's id and --no-initial-controllers",

@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use base::config::BrokerConfig;
 use base::config::tiered_storage::RemoteSettings;
-use base::time::Now;
+use base::time::{MonoTime, Now};
 use broker::broker::{CoordinatorQueues, Random};
 use broker::coordinator_runtime::CoordinatorSettings;
 use broker::relay::{Relay, RelaySettings};
@@ -20,7 +20,7 @@ use net::clock::SystemClock;
 use net::connection::Limits;
 use net::memory_permits::Permits;
 use net::peer_driver;
-use node::{Dial, FetcherThreads, Host};
+use node::{Background, Dial, FetcherThreads, Host};
 use storage::disk::Disk;
 use storage::disk::os::OsDisk;
 use transactions::TransactionCoordinator;
@@ -120,6 +120,19 @@ impl Host for Machine {
 
     fn now(&self) -> Now {
         self.clock.now()
+    }
+
+    fn disk_clock(&self) -> fn() -> MonoTime {
+        // `Instant` takes three times as many instructions, twice for each append.
+        || {
+            let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+            MonoTime(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
+        }
+    }
+
+    fn background(&self) -> Background {
+        let spawner = self.network.clone();
+        Box::new(move |work| spawner.spawn_blocking(work))
     }
 
     fn random(&self) -> Random {

@@ -9,9 +9,11 @@
 //!
 //! Invariants: at most one thread runs a worker at a time. No queued item is stranded: a submitter that fails
 //! to take the lock can return, because the lock holder checks the queue again after unlocking. A submitter
-//! drains the queue at most [`TURNS`] times and then hands over to the dedicated thread.
+//! drains the queue at most [`TURNS`] times and then hands over to the dedicated thread. One beyond its
+//! [`InlineLimit`] hands over at once.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Wake, Waker};
 
@@ -24,6 +26,30 @@ use super::thread_wakers::Parking;
 
 /// How many times a submitter drains the queue before it hands over to the dedicated thread.
 const TURNS: usize = 16;
+
+thread_local! {
+    /// Taken while this thread runs a worker, which may submit to another.
+    static LIMIT: Cell<Option<InlineLimit>> = const { Cell::new(None) };
+}
+
+/// How many threads of a group may run workers at once.
+#[derive(Clone)]
+pub struct InlineLimit {
+    threads_max: usize,
+    running: Arc<AtomicUsize>,
+}
+
+impl InlineLimit {
+    /// Creates a group without threads.
+    pub fn new(threads_max: usize) -> Self {
+        Self { threads_max, running: Arc::default() }
+    }
+
+    /// Adds the calling thread to the group.
+    pub fn apply_to_this_thread(&self) {
+        LIMIT.set(Some(self.clone()));
+    }
+}
 
 /// A state machine that one thread at a time runs.
 pub trait Worker: Send + Sized + 'static {
@@ -69,7 +95,7 @@ impl<W: Worker> Wake for Doorbell<W> {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if let Some(runner) = self.0.upgrade() {
-            runner.run_here();
+            runner.run_here_within_limit();
         }
     }
 }
@@ -104,6 +130,17 @@ impl<W: Worker> Runner<W> {
         W::queue(&self.entrance).close();
         self.is_closed.store(true, Ordering::Release);
         self.parking.wake();
+    }
+
+    fn run_here_within_limit(&self) {
+        let Some(limit) = LIMIT.take() else { return self.run_here() };
+        if limit.running.fetch_add(1, Ordering::Relaxed) < limit.threads_max {
+            self.run_here();
+        } else {
+            self.parking.wake();
+        }
+        limit.running.fetch_sub(1, Ordering::Relaxed);
+        LIMIT.set(Some(limit));
     }
 
     /// Runs the worker on the calling thread until the queue is empty, another thread holds the lock, or

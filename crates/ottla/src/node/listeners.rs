@@ -18,6 +18,7 @@ use super::closed_connections::ClosedConnections;
 use super::connection_admission::Admission;
 use super::network_threads::Spawner;
 use super::security::NodeSecurity;
+use super::watchdog::ClientSockets;
 use crate::error::StartError;
 
 /// A bound listener that does not accept connections yet.
@@ -54,6 +55,8 @@ pub struct Service {
     pub protected_listener: Option<String>,
     /// The connections that the node has closed.
     pub closed: Arc<ClosedConnections>,
+    /// The open connections, except those of controller listeners.
+    pub client_sockets: Arc<ClientSockets>,
 }
 
 /// Returns the host name if it resolves locally, in which case it probably resolves for clients too.
@@ -115,6 +118,7 @@ pub fn socket_options(config: &NodeConfig, receive_buffer: &str) -> SocketOption
 /// Serves every connection of a listener, until the task is aborted.
 pub async fn serve_all(bound: Bound, connections: Connections, service: Service, spawner: Spawner) {
     let closed = service.closed.clone();
+    let client_sockets = (!bound.context.is_controller).then(|| service.client_sockets.clone());
     let admission = Arc::new(Admission::new(bound.context.clone(), service));
     accept_paced(
         Acceptor::new(bound.socket, bound.alias),
@@ -124,8 +128,10 @@ pub async fn serve_all(bound: Bound, connections: Connections, service: Service,
         |stream, peer, slot| {
             let admission = admission.clone();
             let closed = closed.clone();
+            let listed = client_sockets.as_ref().map(|sockets| sockets.add(&stream, peer));
             spawner.spawn(async move {
                 let reason = admission.serve(stream, peer.ip(), slot).await;
+                drop(listed);
                 closed.record(peer, &reason);
             });
         },

@@ -15,6 +15,7 @@ use net::clock::SystemClock;
 use node::Metadata;
 use tokio::sync::oneshot;
 
+use super::inline_worker::InlineLimit;
 use super::thread_wakers::Parking;
 use super::write_back::Syncs;
 
@@ -89,6 +90,8 @@ fn run(
     orders: &Receiver<Order>,
 ) -> Stopped {
     parking.take_place();
+    // A shard may hang in its disk, and heartbeats must go on.
+    InlineLimit::new(0).apply_to_this_thread();
     let (mut serving, mut handing_over) = (Some(serving), None);
     loop {
         match orders.try_recv() {

@@ -68,7 +68,7 @@ pub async fn scrape(observed: Observed, format: Format) -> String {
         health::add_findings(&mut page, &observed, of_status);
         relay::add(&mut page, &observed.broker);
         tiered_storage::add(&mut page, &observed.broker, observed.clock.now());
-        coordinated.add(&mut page, observed.clock.now().wall);
+        coordinated.add(&mut page, &observed.broker, observed.clock.now());
         clients::add(&mut page, &observed.broker.telemetry().pushed(observed.clock.mono()));
         observed.exporter.namings.iter().for_each(|naming| naming.add(&mut page, &observed.broker));
         page.into_text(format)

@@ -30,6 +30,7 @@ use std::time::{Duration, Instant};
 use base::sync::Mutex;
 use tokio::runtime::{Handle, Runtime, RuntimeFlavor};
 
+use super::inline_worker::InlineLimit;
 use governor::{Activity, Governor};
 
 /// They are started on demand, and end when they are idle.
@@ -94,11 +95,14 @@ struct Owner(Arc<Task>);
 impl NetworkThreads {
     /// Starts `workers` threads, of which all but one sleep until they are needed.
     pub fn start(workers: usize) -> io::Result<Self> {
+        // An append to a disk that hangs blocks its thread for good, and one must remain for heartbeats and votes.
+        let inline_limit = InlineLimit::new(workers.saturating_sub(1).max(1));
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(workers)
             // Each call in `aside` takes one, and with none left it would stall the other connections.
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("network")
+            .on_thread_start(move || inline_limit.apply_to_this_thread())
             .enable_all()
             .build()?;
         let handle = runtime.handle().clone();
@@ -132,6 +136,11 @@ impl Spawner {
             Some(scheduler) => drop(self.handle.spawn(own_task(Box::pin(connection), scheduler))),
             None => drop(self.handle.spawn(connection)),
         }
+    }
+
+    /// Runs a call that may block on a thread of its own.
+    pub fn spawn_blocking(&self, call: impl FnOnce() + Send + 'static) {
+        drop(self.handle.spawn_blocking(call));
     }
 }
 

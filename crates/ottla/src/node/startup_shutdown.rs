@@ -8,7 +8,7 @@ use std::time::Duration;
 use base::config::node::connection_overrides;
 use base::config::{BrokerConfig, Layers, NodeConfig, Properties, SecurityProtocol};
 use broker::broker::Broker;
-use broker::log_dirs::LogDirs;
+use broker::log_dirs::{LogDirs, Watchdog};
 use broker::service_urls::ServiceUrls;
 use client::ClientOptions;
 use groups::GroupCoordinator;
@@ -46,6 +46,8 @@ use super::share_groups::ShareThreads;
 use super::signals::StopSignals;
 use super::systemd;
 use super::tiered_storage::RemoteThreads;
+use super::watchdog;
+use super::worker_thread::WorkerThread;
 use crate::error::{SettingsError, StartError};
 use crate::services::Context;
 
@@ -83,6 +85,7 @@ pub struct Node {
     cleaner: CleanerThreads,
     movers: MoverThreads,
     scrubber: ScrubberThread,
+    watchdog: WorkerThread,
     dirs: Arc<LogDirs>,
     clock: SystemClock,
     hands_over: bool,
@@ -110,11 +113,16 @@ impl Node {
         let mut machine =
             Machine::new(clock, network.spawner().clone(), max_idle_ms, budget.files, security.clone());
         machine.peer_sockets = listeners::socket_options(&config, "replica.socket.receive.buffer.bytes");
-        if !settings.by_itself {
-            runtime.block_on(super::founding::check(&config, &machine))?;
-        }
+        let founding_note = if settings.by_itself {
+            None
+        } else {
+            runtime.block_on(super::founding::check(&config, &machine))?
+        };
         let node::Node { broker, dirs, metadata } =
             node::start(&config, registered(&config, &bound), &mut machine).map_err(StartError::Open)?;
+        if let Some(note) = founding_note {
+            broker.health().set_startup_note(note);
+        }
         broker.access().set_host(security.clone());
         let registry = RegistryClient::new(&settings.registry);
         if let Some(registry) = &registry {
@@ -135,6 +143,10 @@ impl Node {
         service.connections.set_descriptor_budget(budget.broker_connections);
         service.of_controllers.set_descriptor_budget(budget.controller_connections);
         service.listen(&network, controllers);
+        let watchdog = Watchdog::new(broker.clone(), &dirs, clock.now());
+        let client_sockets = service.service.client_sockets.clone();
+        let watchdog =
+            watchdog::start(watchdog, client_sockets, runtime.handle().clone(), clock).map_err(threads)?;
         let mut signals = match settings.handles_signals {
             true => StopSignals::install().map_err(StartError::Signals)?,
             false => StopSignals::default(),
@@ -239,6 +251,7 @@ impl Node {
             cleaner,
             movers,
             scrubber,
+            watchdog,
             dirs,
             clock,
             hands_over,
@@ -289,6 +302,7 @@ impl Node {
         if self.hands_over {
             self.metadata.hand_over(HAND_OVER);
         }
+        self.watchdog.stop();
         // This closes listeners and connections. Operations that they have already queued still complete.
         self.network.stop(Duration::from_secs(5));
         self.remote.into_iter().for_each(RemoteThreads::stop);
@@ -370,6 +384,7 @@ impl Serving {
             security,
             protected_listener,
             closed: Arc::default(),
+            client_sockets: Arc::default(),
         };
         Self { service, connections, of_controllers, ready: Arc::default() }
     }

@@ -54,6 +54,8 @@ use crate::schema_check::SchemaChecks;
 use crate::service_urls::ServiceUrls;
 use crate::share::Shares;
 use crate::telemetry::Telemetry;
+use crate::transactions::durable_topics::DurableTopics;
+use crate::transactions::lost_markers::LostMarkers;
 use crate::transactions::{TransactionCoordinators, TransactionQueue};
 
 use directories::Directories;
@@ -97,6 +99,8 @@ pub struct Broker {
     auto_creation: AutoCreation,
     groups: GroupCoordinators,
     transactions: TransactionCoordinators,
+    pub(crate) durable_topics: Arc<DurableTopics>,
+    lost_markers: LostMarkers,
     shares: Option<Shares>,
     tiers: Option<Arc<TieredStorage>>,
     relay: Option<Arc<Relay>>,
@@ -119,6 +123,21 @@ pub struct Broker {
 pub(crate) struct MetadataWriter(());
 
 impl Broker {
+    pub(crate) fn lost_markers(&self) -> &LostMarkers {
+        &self.lost_markers
+    }
+
+    /// Ends the transactions whose markers were lost. It must be called every
+    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
+    pub fn check_open_transactions(self: &Arc<Self>, now: base::time::Now) {
+        LostMarkers::check(self, now);
+    }
+
+    /// Returns since when the oldest transaction in a partition that this broker leads is known to be open.
+    pub fn oldest_open_transaction(&self) -> Option<base::time::MonoTime> {
+        self.lost_markers.oldest()
+    }
+
     /// Creates a broker that hosts no partitions.
     pub fn new(
         node: NodeId,
@@ -150,6 +169,8 @@ impl Broker {
             auto_creation: AutoCreation::default(),
             groups: GroupCoordinators::new(coordinators.groups),
             transactions: TransactionCoordinators::new(coordinators.transactions),
+            durable_topics: Arc::default(),
+            lost_markers: LostMarkers::default(),
             shares: None,
             tiers: None,
             relay: None,

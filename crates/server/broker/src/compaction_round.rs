@@ -54,7 +54,9 @@ impl<F: FnMut()> Cleaning<'_, F> {
     /// # Errors
     /// The log has changed since it was planned, or the disk failed.
     pub fn begin(&mut self, plan: Cleanable) -> Result<CleanJob, CleanError> {
-        let (job, now) = self.with_log(move |log, now| Ok((log.clean_job(&plan, now), now)))?;
+        let dir = self.handle.shared.log_dir();
+        let (job, now) =
+            self.with_log(move |log, now| Ok((log.clean_job(&plan, dir.retention_time(now)), now)))?;
         let mut job = job.ok_or(CleanError::Aborted)?;
         let (image, (topic, index)) = (self.broker.image(), self.handle.shared.replica());
         if image

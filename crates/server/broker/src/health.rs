@@ -15,6 +15,7 @@ mod moves;
 mod rejoin;
 mod report;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -23,12 +24,13 @@ use base::config::replication_mode::ReplicationMode;
 use base::ids::NodeId;
 use base::sync::Mutex;
 use base::time::{Now, WallTime};
-use findings::Code;
+use findings::{Code, Severity};
 use metadata::image::{Image, Partition};
 use storage::file_names::TopicPartition;
 use storage::quarantine;
 
 use crate::broker::Broker;
+use crate::log_dirs::LogDirState;
 use crate::partition::{Health, PartitionHandle, PartitionShared, Writer};
 use crate::relay;
 use crate::repair_state::Repair;
@@ -51,7 +53,7 @@ const INTERNAL_REPLICAS: usize = 3;
 pub enum Check {
     /// The node's contact with the controllers, and its registration.
     Controller,
-    /// Failed and full log directories.
+    /// Failed, stuck and full log directories.
     Disks,
     /// Partitions that have no leader, lack replicas or cannot commit.
     Replication,
@@ -123,8 +125,10 @@ pub struct HealthState {
     moves: Mutex<moves::Moves>,
     backup: Mutex<backup::BackupAge>,
     balancer_problems: Mutex<Vec<String>>,
+    watchdog_findings: Mutex<Vec<(Code, String)>>,
     history: Mutex<report::History>,
     services: OnceLock<Arc<dyn Services>>,
+    startup_note: OnceLock<String>,
     pub(crate) dead_letters: DeadLetterHealth,
     pub(crate) lost_share_state: LostState,
 }
@@ -147,6 +151,24 @@ impl HealthState {
     /// Records what the balancer could not do in its last round, one sentence each.
     pub fn set_balancer_problems(&self, problems: Vec<String>) {
         *self.balancer_problems.lock() = problems;
+    }
+
+    /// Keeps a sentence in the status until the node stops. Only the first call counts.
+    pub fn set_startup_note(&self, note: String) {
+        self.startup_note.get_or_init(|| note);
+    }
+
+    pub(crate) fn set_watchdog_findings(&self, findings: Vec<(Code, String)>) {
+        *self.watchdog_findings.lock() = findings;
+    }
+
+    fn watchdog_findings(&self, severity: Severity) -> Vec<(Code, String)> {
+        self.watchdog_findings
+            .lock()
+            .iter()
+            .filter(|(code, _)| code.severity() == severity)
+            .cloned()
+            .collect()
     }
 
     /// Names the services that run beside this node. Only the first call counts.
@@ -232,8 +254,13 @@ pub(crate) fn texts(findings: Vec<Finding>, scopes: &[Scope]) -> Vec<String> {
 fn node_findings(broker: &Broker, now: Now) -> Vec<Finding> {
     let (image, partitions, mut all) = (broker.image(), broker.partitions(), Vec::new());
     let mut add = |check, scope, text: Option<String>| all.extend(label(check, scope, text));
+    let stuck = broker.health().watchdog_findings(Severity::Problem);
     let session_ms = broker.config().broker_session_timeout_ms.into();
     let is_expired = broker.controller().last_heartbeat().map(|at| at.plus_ms(session_ms) < now.mono);
+    if !stuck.is_empty() {
+        // The disk explains the fencing, the silence of the controller, and the stalled high watermarks.
+        return label(Check::Disks, Scope::Node, stuck.into_iter().map(|(_, text)| text)).collect();
+    }
     if broker.controller().active() == NodeId::NONE {
         // A broker serves during an election. Once its session has expired, it may be the one that is cut off.
         let scope = if is_expired == Some(false) { Scope::Replica } else { Scope::Node };
@@ -251,7 +278,10 @@ fn node_findings(broker: &Broker, now: Now) -> Vec<Finding> {
     for dir in broker.log_dirs() {
         let path = dir.path().display();
         let failure = dir.failure().map(|reason| format!("log directory {path} has failed ({reason})"));
-        let full = || format!("log directory {path} is low on disk space and refuses writes");
+        let full = || {
+            let largest = largest_topics(&partitions, &dir);
+            format!("log directory {path} is low on disk space and refuses writes{largest}")
+        };
         add(Check::Disks, Scope::Node, failure.or_else(|| dir.is_full().then(full)));
     }
     let waiting = broker.health().rejoin.lock().waiting(&image);
@@ -263,11 +293,38 @@ fn node_findings(broker: &Broker, now: Now) -> Vec<Finding> {
         shared.health() == Health::UnderMinIsr
             || image.partition(shared.topic_id, shared.index).is_none_or(|one| one.isr != [broker.node()])
     };
-    for (scope, of_others) in [(Scope::Node, false), (Scope::Replica, true)] {
-        let applies = |shared: &PartitionShared| is_stalled(shared) && waits_for_others(shared) == of_others;
-        add(Check::Replication, scope, finding(&partitions, "the high watermark is stalled", applies));
+    let waits_for_itself = |shared: &PartitionShared| is_stalled(shared) && !waits_for_others(shared);
+    add(
+        Check::Replication,
+        Scope::Node,
+        finding(&partitions, "the high watermark is stalled", waits_for_itself),
+    );
+    let awaited = |shared: &PartitionShared| {
+        let follower = NodeId(shared.awaited_follower.load(Ordering::Relaxed));
+        (is_stalled(shared) && waits_for_others(shared)).then_some(follower)
+    };
+    for follower in BTreeSet::from_iter(partitions.iter().filter_map(|handle| awaited(&handle.shared))) {
+        let what = match follower {
+            NodeId::NONE => "the high watermark is stalled".to_owned(),
+            _ => format!("the high watermark is stalled, and waits for the follower on broker {follower}"),
+        };
+        let applies = |shared: &PartitionShared| awaited(shared) == Some(follower);
+        add(Check::Replication, Scope::Replica, finding(&partitions, &what, applies));
     }
     all
+}
+
+/// Returns a clause that names the topics with the most bytes in a directory.
+fn largest_topics(partitions: &[PartitionHandle], dir: &Arc<LogDirState>) -> String {
+    let mut sizes: BTreeMap<&str, u64> = BTreeMap::new();
+    for handle in partitions.iter().filter(|handle| Arc::ptr_eq(&handle.shared.log_dir(), dir)) {
+        *sizes.entry(&handle.shared.topic).or_default() += handle.shared.reader().size_bytes();
+    }
+    let mut sizes: Vec<_> = sizes.into_iter().filter(|(_, bytes)| *bytes >> 20 > 0).collect();
+    sizes.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+    let names: Vec<_> =
+        sizes.iter().take(EXAMPLES).map(|(topic, bytes)| format!("{topic} ({} MiB)", bytes >> 20)).collect();
+    if names.is_empty() { String::new() } else { format!("; its largest topics: {}", names.join(", ")) }
 }
 
 fn replica_findings(broker: &Broker) -> Vec<Finding> {
@@ -356,10 +413,14 @@ pub fn cluster_problems(image: &Image) -> Vec<String> {
 /// Returns conditions that need attention but do not affect clients, and the lag of each mirror. Lists the log directories on disk.
 pub(crate) fn notices(broker: &Broker, now: Now) -> Vec<String> {
     let warnings = warnings(broker, now).into_iter().chain(disk_warnings(broker));
-    warnings.map(|(_, text)| text).chain(broker.mirrors().notices()).collect()
+    warnings
+        .map(|(_, text)| text)
+        .chain(broker.mirrors().notices())
+        .chain(broker.health().startup_note.get().cloned())
+        .collect()
 }
 
-/// Returns the warnings that need no I/O.
+/// Returns the findings that have their own codes, and need no I/O.
 fn warnings(broker: &Broker, now: Now) -> Vec<(Code, String)> {
     let mut all = Vec::new();
     let mut add = |code, texts: Vec<String>| all.extend(texts.into_iter().map(|text| (code, text)));
@@ -373,13 +434,17 @@ fn warnings(broker: &Broker, now: Now) -> Vec<(Code, String)> {
     add(Code::RecordsLost, Vec::from_iter(lost));
     add(Code::RecordsLost, broker.health().dead_letters.losses().into_iter().map(|(_, text)| text).collect());
     add(Code::InvalidRecords, broker.schema_checks().notices(now));
+    all.extend(broker.health().watchdog_findings(Severity::Warning));
+    all.extend(broker.lost_markers().findings(broker, now.mono));
     all
 }
 
 /// Lists the log directories on disk.
 fn disk_warnings(broker: &Broker) -> Vec<(Code, String)> {
     let mut warnings = Vec::new();
-    for dir in broker.log_dirs().iter().filter(|dir| dir.is_online() && dir.disk().is_some()) {
+    for dir in
+        broker.log_dirs().iter().filter(|dir| dir.is_online() && !dir.is_stalled() && dir.disk().is_some())
+    {
         let (path, facts) = (dir.path().display(), broker.log_dir_facts(dir.path()));
         if !dir.is_full() && (0..facts.total_bytes / 10).contains(&facts.usable_bytes) {
             warnings

@@ -32,6 +32,7 @@ pub mod handler_context;
 pub mod health;
 mod held_produce;
 pub mod inter_broker_requests;
+mod leaderless_replicas;
 pub mod lifecycle;
 pub mod log_dir_moves;
 pub mod log_dirs;

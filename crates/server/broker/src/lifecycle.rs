@@ -18,17 +18,18 @@ use base::error_code::ErrorCode;
 use base::ids::{BrokerEpoch, NodeId};
 use base::time::{MonoTime, Now};
 use base::uuid::Uuid;
-use metadata::controller::{ControllerReply, ControllerRequestBody};
+use metadata::controller::{ControllerReply, ControllerRequestBody, DISK_STUCK_MS};
 use metadata::features;
 use metadata::image::Image;
-use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
+use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
 use storage::incarnation::Incarnation;
 
 use crate::broker::Broker;
 use crate::controller_channel::ControllerResponse;
+use crate::leaderless_replicas::LeaderlessReplicas;
 use crate::log_dirs::LogDirState;
 
 /// The backoff before a failed registration or a rejected heartbeat is retried.
@@ -49,8 +50,8 @@ pub struct Lifecycle {
     state: LifecycleState,
     is_in_flight: bool,
     last_report: DirectoryReport,
-    /// The controller has reported DUPLICATE_BROKER_REGISTRATION.
-    is_duplicate: bool,
+    leaderless: LeaderlessReplicas,
+    duplicate: Duplicate,
     /// The registration deadline.
     registration_deadline: Option<MonoTime>,
     wants_shutdown: bool,
@@ -78,6 +79,14 @@ enum LifecycleState {
     },
 }
 
+/// Whether the controller has reported DUPLICATE_BROKER_REGISTRATION.
+enum Duplicate {
+    No,
+    /// Until this time, the session can be that of this broker's previous process.
+    MayBePredecessor(MonoTime),
+    Warned,
+}
+
 /// The offline and cordoned log directories, as a heartbeat reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct DirectoryReport {
@@ -96,7 +105,8 @@ impl Lifecycle {
             state: LifecycleState::Starting,
             is_in_flight: false,
             last_report: DirectoryReport::default(),
-            is_duplicate: false,
+            leaderless: LeaderlessReplicas::default(),
+            duplicate: Duplicate::No,
             registration_deadline: None,
             wants_shutdown: false,
             may_stop: false,
@@ -269,6 +279,9 @@ impl Lifecycle {
         }
         let epoch = BrokerEpoch(response.broker_epoch);
         self.broker.producer_ids().set_epoch(epoch);
+        if self.previous == Incarnation::default() {
+            self.leaderless.on_unclean_start(&self.broker);
+        }
         self.state = LifecycleState::Registered { epoch, next_heartbeat: now.mono, is_serving: false };
         Ok(())
     }
@@ -280,9 +293,19 @@ impl Lifecycle {
             return Ok(());
         }
         let node = self.broker.node();
-        if !std::mem::replace(&mut self.is_duplicate, true) {
-            tracing::warn!(%node, "another process is registered with this node.id; waiting for its session to end");
-            self.registration_deadline = None;
+        match self.duplicate {
+            Duplicate::No => {
+                tracing::info!(%node, "waiting for the previous session of this node.id to end");
+                // A controller that is elected meanwhile starts the session again.
+                let sessions_ms = 2 * i64::from(self.broker.config().broker_session_timeout_ms);
+                self.duplicate = Duplicate::MayBePredecessor(now.mono.plus_ms(sessions_ms));
+                self.registration_deadline = None;
+            }
+            Duplicate::MayBePredecessor(until) if until <= now.mono => {
+                tracing::warn!(%node, "another process is registered with this node.id; waiting for its session to end");
+                self.duplicate = Duplicate::Warned;
+            }
+            Duplicate::MayBePredecessor(_) | Duplicate::Warned => {}
         }
         if self.is_past_deadline(now) {
             return Err(format!(
@@ -322,6 +345,7 @@ impl Lifecycle {
         }
         let wait_ms = match response.is_fenced {
             _ if self.wants_shutdown => SHUTDOWN_HEARTBEAT_MS,
+            true if self.broker.log_dirs().iter().any(|dir| dir.is_stuck()) => RETRY_MS,
             true => FENCED_HEARTBEAT_MS,
             false => self.heartbeat_ms(),
         };
@@ -349,13 +373,25 @@ impl Lifecycle {
         // it.
         let sends_cordoned =
             !report.cordoned.is_empty() || !before.cordoned.is_empty() || self.was_cordoned();
+        let image = self.broker.image();
+        // Older metadata describe the previous process.
+        let is_current = image.broker(self.broker.node()).is_some_and(|own| own.epoch == epoch);
+        let leaderless = if is_current { self.leaderless.report(&self.broker, &image) } else { Vec::new() };
+        let stalls = self.broker.log_dirs().into_iter().map(|dir| dir.stall_ms());
+        // The controller may overrule a request to be fenced that a stall explains. It must not overrule the other one.
+        let limit = if self.stays_fenced { DISK_STUCK_MS - 1 } else { i32::MAX };
+        let disk_stall_ms = stalls.max().unwrap_or(0).min(limit);
+        // Both flags together would say that the process has exited.
+        let is_stuck = disk_stall_ms >= DISK_STUCK_MS && !self.wants_shutdown;
         BrokerHeartbeatRequest {
+            leaderless_replicas: Some(leaderless),
+            disk_stall_ms,
             offline_log_dirs: report.offline,
             cordoned_log_dirs: sends_cordoned.then_some(report.cordoned),
             broker_id: self.broker.node().0,
             broker_epoch: epoch.0,
-            current_metadata_offset: self.broker.image().offset().0,
-            want_fence: self.stays_fenced,
+            current_metadata_offset: image.offset().0,
+            want_fence: self.stays_fenced || is_stuck,
             want_shut_down: self.wants_shutdown,
         }
     }

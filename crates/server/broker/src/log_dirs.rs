@@ -29,10 +29,12 @@ mod disk_space;
 mod lost_files;
 mod reservation;
 mod state;
+mod watchdog;
 
-pub(crate) use self::lost_files::Audit;
+pub(crate) use self::lost_files::{Audit, LOST_FILES};
 pub(crate) use self::reservation::Reservation;
 pub use self::state::LogDirState;
+pub use self::watchdog::{Watchdog, WatchdogEvent};
 
 /// The number of logs that are created or closed concurrently. Each blocks on an fsync, and the disk can
 /// combine several.
@@ -169,7 +171,7 @@ impl LogDirs {
     /// Measures the free space of each directory, and restores ballast files where there is space.
     pub fn check_space(&self, broker: &Broker) {
         let reserve_bytes = broker.config().ottla_disk_reserve_bytes;
-        for (_, state) in self.locked.iter().filter(|(_, state)| state.is_online()) {
+        for (_, state) in self.locked.iter().filter(|(_, state)| state.is_online() && !state.is_stalled()) {
             state.check_space(reserve_bytes);
         }
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use base::error_code::ErrorCode;
+use base::histogram::Histogram;
 use base::ids::TopicId;
 use base::sync::Mutex;
 use metadata::image::Image;
@@ -15,9 +16,6 @@ use crate::partition::PartitionShared;
 
 /// API keys below this number are counted.
 const KEYS: usize = 100;
-/// The first latency bucket ends at 2^16 ns, about 66 µs, and each further one at twice that, up to 34 s.
-const FIRST_BUCKET_BITS: u32 = 16;
-const BUCKETS: usize = 21;
 
 /// The counters of one broker.
 pub struct Metrics {
@@ -31,8 +29,7 @@ pub struct Metrics {
 #[derive(Default)]
 struct ApiCounters {
     requests: AtomicU64,
-    nanoseconds: AtomicU64,
-    buckets: [AtomicU64; BUCKETS],
+    latency: Histogram,
 }
 
 /// The traffic of one topic on this broker.
@@ -55,7 +52,7 @@ pub struct Traffic {
     pub replication_bytes_out: AtomicU64,
 }
 
-/// The latency histogram of one API, from request to response.
+/// A snapshot of a latency histogram.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Latency {
@@ -63,6 +60,12 @@ pub struct Latency {
     pub sum: f64,
     /// The upper bound of each bucket in seconds, and its non-cumulative count. The last bound is infinite.
     pub buckets: Vec<(f64, u64)>,
+}
+
+impl Latency {
+    pub(crate) fn of(histogram: &Histogram) -> Self {
+        Self { sum: histogram.sum(), buckets: histogram.buckets() }
+    }
 }
 
 impl Default for Metrics {
@@ -91,9 +94,7 @@ impl Metrics {
     /// Records the latency of a response.
     pub(crate) fn count_response(&self, key: ApiKey, nanoseconds: u64) {
         if let Some(api) = self.api(key) {
-            let bucket = (u64::BITS - (nanoseconds >> FIRST_BUCKET_BITS).leading_zeros()) as usize;
-            api.buckets[bucket.min(BUCKETS - 1)].fetch_add(1, Relaxed);
-            api.nanoseconds.fetch_add(nanoseconds, Relaxed);
+            api.latency.record(nanoseconds);
         }
     }
 
@@ -139,23 +140,7 @@ impl Metrics {
 
     /// Returns the latency histogram of each API that has had requests.
     pub fn latencies(&self) -> impl Iterator<Item = (ApiKey, Latency)> {
-        let bound = |bucket: usize| {
-            if bucket + 1 == BUCKETS {
-                f64::INFINITY
-            } else {
-                (1_u64 << (FIRST_BUCKET_BITS as usize + bucket)) as f64 / 1e9
-            }
-        };
-        self.requests().filter_map(move |(key, _)| {
-            let api = self.api(key)?;
-            let buckets = api
-                .buckets
-                .iter()
-                .enumerate()
-                .map(|(bucket, count)| (bound(bucket), count.load(Relaxed)))
-                .collect();
-            Some((key, Latency { sum: api.nanoseconds.load(Relaxed) as f64 / 1e9, buckets }))
-        })
+        self.requests().filter_map(|(key, _)| Some((key, Latency::of(&self.api(key)?.latency))))
     }
 
     /// Returns the number of responses by API and first error code.

@@ -21,6 +21,7 @@ use crate::log_dirs::LogDirState;
 use crate::relay::{Relay, RelayedLog};
 use crate::repair_state::Repair;
 use crate::shard::{CheckEvent, Closed, ShardQueue, StoreCheck, WriteState};
+use crate::transactions::durable_topics::DurableTopics;
 use watchers::Watchers;
 pub(crate) use watchers::{Awaited, ShareWaiter, Subscription};
 
@@ -177,6 +178,14 @@ pub struct PartitionShared {
     pub(crate) has_removed_segment: AtomicBool,
     /// The replica had lost records, and was elected because no other replica had them.
     pub(crate) serves_incomplete_log: AtomicBool,
+    /// When this leader last aborted a transaction without knowing its outcome.
+    pub(crate) unknown_abort_at: Mutex<Option<MonoTime>>,
+    /// Set for the internal topics that transactions write to.
+    pub(crate) durable_topics: OnceLock<Arc<DurableTopics>>,
+    /// The leader epoch of the last unclean election that this broker knows of; negative if there is none.
+    unclean_epoch: AtomicI32,
+    /// The in-sync follower that is furthest behind while the high watermark waits, or [`NodeId::NONE`].
+    pub(crate) awaited_follower: AtomicI32,
     /// Since when the leader's high watermark has been behind its log end without moving; `u64::MAX` if it is
     /// not.
     waiting_since: AtomicU64,
@@ -229,6 +238,10 @@ impl PartitionShared {
             suspect: AtomicI64::new(-1),
             has_removed_segment: AtomicBool::new(false),
             serves_incomplete_log: AtomicBool::new(false),
+            unknown_abort_at: Mutex::default(),
+            durable_topics: OnceLock::new(),
+            unclean_epoch: AtomicI32::new(-1),
+            awaited_follower: AtomicI32::new(NodeId::NONE.0),
             waiting_since: AtomicU64::new(u64::MAX),
             inventory: OnceLock::new(),
         }
@@ -311,6 +324,32 @@ impl PartitionShared {
     /// Returns since when appended records have been waiting for the high watermark to advance.
     pub(crate) fn waiting_since(&self) -> Option<MonoTime> {
         Some(MonoTime(self.waiting_since.load(Ordering::Relaxed))).filter(|since| since.0 != u64::MAX)
+    }
+
+    /// Notes that the leader of this epoch was elected although it may have lacked acknowledged records.
+    pub fn set_unclean_epoch(&self, epoch: LeaderEpoch) {
+        self.unclean_epoch.store(epoch.0, Ordering::Release);
+    }
+
+    /// Returns whether the log ends before an unclean election, so that any of its records may have been acknowledged.
+    pub(crate) fn precedes_unclean_election(&self) -> bool {
+        let last = crate::leaderless_replicas::last_batch_epoch(&self.reader, self.reader.ends().log_end);
+        last.is_some_and(|last| last.0 < self.unclean_epoch.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn note_unknown_abort(&self, producer: machine::Producer, now: MonoTime) {
+        tracing::error!(partition = %self.name(), producer = %producer.id, epoch = producer.epoch.0, "aborted a transaction whose outcome was lost");
+        *self.unknown_abort_at.lock() = Some(now);
+    }
+
+    /// Returns whether transactions on durable topics may depend on this partition.
+    pub(crate) fn serves_durable_transactions(&self) -> bool {
+        self.durable_topics.get().is_some_and(|topics| !topics.is_empty())
+    }
+
+    /// Returns whether a transaction on a durable topic depends on one of these batches.
+    pub(crate) fn is_of_durable_transaction(&self, batches: &bytes::Bytes) -> bool {
+        self.durable_topics.get().is_some_and(|topics| topics.require_sync(&self.topic, batches))
     }
 
     pub(crate) fn set_waiting_since(&self, since: Option<MonoTime>) {

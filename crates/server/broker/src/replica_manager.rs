@@ -43,6 +43,7 @@ use crate::log_dirs::LogDirState;
 use crate::partition::{PartitionHandle, PartitionShared, Writer};
 use crate::shard::{Adopt, CheckEvent, Op, ShardQueue};
 use crate::transactions::TransactionCoordinators;
+use crate::transactions::durable_topics::DurableTopics;
 
 mod config_and_leader_state;
 pub(crate) mod dir_assignments;
@@ -209,6 +210,7 @@ impl ReplicaManager {
         let is_newly_registered = !std::mem::replace(&mut self.is_registered, is_registered) && is_registered;
         self.alter_partition_manager.set_image(image.clone());
         self.apply_broker_configs(&image, delta);
+        self.broker.durable_topics.on_metadata_update(&image, delta);
         self.broker.schema_checks().on_metadata_update(&image, delta, &self.broker.layers());
         let before = self.broker.image();
         assert!(before.offset() <= image.offset(), "older metadata would delete the logs of newer topics");
@@ -487,6 +489,9 @@ impl ReplicaManager {
             && self.broker.image().partition(topic.id, index).is_none();
         if is_tiered && !is_created && self.broker.tiered_storage().is_some() {
             shared.advance_store_check(CheckEvent::Required);
+        }
+        if DurableTopics::are_relevant_to(&topic.name) {
+            shared.durable_topics.get_or_init(|| self.broker.durable_topics.clone());
         }
         self.repairs.adopt(&shared, !self.is_published);
         let (config, alter_partition_manager) = (config.log, self.alter_partition_manager.clone());

@@ -161,6 +161,11 @@ fn sorted_partitions(broker: &Broker) -> Vec<PartitionHandle> {
 }
 
 fn enforce_quarantine_limit(broker: &Broker) {
+    for dir in broker.log_dirs().iter().filter(|dir| dir.is_online() && dir.is_full()) {
+        if let Some(Err(error)) = dir.disk().map(|disk| quarantine::remove_oldest(disk, dir.path())) {
+            tracing::warn!(%error, "cannot delete quarantined records");
+        }
+    }
     let max_bytes = broker.config().ottla_quarantine_max_bytes.unsigned_abs();
     for dir in broker
         .log_dirs()

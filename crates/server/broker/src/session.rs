@@ -192,6 +192,14 @@ impl BrokerSession {
             })?
         };
         self.admit(&header, permission, now)?;
+        if self.broker.is_withdrawn()
+            && !self.connection.listener.is_controller
+            && !only_describes(header.api_key)
+        {
+            return Err(Close(
+                "a log directory does not respond, and other brokers have taken over".to_owned(),
+            ));
+        }
         self.count_against_quotas(&header, permission, frame.bytes.len(), now);
         self.is_barrier = header.api_key != ApiKey::PRODUCE;
         self.broker.metrics().count_request(header.api_key);
@@ -401,4 +409,20 @@ impl Drop for BrokerSession {
             self.broker.controller().push(Submission::Silent(broker, epoch));
         }
     }
+}
+
+/// Returns whether a withdrawn broker still serves this API. Without the connection, a client asks another broker.
+fn only_describes(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::API_VERSIONS
+            | ApiKey::SASL_HANDSHAKE
+            | ApiKey::SASL_AUTHENTICATE
+            | ApiKey::METADATA
+            | ApiKey::FETCH
+            | ApiKey::DESCRIBE_CLUSTER
+            | ApiKey::DESCRIBE_CONFIGS
+            | ApiKey::DESCRIBE_LOG_DIRS
+            | ApiKey::DESCRIBE_TOPIC_PARTITIONS
+    )
 }

@@ -6,7 +6,10 @@
 //! ```
 
 pub(crate) mod add_partition;
+pub(crate) mod durable_topics;
+pub(crate) mod lost_markers;
 pub(crate) mod markers;
+pub(crate) mod verdicts;
 
 use std::sync::Arc;
 

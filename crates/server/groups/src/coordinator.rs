@@ -12,7 +12,7 @@
 //! record in the log must not cause a panic.
 
 use base::time::{MonoTime, Now};
-use machine::{InTransaction, LeaderState, Ticket, TimerChange, View};
+use machine::{ExpiryClock, InTransaction, LeaderState, Ticket, TimerChange, View};
 
 use crate::classic::{ClassicGroups, ClassicTimer};
 use crate::consumer::{self, ConsumerTimer, TransientState};
@@ -31,6 +31,7 @@ pub struct GroupCoordinator {
     pub(crate) coordinator_context: CoordinatorContext,
     pub(crate) classic: ClassicGroups,
     pub(crate) transient_state: TransientState,
+    expiry_clock: ExpiryClock,
 }
 
 /// A timer of the group coordinator.
@@ -70,7 +71,12 @@ impl GroupCoordinator {
     /// Creates a coordinator that is not the leader yet.
     pub fn new(coordinator_context: CoordinatorContext) -> Self {
         let transient_state = TransientState::new(&coordinator_context.image);
-        Self { coordinator_context, classic: ClassicGroups::default(), transient_state }
+        Self {
+            coordinator_context,
+            classic: ClassicGroups::default(),
+            transient_state,
+            expiry_clock: ExpiryClock::default(),
+        }
     }
 
     /// Returns the current configs and metadata image.
@@ -184,6 +190,7 @@ impl LeaderState for GroupCoordinator {
 
     fn elected(&mut self, view: View<'_, Groups>, now: Now) -> Decision {
         let next = self.next_expiry(now);
+        self.expiry_clock.read(now);
         self.transient_state = TransientState::new(&self.coordinator_context.image);
         self.with_context(&view, now, &Client::default(), |classic, _, context| {
             let mut decision = classic.load(context);
@@ -208,6 +215,7 @@ impl LeaderState for GroupCoordinator {
 
     fn timer(&mut self, view: View<'_, Groups>, now: Now, timer: Timer) -> Decision {
         let next = self.next_expiry(now);
+        let now = if timer == Timer::Expiry { self.expiry_clock.read(now) } else { now };
         self.with_context(&view, now, &Client::default(), |classic, transient_state, context| match timer {
             Timer::Expiry => {
                 classic.expire_removed(now.mono);

@@ -11,9 +11,11 @@
 //! partition; it does no I/O and has no clock or thread.
 
 pub mod contract;
+mod expiry_clock;
 pub mod shard;
 
 pub use contract::{
     Decision, InTransaction, LeaderState, Marker, Producer, ReplicatedState, Stamp, Ticket, TimerChange, View,
 };
+pub use expiry_clock::ExpiryClock;
 pub use shard::{Failure, Output, Shard};

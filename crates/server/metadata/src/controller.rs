@@ -14,6 +14,8 @@ mod configs;
 mod controller_registration;
 pub mod delegation_tokens;
 pub mod elect_leaders;
+mod joint_fencing;
+mod log_comparison;
 mod mirrors;
 mod partition_leader_election;
 mod producer_ids;
@@ -26,7 +28,7 @@ pub mod topic_names;
 mod topics;
 mod update_features;
 
-pub(crate) use broker_lifecycle::fence_offline;
+pub(crate) use joint_fencing::fence_offline;
 
 use base::ids::{BrokerEpoch, NodeId};
 use base::time::{MonoTime, Now};
@@ -35,10 +37,10 @@ use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsReques
 use protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
-use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
+use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::messages::update_features_response::UpdateFeaturesResponse;
 use protocol::metadata_record::MetadataRecord;
@@ -54,10 +56,14 @@ use crate::image::Image;
 use crate::state::State;
 use broker_lifecycle::Brokers;
 use broker_sessions::Sessions;
+use log_comparison::LogReports;
 use partition_leader_election::{Defaults, UNCLEAN_LEADER_ELECTION};
 
 #[cfg(test)]
 mod tests;
+
+/// A broker asks to be fenced when a log directory has not responded for this long.
+pub const DISK_STUCK_MS: i32 = 10_000;
 
 /// The controller's in-memory state and settings.
 pub struct Controller {
@@ -67,6 +73,7 @@ pub struct Controller {
     random: Box<dyn Random>,
     bootstrap: Vec<MetadataRecord>,
     sessions: Sessions,
+    log_reports: LogReports,
     defaults: Defaults,
     /// `unclean.leader.election.interval.ms`.
     unclean_interval_ms: i64,
@@ -83,6 +90,8 @@ pub enum ControllerTimer {
     Session(NodeId),
     /// Periodic elections are due: preferred ones, and unclean ones where they are allowed.
     Balance,
+    /// A broker has reported its logs, so its leaderless partitions may be able to elect.
+    LogComparison(NodeId),
     /// Expired delegation tokens are due to be removed.
     TokenExpiry,
 }
@@ -111,6 +120,7 @@ impl Controller {
             random,
             bootstrap,
             sessions,
+            log_reports: LogReports::default(),
             defaults,
             unclean_interval_ms,
             next_balance: None,
@@ -119,8 +129,8 @@ impl Controller {
         }
     }
 
-    fn brokers<'a>(&self, view: &View<'a, State>) -> Brokers<'a> {
-        Brokers { state: view.replicated, next_offset: view.next_offset, defaults: self.defaults }
+    fn brokers<'a>(&'a self, view: &View<'a, State>) -> Brokers<'a> {
+        Brokers::new(view, self.defaults, &self.log_reports)
     }
 
     fn configs<'a>(&'a self, view: &View<'a, State>, access: &'a dyn Access) -> configs::AlterConfigs<'a> {
@@ -166,6 +176,7 @@ impl Controller {
         match self.brokers(view).register(request, &self.sessions) {
             Ok((records, epoch)) => {
                 let response = BrokerRegistrationResponse { broker_epoch: epoch.0, ..Default::default() };
+                self.log_reports.forget(id);
                 let timers = vec![self.renew_session(id, epoch)];
                 Decision { timers, ..Decision::write(records, ControllerReply::RegisterBroker(response)) }
             }
@@ -180,11 +191,24 @@ impl Controller {
         }
     }
 
-    fn heartbeat(&mut self, view: &View<'_, State>, request: &BrokerHeartbeatRequest) -> Decision<Self> {
+    fn heartbeat(
+        &mut self,
+        view: &View<'_, State>,
+        request: &BrokerHeartbeatRequest,
+        now: Now,
+    ) -> Decision<Self> {
         let id = NodeId(request.broker_id);
-        match self.brokers(view).heartbeat(request, &mut self.sessions) {
+        let epoch = BrokerEpoch(request.broker_epoch);
+        // A heartbeat that says that the process has exited has no report, and may come from a controller.
+        let has_exited = request.want_fence && request.want_shut_down;
+        let has_report = !has_exited && self.brokers(view).check_epoch(id, epoch).is_ok();
+        let may_elect = has_report && self.log_reports.on_heartbeat(request);
+        match Brokers::new(view, self.defaults, &self.log_reports).heartbeat(request, &mut self.sessions) {
             Ok(heartbeat) => {
-                let timers = vec![self.renew_session(id, BrokerEpoch(request.broker_epoch))];
+                let mut timers = vec![self.renew_session(id, epoch)];
+                timers.extend(
+                    may_elect.then_some(TimerChange::Arm(ControllerTimer::LogComparison(id), now.mono)),
+                );
                 if heartbeat.response.should_shut_down {
                     self.sessions.end(id);
                 }
@@ -248,6 +272,7 @@ impl Controller {
 
     fn run_periodic_elections(&mut self, view: &View<'_, State>, now: Now) -> Decision<Self> {
         self.apply_dynamic_configs(view);
+        self.log_reports.prune(view.replicated.image());
         let mut records = elect_leaders::elect_uncleanly(view.replicated.image(), self.defaults);
         if self.next_balance.is_some_and(|at| at <= now.mono) {
             records.extend(elect_leaders::balance(view.replicated.image(), self.defaults));
@@ -396,7 +421,7 @@ impl LeaderState for Controller {
             ControllerRequestBody::UnregisterController(body) => {
                 controller_registration::unregister(&view, self.local, body)
             }
-            ControllerRequestBody::Heartbeat(body) => self.heartbeat(&view, body),
+            ControllerRequestBody::Heartbeat(body) => self.heartbeat(&view, body, now),
             ControllerRequestBody::AllocateProducerIds(body) => self.allocate_producer_ids(&view, body, now),
             ControllerRequestBody::AssignReplicasToDirs(body) => self.assign_replicas(&view, body),
             ControllerRequestBody::AlterPartition(body) => {
@@ -432,6 +457,7 @@ impl LeaderState for Controller {
 
     fn resigned(&mut self) -> Vec<Ticket> {
         self.sessions.clear();
+        self.log_reports = LogReports::default();
         Vec::new()
     }
 
@@ -450,6 +476,10 @@ impl LeaderState for Controller {
                     timers: self.tokens.next_sweep(now).into_iter().collect(),
                     ..Decision::nothing()
                 };
+            }
+            ControllerTimer::LogComparison(id) => {
+                let records = self.log_reports.elect(view.replicated.image(), id, self.defaults, now.mono);
+                return Decision { records, ..Decision::nothing() };
             }
             ControllerTimer::Balance => return self.run_periodic_elections(&view, now),
         };

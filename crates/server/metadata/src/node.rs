@@ -354,6 +354,11 @@ impl MetadataReplica {
             .map(|voter| voter.key.id)
     }
 
+    /// Returns the leader epoch of the partition's last unclean election since the snapshot that this node has loaded.
+    pub fn unclean_election(&self, topic: TopicId, index: base::ids::PartitionIndex) -> Option<LeaderEpoch> {
+        self.shard.committed().unclean_election(topic, index)
+    }
+
     /// Returns the topics deleted in the committed part of the retained log. It scans that whole part.
     pub fn deleted_topics(&self) -> BTreeSet<TopicId> {
         load::deleted_topics(&self.log).unwrap_or_else(|error| {

@@ -5,12 +5,13 @@
 
 use std::sync::Arc;
 
-use base::ids::{NodeId, Offset};
+use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use imbl::OrdMap;
 use machine::{ReplicatedState, Stamp};
 use protocol::metadata_record::MetadataRecord;
+use protocol::records::partition_change_record::PartitionChangeRecord;
 
-use crate::image::{Image, ReplayError};
+use crate::image::{Image, LeaderRecoveryState, ReplayError};
 
 /// The controller's replicated state. Cloning is O(1).
 #[derive(Clone, Debug, PartialEq)]
@@ -20,12 +21,14 @@ pub struct State {
     transaction: Option<(Arc<Image>, Offset)>,
     /// The offset of each broker's last registration. A broker is caught up once it has replayed that offset.
     registrations: OrdMap<NodeId, Offset>,
+    /// The leader epoch of each partition's last unclean election. A snapshot does not have them.
+    unclean_elections: OrdMap<TopicId, OrdMap<PartitionIndex, LeaderEpoch>>,
 }
 
 impl State {
     /// Returns a state that starts with this image.
     pub fn new(image: Image) -> Self {
-        Self { image, transaction: None, registrations: OrdMap::new() }
+        Self { image, transaction: None, registrations: OrdMap::new(), unclean_elections: OrdMap::new() }
     }
 
     /// Returns the latest image, including an open transaction. The controller decides against it.
@@ -47,6 +50,23 @@ impl State {
     pub fn registration_offset(&self, broker: NodeId) -> Option<Offset> {
         let known = self.registrations.get(&broker).copied();
         known.or_else(|| self.image.broker(broker).map(|broker| Offset(broker.epoch.0)))
+    }
+
+    /// Returns the leader epoch of the partition's last unclean election, if this state has replayed it.
+    pub fn unclean_election(&self, topic: TopicId, index: PartitionIndex) -> Option<LeaderEpoch> {
+        self.unclean_elections.get(&topic)?.get(&index).copied()
+    }
+
+    /// Call it after the record is replayed.
+    fn note_election(&mut self, record: &PartitionChangeRecord) {
+        let topic = TopicId(record.topic_id);
+        let index = PartitionIndex(record.partition_id);
+        if let Some(partition) = self.image.partition(topic, index)
+            && record.leader >= 0
+            && partition.leader_recovery_state == LeaderRecoveryState::Recovering
+        {
+            self.unclean_elections.entry(topic).or_default().insert(index, partition.leader_epoch);
+        }
     }
 
     /// Sets `kraft.version`, which comes from a Raft control record and not from a metadata record.
@@ -81,8 +101,15 @@ impl ReplicatedState for State {
             MetadataRecord::UnregisterBroker(record) => {
                 self.registrations.remove(&NodeId(record.broker_id));
             }
+            MetadataRecord::RemoveTopic(record) => {
+                self.unclean_elections.remove(&TopicId(record.topic_id));
+            }
             _ => {}
         }
-        self.image.replay(stamp, record)
+        self.image.replay(stamp, record)?;
+        if let MetadataRecord::PartitionChange(record) = record {
+            self.note_election(record);
+        }
+        Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use base::config::BrokerConfig;
 use base::config::tiered_storage::RemoteSettings;
-use base::time::Now;
+use base::time::{MonoTime, Now};
 use broker::broker::{CoordinatorQueues, Random};
 use broker::log_dirs::Workers;
 use broker::relay::{Relay, RelaySettings};
@@ -17,6 +17,9 @@ use storage::disk::Disk;
 
 use crate::fetcher_manager::FetcherThreads;
 use crate::peers::Dial;
+
+/// Runs its argument, if possible on another thread.
+pub type Background = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send>;
 
 /// The runtime services that a node needs at startup. The host owns and stops whatever it starts.
 pub trait Host {
@@ -41,6 +44,16 @@ pub trait Host {
 
     /// Returns the wall clock and monotonic time.
     fn now(&self) -> Now;
+
+    /// Returns the clock that times disk operations. Its origin does not matter.
+    fn disk_clock(&self) -> fn() -> MonoTime {
+        || MonoTime(0)
+    }
+
+    /// Returns the means of running disk work that must not hold up the metadata loop.
+    fn background(&self) -> Background {
+        Box::new(|work| work())
+    }
 
     /// Returns the source of random bits.
     fn random(&self) -> Random;

@@ -8,6 +8,7 @@
 //! The crate starts no thread, opens no socket and reads no clock. A [`Host`] provides these, so that the
 //! `ottla` binary and the simulator run the same node.
 
+mod checkpoint_writer;
 mod controller_registration;
 mod dead_broker_detector;
 mod fetcher_manager;
@@ -22,7 +23,7 @@ pub mod settings;
 mod start;
 
 pub use fetcher_manager::{Fetcher, FetcherEvent, FetcherQueue, FetcherThreads};
-pub use host::Host;
+pub use host::{Background, Host};
 pub use metadata_loop::Metadata;
 pub use peers::Dial;
 pub use start::{Node, start};

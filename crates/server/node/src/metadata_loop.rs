@@ -42,10 +42,12 @@ use quorum::RequestFailure;
 use storage::flush::{SyncJob, Synced};
 use storage::incarnation::Incarnation;
 
+use crate::checkpoint_writer::CheckpointWriter;
 use crate::controller_registration::ControllerRegistration;
 use crate::dead_broker_detector::{FailureDetector, probe_route};
 use crate::fetcher_manager::{FetcherManager, FetcherTemplate, FetcherThreads};
 use crate::forwarding::ForwardedRequest;
+use crate::host::Background;
 use crate::peers::{Peers, Purpose};
 use crate::periodic_timer::PeriodicTimer;
 use crate::read_your_writes::DelayedResponses;
@@ -81,12 +83,15 @@ pub struct Metadata {
     sync: Option<SyncJob>,
     /// Writes the checkpoint files, every `log.flush.offset.checkpoint.interval.ms`.
     checkpoints: PeriodicTimer,
+    checkpoint_writer: CheckpointWriter,
     /// Applies retention, every `log.retention.check.interval.ms`.
     retention: PeriodicTimer,
     /// Shrinks ISRs, twice per `replica.lag.time.max.ms`.
     isr_shrink: PeriodicTimer,
     /// Expires idle producers, every `producer.id.expiration.check.interval.ms`.
     producer_expiry: PeriodicTimer,
+    /// Looks for transactions whose markers were lost.
+    open_transactions: PeriodicTimer,
     space: PeriodicTimer,
     detector: FailureDetector,
     /// The inter-broker listener.
@@ -135,6 +140,7 @@ pub(crate) struct MetadataParts {
     pub(crate) listener: String,
     pub(crate) peers: Peers,
     pub(crate) fetcher_threads: Option<Box<dyn FetcherThreads>>,
+    pub(crate) background: Background,
 }
 
 impl Metadata {
@@ -149,6 +155,7 @@ impl Metadata {
             listener,
             peers,
             fetcher_threads,
+            background,
         } = parts;
         let events = Arc::new(Queue::new(handle.waker()));
         let member = member.map(|(replica_manager, lifecycle)| {
@@ -168,6 +175,7 @@ impl Metadata {
         let first_ms = config.log_initial_task_delay_ms;
         let every = |interval_ms| PeriodicTimer::new(now, first_ms, interval_ms);
         let expiry_ms = i64::from(config.producer_id_expiration_check_interval_ms);
+        let transactions_ms = i64::from(config.transaction_abort_timed_out_transaction_cleanup_interval_ms);
         Self {
             replica,
             events,
@@ -185,6 +193,7 @@ impl Metadata {
             delayed_responses: DelayedResponses::default(),
             sync: None,
             checkpoints: every(config.log_flush_offset_checkpoint_interval_ms.into()),
+            checkpoint_writer: CheckpointWriter::new(background),
             retention: every(config.log_retention_check_interval_ms),
             isr_shrink: PeriodicTimer::new(
                 now,
@@ -192,6 +201,7 @@ impl Metadata {
                 config.replica_lag_time_max_ms / 2,
             ),
             producer_expiry: PeriodicTimer::new(now, expiry_ms, expiry_ms),
+            open_transactions: PeriodicTimer::new(now, transactions_ms, transactions_ms),
             space: PeriodicTimer::new(now, FIRST_SPACE_CHECK_MS, SPACE_CHECK_MS),
             detector: FailureDetector::new(config.broker_session_timeout_ms.into()),
             listener,
@@ -281,9 +291,15 @@ impl Metadata {
             self.delayed_responses.next_timeout(),
             self.detector.next_timeout(),
         ];
-        let regular =
-            [&self.retention, &self.isr_shrink, &self.producer_expiry, &self.checkpoints, &self.space]
-                .map(PeriodicTimer::next);
+        let regular = [
+            &self.retention,
+            &self.isr_shrink,
+            &self.producer_expiry,
+            &self.checkpoints,
+            &self.open_transactions,
+            &self.space,
+        ]
+        .map(PeriodicTimer::next);
         timers.into_iter().flatten().chain(regular).fold(MonoTime(u64::MAX), MonoTime::min)
     }
 
@@ -351,6 +367,9 @@ impl Metadata {
             let on_reply = Box::new(move |response| events.submit_one(Event::Registered(response)));
             self.submit(Submission::Active(ControllerRequest::internal(body), on_reply), now)?;
         }
+        if self.open_transactions.is_due(now) {
+            self.broker.check_open_transactions(now);
+        }
         if self.space.is_due(now) {
             self.dirs.check_space(&self.broker);
             self.member.iter().for_each(|member| member.replica_manager.reclaim_space());
@@ -366,7 +385,7 @@ impl Metadata {
             member.replica_manager.expire_producers();
         }
         if is_checkpoint && member.replica_manager.may_write_checkpoints() {
-            self.dirs.write_checkpoints(&self.broker);
+            self.checkpoint_writer.start(&self.dirs, &self.broker);
         }
         member.replica_manager.run(now)?;
         if member.replica_manager.may_write_checkpoints() {
@@ -630,7 +649,26 @@ impl Metadata {
         member.replica_manager.delete_obsolete(&image, || self.replica.deleted_topics(), now);
         let dirs = &self.dirs;
         member.replica_manager.publish(image.clone(), &delta, now, |broker| dirs.write_checkpoints(broker));
+        note_unclean_elections(&self.replica, &self.broker, &image, &delta);
+        let is_fenced = |id: &NodeId| image.broker(*id).is_some_and(|broker| broker.fenced);
+        if delta.brokers_changed.iter().any(is_fenced) && member.lifecycle.serving().is_some() {
+            // An idle disk may hang too. The controller must know that before it fences another broker.
+            self.checkpoint_writer.start(&self.dirs, &self.broker);
+        }
         member.fetchers.published(&image, delta);
+    }
+}
+
+/// Tells the replicas of their unclean elections. Their fetchers must not learn of the new leaders before.
+fn note_unclean_elections(replica: &MetadataReplica, broker: &Broker, image: &Image, delta: &Delta) {
+    let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
+    let created = created.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index)));
+    for (topic, index) in created.chain(delta.partitions_changed.iter().copied()) {
+        if let Some(epoch) = replica.unclean_election(topic, index)
+            && let Some(handle) = broker.hosted(topic, index)
+        {
+            handle.shared.set_unclean_epoch(epoch);
+        }
     }
 }
 

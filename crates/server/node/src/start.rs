@@ -19,6 +19,7 @@ use metadata::node::MetadataReplica;
 use protocol::messages::broker_registration_request::Listener;
 use storage::disk::Disk;
 use storage::disk::resource_exhaustion::BudgetedDisk;
+use storage::disk::watched::WatchedDisk;
 
 use crate::controller_registration::ControllerRegistration;
 use crate::host::Host;
@@ -53,8 +54,9 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
         return Err(NEEDS_STORE.to_owned());
     }
     let (random, waker) = (host.random(), host.metadata_waker());
-    let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]).map(Into::into).collect();
-    let disk: Arc<dyn Disk> = Arc::new(BudgetedDisk::new(host.disk(), host.open_files_max(), paths));
+    let paths: Vec<_> = config.log_dirs.iter().chain([&config.metadata_log_dir]).map(Into::into).collect();
+    let watched = Arc::new(WatchedDisk::new(host.disk(), &paths, host.disk_clock()));
+    let disk: Arc<dyn Disk> = Arc::new(BudgetedDisk::new(watched, host.open_files_max(), paths));
     metadata::node::check_stored_levels(&disk, config.metadata_log_dir.as_ref())
         .map_err(|error| format!("{}: {error}", config.metadata_log_dir))?;
     let now = host.now();
@@ -118,6 +120,7 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
         listener,
         peers,
         fetcher_threads: host.fetcher_threads(),
+        background: host.background(),
     };
     Ok(Node { broker, dirs, metadata: Metadata::new(parts, host.now()) })
 }

@@ -1,19 +1,21 @@
 //! The file system abstraction: two small synchronous traits, [`Disk`] and [`File`].
 //!
-//! [`os`] is the real file system. [`memory`] is deterministic, injects faults and simulates crashes. Three
-//! wrappers add behaviour: [`resource_exhaustion`] survives descriptor and space exhaustion,
-//! [`crash_recorder`] records operations to enumerate crash states, and [`backup`] backs up whatever is
-//! modified.
+//! [`os`] is the real file system. [`memory`] is deterministic, injects faults and simulates crashes. Four
+//! wrappers add behaviour: [`resource_exhaustion`] survives descriptor and space exhaustion, [`watched`] shows a
+//! disk that hangs, [`crash_recorder`] records operations to enumerate crash states, and [`backup`] backs up
+//! whatever is modified.
 //!
 //! The crash model: a file's data and length survive up to its last [`File::sync_data`], and a directory's
 //! entries up to its last [`Disk::sync_dir`]. Of later changes, any part may survive.
 
+pub mod activity;
 pub mod backup;
 pub mod crash_recorder;
 pub(crate) mod file_cache;
 pub mod memory;
 pub mod os;
 pub mod resource_exhaustion;
+pub mod watched;
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -24,6 +26,7 @@ use std::time::Duration;
 use base::time::WallTime;
 use wire::piece::RangeFile;
 
+use self::activity::DirActivity;
 pub use self::file_cache::FileCache;
 use crate::error::{Error, IoContext};
 
@@ -185,6 +188,11 @@ pub trait Disk: Send + Sync {
 
     /// The space on the volume of `dir`, if it is known.
     fn space(&self, _dir: &Path) -> Option<Space> {
+        None
+    }
+
+    /// The activity of the log directory `dir`, if it is watched.
+    fn activity(&self, _dir: &Path) -> Option<Arc<DirActivity>> {
         None
     }
 

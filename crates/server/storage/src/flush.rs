@@ -222,6 +222,7 @@ impl Log {
         if let Err(error) = synced.result {
             return Err(self.fail(*error));
         }
+        self.catch_up_journal();
         let truncated_to = self.durability.truncated_to.take();
         let up_to = synced.up_to.min(truncated_to.unwrap_or(synced.up_to));
         // After a truncation, a segment that the job covered may have been appended to and rolled again.
@@ -318,7 +319,7 @@ impl Log {
             files.push(SyncFile::new(&self.location, active.opened()?, FileKind::Log, active.base()));
         }
         if with_active && self.location.journal().is_some() {
-            self.durability.coverage = Coverage::Complete(Ticket::default());
+            self.durability.coverage = Coverage::AfterSync(active.size());
         }
         let up_to = if with_active { self.ends.log_end } else { active.base() };
         let mut dirs = Vec::new();

@@ -157,6 +157,17 @@ pub fn list(disk: &dyn Disk, log_dir: &Path) -> Result<Vec<StrayDir>, Error> {
     Ok(strays.collect())
 }
 
+/// Deletes the oldest quarantine folder, if there is one, to make room on a full disk.
+///
+/// # Errors
+/// A folder cannot be listed or removed.
+pub fn remove_oldest(disk: &dyn Disk, log_dir: &Path) -> Result<(), Error> {
+    let dirs = list(disk, log_dir)?.into_iter().filter(|dir| dir.quarantined_at.is_some());
+    let Some(oldest) = dirs.min_by_key(|dir| dir.quarantined_at) else { return Ok(()) };
+    tracing::error!(dir = %oldest.path.display(), "deleting quarantined records: the disk is full");
+    remove_dir_with_files(disk, &oldest.path)
+}
+
 /// Deletes the oldest quarantine folders while all of them exceed `max_bytes`. The newest always stays.
 ///
 /// # Errors

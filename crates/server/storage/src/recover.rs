@@ -59,6 +59,7 @@ mod epochs;
 mod producers;
 mod segment;
 mod temporary_files;
+mod unwritten_tail;
 
 pub(crate) use self::producers::{apply as apply_batch, load_producers};
 pub(crate) use self::segment::resume;
@@ -288,7 +289,8 @@ impl LogLoader {
         Ok(recovered)
     }
 
-    /// Quarantines the data from a corrupt batch on, unless it is an uncommitted tail torn by a power loss.
+    /// Quarantines the data from a corrupt batch on, unless a power loss has torn a tail that is uncommitted or has
+    /// no whole batch.
     fn quarantine_committed(
         &self,
         segment: &Segment,
@@ -297,6 +299,15 @@ impl LogLoader {
     ) -> Result<(), Error> {
         let is_torn_tail = !self.recovery.kept && recovered.end >= self.recovery.high_watermark;
         if is_torn_tail || (recovered.valid_bytes == segment.size() && later.is_empty()) {
+            return Ok(());
+        }
+        let is_unsynced =
+            !self.recovery.kept && !self.recovery.clean && recovered.end >= self.recovery.recovery_point;
+        if is_unsynced
+            && later.is_empty()
+            && unwritten_tail::is_unwritten(&*segment.opened()?, recovered.valid_bytes, segment.size())
+                .map_err(|source| segment.read_failed(source))?
+        {
             return Ok(());
         }
         let tail = (segment, (recovered.valid_bytes, recovered.end));

@@ -165,6 +165,9 @@ fn remedy(
         Fault::Identity => identity::restored(disk, dir, known)?,
         Fault::Checkpoint | Fault::CheckpointEntry(_) => Remedy::Checkpoint,
         Fault::ForeignDir => Remedy::SetAside,
+        Fault::NoSegment if finding.position.is_some() => Remedy::Ask(
+            "put the missing segment back, or let the broker fetch it from another replica".into(),
+        ),
         Fault::NoSegment => Remedy::Recover,
         Fault::Batch { base, end } => Remedy::Cut { base: *base, position, end: *end },
         Fault::BatchEpoch { epoch } => Remedy::SetEpoch { position, epoch: *epoch },

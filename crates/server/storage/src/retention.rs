@@ -62,6 +62,49 @@ impl Log {
         Ok(count.max(self.count_beyond_size(count)).max(self.count_beyond_age(now)?))
     }
 
+    /// Deletes the segments that only a full disk must give up: see [`Log::count_segments_to_give_up`].
+    ///
+    /// # Errors
+    /// An I/O operation failed: the log is permanently offline.
+    pub fn give_up_segments(&mut self, now: Now) -> Result<(), Error> {
+        self.check_online()?;
+        self.write_staged(now)?;
+        let count = self.count_segments_to_give_up();
+        if count == 0 {
+            return Ok(());
+        }
+        let from = self.ends.log_start;
+        self.delete_segments(count, now).map_err(|error| self.fail(error))?;
+        if from < self.ends.log_start {
+            tracing::warn!(partition = %self.topic_partition, %from, to = %self.ends.log_start, "deleted records because the disk is full and the log had more than twice its retention.bytes");
+        }
+        Ok(())
+    }
+
+    /// Returns how many segments go on a full disk, which may include the active one. Those are the segments without a
+    /// record after the log start offset, and as many as keep the log above twice its `retention.bytes`. A log whose
+    /// limit holds a whole segment never gets that large.
+    pub fn count_segments_to_give_up(&self) -> usize {
+        if self.reader.tiering().is_some() {
+            return 0;
+        }
+        let segments = self.segments();
+        let limit =
+            u64::try_from(self.config.retention_bytes).ok().filter(|_| self.config.cleanup_policy.delete);
+        let is_all_deleted = self.ends.log_start >= self.ends.log_end;
+        let mut remaining: u64 = segments.iter().map(|segment| segment.size()).sum();
+        let mut count = 0;
+        for (index, segment) in segments.iter().enumerate() {
+            let is_oversized = limit.is_some_and(|limit| remaining > limit.saturating_mul(2));
+            if !(is_all_deleted || is_oversized) || !self.is_deletable(&segments, index) {
+                break;
+            }
+            remaining -= segment.size();
+            count += 1;
+        }
+        count
+    }
+
     /// Durably advances the log start offset, for DeleteRecords or to follow the leader. A lower offset is
     /// ignored.
     ///

@@ -152,6 +152,10 @@ impl Segment {
     fn scan_from(&self, entry: Option<OffsetEntry>, end: u64) -> Result<Scan, Error> {
         let Some(entry) = entry else { return self.scan(0, end) };
         let position = u64::from(entry.position);
+        if position >= end && position < self.size() {
+            // The segment has grown since the caller chose `end`.
+            return self.scan(0, end);
+        }
         let mut scan = self.scan(position.min(end), end)?;
         let is_right = match scan.next_header().map_err(|source| self.read_failed(source))? {
             Step::Batch(batch) => batch.base_offset >= self.base && batch.last_offset <= entry.offset,

@@ -67,7 +67,7 @@ pub enum Fault {
     ForeignFile,
     /// A file or directory that is stray, scheduled for deletion, or left by an interrupted operation.
     Leftover,
-    /// A partition's directory holds no segment.
+    /// A partition's directory holds no segment. With a position: a segment is missing before this one.
     NoSegment,
     /// A batch is unreadable, corrupt or out of order. The preceding batches are valid.
     Batch {

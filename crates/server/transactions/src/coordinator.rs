@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use base::error_code::ErrorCode;
 use base::ids::Offset;
 use base::time::Now;
-use machine::{LeaderState, Ticket, TimerChange, View};
+use machine::{ExpiryClock, LeaderState, Ticket, TimerChange, View};
 
 use crate::request::{Ending, Reply, Settings, TransactionRequest, WriteMarkers};
 use crate::state::{Transaction, Transactions};
@@ -39,6 +39,7 @@ pub struct TransactionCoordinator {
     markers_requested_at: HashMap<TransactionalId, Offset>,
     /// AddPartitionsToTxn requests for the next transaction, parked until the previous one completes.
     parked: BTreeMap<TransactionalId, Vec<AddPartitionsRequest>>,
+    expiry_clock: ExpiryClock,
 }
 
 /// A timer of the transaction coordinator.
@@ -73,8 +74,8 @@ impl<'a> Context<'a> {
 impl TransactionCoordinator {
     /// Creates a coordinator that is not the leader yet.
     pub fn new(settings: Settings) -> Self {
-        let (epoch_bumps, pending_markers, markers_requested_at, parked) = Default::default();
-        Self { settings, epoch_bumps, pending_markers, markers_requested_at, parked }
+        let (epoch_bumps, pending_markers, markers_requested_at, parked, expiry_clock) = Default::default();
+        Self { settings, epoch_bumps, pending_markers, markers_requested_at, parked, expiry_clock }
     }
 
     /// Returns the current settings.
@@ -151,6 +152,7 @@ impl LeaderState for TransactionCoordinator {
         let context = Context::new(&view, now);
         let mut decision = Decision::nothing();
         self.resume_ending(context, &mut decision);
+        self.expiry_clock.read(now);
         decision.timers.extend([self.arm_timeout_scan(now), self.arm_expiry_scan(now)]);
         decision
     }

@@ -26,7 +26,7 @@
 //!   (`a_marker_result_of_an_earlier_coordinator_epoch_is_ignored`).
 //!
 //! These cover only the coordinator's markers. A partition can also get an abort marker without it: from an
-//! operator's WriteTxnMarkers, or from the leader of a tiered log that has lost the original marker.
+//! operator's WriteTxnMarkers, or from a leader that has lost the original marker and cannot learn the result.
 
 pub mod coordinator;
 pub mod record;

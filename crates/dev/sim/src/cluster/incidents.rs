@@ -45,6 +45,9 @@ pub(super) struct Incidents {
     /// After the run, the controllers are rolled back or a majority of them is wiped: see `metadata_loss`. The
     /// value is how many steps before the end the old copies are taken.
     pub(super) metadata_loss: Option<u64>,
+    /// After the run, all machines lose power at once: see `blackout`.
+    pub(super) blackout: bool,
+    pub(super) hung_disks: bool,
 }
 
 impl Incidents {
@@ -59,6 +62,8 @@ impl Incidents {
             firewall: random.chance(1, 5),
             swapped_addresses: random.chance(1, 4),
             metadata_loss: random.chance(1, 3).then(|| 1 + random.below(8_000)),
+            blackout: random.chance(2, 3),
+            hung_disks: random.chance(1, 3),
         }
     }
 
@@ -91,6 +96,9 @@ impl World {
             let fault = Fault::Every { operation: Operation::Write, error: ErrorKind::Other };
             self.machines[weak].disk.plan_below(fault, Path::new(SECOND_DIR));
         }
+        if incidents.hung_disks && self.random.chance(1, EVERY_STEPS) {
+            self.hang_a_disk();
+        }
         if incidents.swapped_addresses && self.random.chance(1, EVERY_STEPS) {
             let [one, other] = [(); 2].map(|()| self.random.below(self.machines.len() as u64) as usize);
             if self.plan.is_controller(one) == self.plan.is_controller(other) {
@@ -107,6 +115,10 @@ impl World {
     /// with a failed directory.
     pub(super) fn end_incidents(&mut self) -> Result<(), Violation> {
         self.ways.swapped = None;
+        for machine in &mut self.machines {
+            machine.hang = None;
+            machine.look_again();
+        }
         if let Some((place, _)) = self.full_disk.take() {
             self.machines[place].disk.set_space(VOLUME_BYTES, None);
         }
@@ -233,7 +245,8 @@ impl World {
                 .is_some_and(|earlier| earlier.epoch == broker.epoch && !earlier.fenced);
             let running =
                 self.machines[broker.id.0 as usize].node().map(|node| node.broker().producer_ids().epoch());
-            if was_unfenced && running == Some(broker.epoch) {
+            if was_unfenced && running == Some(broker.epoch) && !self.machines[broker.id.0 as usize].has_hung
+            {
                 return Err(Violation {
                     check: "live brokers are not fenced",
                     what: format!("{} was", broker.id),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use base::ids::{NodeId, Offset, PartitionIndex, TopicId};
 use base::time::{MonoTime, Now, WallTime};
+use broker::log_dirs::{Watchdog, WatchdogEvent};
 use bytes::Bytes;
 use metadata::format::{Format, InitialVoters};
 use metadata::image::Image;
@@ -23,11 +24,14 @@ use storage::remote::RemoteStore;
 use wire::batch::{Batch, Batches};
 
 use super::Ways;
+use super::hung_disks::Hang;
 use super::plan::{Plan, place};
 use crate::event::LogState;
 use crate::network::{ConnectionId, Network};
 use crate::node::{Flag, Node};
 use crate::random::Random;
+
+const HANG_POLL_MS: i64 = 40;
 
 /// A component that the scheduler can run for one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +52,8 @@ pub(super) enum Turn {
     Cleaner,
     /// The background scrub.
     Scrubber,
+    /// The watchdog of the disks.
+    Watchdog,
     /// The tasks of tiered storage.
     Tiering,
     /// The worker of replication through the store.
@@ -82,6 +88,10 @@ pub(super) struct Machine {
     drift_ppm: i64,
     skew_ms: i64,
     node: Option<Node>,
+    watchdog: Option<Watchdog>,
+    pub(super) hang: Option<Hang>,
+    /// Its disk has hung for long enough to get it fenced.
+    pub(super) has_hung: bool,
     /// Whether it is a controller. Otherwise it is a broker.
     is_controller: bool,
     /// When it restarts after a crash.
@@ -124,6 +134,9 @@ impl Machine {
             drift_ppm: random.range(-500, 500),
             skew_ms: random.range(-60_000, 60_000),
             node: None,
+            watchdog: None,
+            hang: None,
+            has_hung: false,
             is_controller: plan.is_controller(place),
             up_at: MonoTime(0),
             network: Network::default(),
@@ -212,6 +225,8 @@ impl Machine {
             now,
             random,
         )?;
+        let (broker, dirs) = node.shared();
+        self.watchdog = (!self.is_controller).then(|| Watchdog::new(broker, &dirs, now));
         self.node = Some(node);
         self.network.accepting = true;
         Ok(())
@@ -222,6 +237,8 @@ impl Machine {
     pub(super) fn crash(machines: &mut [Self], place: usize, torn: Option<u64>, up_at: MonoTime) {
         Self::hang_up(machines, place);
         let machine = &mut machines[place];
+        machine.watchdog = None;
+        machine.hang = None;
         machine.node = None;
         machine.dialled.clear();
         machine.network.close_all_by_server();
@@ -282,6 +299,9 @@ impl Machine {
 
     /// Refreshes the cache of ready components, unless it is still valid.
     fn look(&mut self, now: Now) {
+        if self.hang.take_if(|hang| hang.until <= now.mono).is_some() {
+            self.seen = None;
+        }
         let changes = self.network.changes();
         let is_known =
             self.seen.as_ref().is_some_and(|seen| seen.changes == changes && now.mono < seen.until);
@@ -298,10 +318,23 @@ impl Machine {
         turns.extend(node.is_relay_busy(own).then_some(Turn::Relay));
         turns.extend(node.next_cleaning().filter(|at| *at <= own.mono).map(|_| Turn::Cleaner));
         turns.extend(node.next_scrub().filter(|at| *at <= own.mono).map(|_| Turn::Scrubber));
+        let next_tick = self.watchdog.as_ref().map(Watchdog::next_timeout);
+        turns.extend(next_tick.filter(|at| *at <= own.mono).map(|_| Turn::Watchdog));
+        turns.retain(|turn| self.hang.as_ref().is_none_or(|hang| !hang.holds_up(*turn)));
         // A busy node needs no deadline: its next turn invalidates the cache.
-        let next =
-            || node.next_timeout().into_iter().chain(node.next_cleaning()).chain(node.next_scrub()).min();
+        let next = || {
+            node.next_timeout()
+                .into_iter()
+                .chain(node.next_cleaning())
+                .chain(node.next_scrub())
+                .chain(next_tick)
+                .min()
+        };
         let mut until = turns.is_empty().then(next).flatten().unwrap_or(MonoTime(u64::MAX));
+        if self.hang.is_some() {
+            // The timers of the components that hang stay due.
+            until = until.max(own.mono.plus_ms(HANG_POLL_MS));
+        }
         for dialled in &mut self.dialled {
             let at = match &dialled.link {
                 Some(_) if dialled.woken.is_set() => Some(MonoTime(0)),
@@ -329,6 +362,12 @@ impl Machine {
         }
         let machine = &mut machines[place_of];
         let own = machine.clock(now);
+        if let (Turn::Watchdog, Some(watchdog)) = (turn, &mut machine.watchdog) {
+            if watchdog.tick(own).contains(&WatchdogEvent::Withdrawn) {
+                Self::break_connections(machines, place_of);
+            }
+            return Ok(());
+        }
         machine.disk.set_wall(own.wall);
         let node = machine.node.as_mut().expect("only a running node has a turn");
         let file_changes = machine.disk.file_changes();
@@ -344,6 +383,7 @@ impl Machine {
             Turn::Relay => node.run_relay(own),
             Turn::Groups => node.run_coordinators(own),
             Turn::Peer(_)
+            | Turn::Watchdog
             | Turn::Writer
             | Turn::Transactor
             | Turn::Reader

@@ -29,6 +29,8 @@ pub(super) struct Plan {
     /// `min.insync.replicas=2`. With `None`, any machine may lose power, and every record is flushed before
     /// it is acknowledged.
     pub(super) weak: Option<usize>,
+    /// Without a weak machine: only the transactors' topic is flushed, and not the coordinator's.
+    pub(super) flushes_by_topic: bool,
     /// `metadata.log.max.record.bytes.between.snapshots`. If it is small, a restarted node must fetch a
     /// snapshot.
     pub(super) snapshot_bytes: i64,
@@ -59,6 +61,7 @@ impl Plan {
             weak: random.chance(1, 2).then(|| random.range(1, 3) as usize),
             snapshot_bytes: *random.pick(&[1_500, 20 << 20]),
             session_ms: *random.pick(&[600, 600, 2_000, 9_000]),
+            flushes_by_topic: false,
             controllers: 1,
             has_dynamic_voters: false,
             change_every: *random.pick(&[None, Some(100), Some(500)]),
@@ -126,7 +129,10 @@ impl Plan {
                 "LOCAL:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned(),
             ),
             ("ottla.scrub.interval.ms", "5000".to_owned()),
-            ("log.flush.interval.messages", if self.weak.is_some() { i64::MAX } else { 1 }.to_string()),
+            (
+                "log.flush.interval.messages",
+                if self.weak.is_some() || self.flushes_by_topic { i64::MAX } else { 1 }.to_string(),
+            ),
             ("min.insync.replicas", if self.weak.is_some() { 2 } else { 1 }.to_string()),
             ("offsets.topic.replication.factor", "1".to_owned()),
             ("transaction.state.log.replication.factor", "3".to_owned()),

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use protocol::api::ApiKey;
 use protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
 use protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnResponse;
-use protocol::messages::create_topics_request::CreateTopicsRequest;
+use protocol::messages::create_topics_request::{CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::end_txn_response::EndTxnResponse;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
@@ -43,6 +43,8 @@ use crate::record::RecordId;
 pub(super) const TOPIC: &str = "tx";
 /// The topic's partition count.
 pub(super) const PARTITIONS: i32 = 3;
+/// The longest timeout of a transaction.
+pub(super) const TIMEOUT_MAX_MS: i32 = 60_000;
 
 const CREATE: (ApiKey, i16) = (ApiKey::CREATE_TOPICS, 7);
 pub(super) const METADATA: (ApiKey, i16) = (ApiKey::METADATA, 12);
@@ -57,6 +59,7 @@ const LAST: u32 = 2;
 /// A simulated transactional producer.
 pub(super) struct Transactor {
     number: usize,
+    is_topic_durable: bool,
     random: Random,
     /// Whether it uses transaction version 2 (KIP-890), with one epoch per transaction.
     is_newer: bool,
@@ -107,11 +110,12 @@ enum What {
 }
 
 impl Transactor {
-    pub(super) fn new(number: usize, mut random: Random) -> Self {
+    pub(super) fn new(number: usize, is_topic_durable: bool, mut random: Random) -> Self {
         Self {
             number,
+            is_topic_durable,
             is_newer: random.chance(2, 3),
-            timeout_ms: *random.pick(&[3_000, 60_000]),
+            timeout_ms: *random.pick(&[3_000, TIMEOUT_MAX_MS]),
             random,
             leaders: BTreeMap::new(),
             coordinator: None,
@@ -315,7 +319,7 @@ impl Transactor {
     fn next(&mut self, any: usize, ledger: &mut Ledger, now: Now) -> (usize, Bytes, What) {
         if self.leaders.len() < PARTITIONS as usize {
             return match self.random.chance(1, 3) {
-                true => (any, frame(CREATE, &topic()), What::Create),
+                true => (any, frame(CREATE, &topic(self.is_topic_durable)), What::Create),
                 false => (any, frame(METADATA, &everything()), What::Metadata),
             };
         }
@@ -380,8 +384,11 @@ impl Transactor {
     }
 }
 
-fn topic() -> CreateTopicsRequest {
-    builders::create_topics(30_000, [builders::topic(TOPIC, PARTITIONS, 3)])
+fn topic(is_durable: bool) -> CreateTopicsRequest {
+    let mut topic = builders::topic(TOPIC, PARTITIONS, 3);
+    let flush = CreatableTopicConfig { name: "flush.messages".to_owned(), value: Some("1".to_owned()) };
+    topic.configs.extend(is_durable.then_some(flush));
+    builders::create_topics(30_000, [topic])
 }
 
 fn produce(

@@ -211,7 +211,11 @@ impl Coordinated {
         }
     }
 
-    pub(super) fn add(&self, page: &mut Page, now: WallTime) {
+    pub(super) fn add(&self, page: &mut Page, broker: &broker::broker::Broker, now: base::time::Now) {
+        // A coordinator does not know a transaction whose records it has lost.
+        let in_partitions =
+            broker.oldest_open_transaction().map_or(0, |since| now.mono.since(since).as_secs());
+        let now = now.wall;
         let family = page.gauge("ottla_group_members", "Members of a group", &["group"]);
         self.groups.iter().for_each(|group| family.add([group.id.as_str().into()], group.members as f64));
         let family = page.gauge("ottla_groups", "Groups that this node coordinates", &["state"]);
@@ -233,7 +237,7 @@ impl Coordinated {
             "Age of the oldest transaction that is not complete",
             &[],
         )
-        .add([], oldest.map_or(0.0, |began| seconds_since(began.0, now)));
+        .add([], oldest.map_or(0.0, |began| seconds_since(began.0, now)).max(in_partitions as f64));
     }
 
     fn add_lag(&self, page: &mut Page, now: WallTime) {

@@ -1,10 +1,13 @@
 //! The metrics of the node as a whole.
 
 use base::ids::NodeId;
+use broker::broker::Broker;
+use broker::log_dirs::LogDirState;
+use broker::metrics::Latency;
 use broker::partition::{Health, PartitionShared};
 
 use super::super::http::Observed;
-use super::page::Page;
+use super::page::{Histograms, Page};
 
 /// A name, a description and how the value is read.
 type Gauge = (&'static str, &'static str, fn(&Observed) -> i64);
@@ -133,24 +136,7 @@ pub(super) fn add(page: &mut Page, observed: &Observed) {
     for (dir, count) in observed.cleaner.uncleanable_partitions() {
         family.add([dir.display().to_string().into()], count as f64);
     }
-    let disks: Vec<_> =
-        broker.log_dirs().iter().map(|dir| super::super::log_dirs::facts(dir.path())).collect();
-    let family = page.gauge(
-        "ottla_log_directory_usable_bytes",
-        "Free space on the volume of a log directory",
-        &["directory"],
-    );
-    disks
-        .iter()
-        .for_each(|disk| family.add([disk.absolute.display().to_string().into()], disk.usable_bytes as f64));
-    let family = page.gauge(
-        "ottla_log_directory_total_bytes",
-        "Size of the volume of a log directory",
-        &["directory"],
-    );
-    disks
-        .iter()
-        .for_each(|disk| family.add([disk.absolute.display().to_string().into()], disk.total_bytes as f64));
+    add_log_dirs(page, broker);
     let family = page.gauge(
         "ottla_tls_certificate_expiry_timestamp_seconds",
         "When the certificate of a listener expires",
@@ -169,8 +155,53 @@ pub(super) fn add(page: &mut Page, observed: &Observed) {
     for (key, code, count) in metrics.errors() {
         family.add([key.to_string().into(), code.name().unwrap_or("UNKNOWN").into()], count as f64);
     }
-    page.latencies = metrics.latencies().map(|(key, latency)| (key.to_string(), latency)).collect();
+    page.histograms.push(Histograms {
+        name: "ottla_request_duration_seconds",
+        help: "Time from a request to its response, including the time that a fetch waits for records",
+        label: "api",
+        by_label_value: metrics.latencies().map(|(key, latency)| (key.to_string(), latency)).collect(),
+    });
     add_process(page);
+}
+
+fn add_log_dirs(page: &mut Page, broker: &Broker) {
+    let dirs = broker.log_dirs();
+    let facts: Vec<_> = dirs.iter().map(|dir| broker.log_dir_facts(dir.path())).collect();
+    let names = || facts.iter().map(|facts| facts.absolute.display().to_string());
+    let measured = || names().zip(&facts).filter(|(_, facts)| facts.total_bytes >= 0);
+    let family = page.gauge(
+        "ottla_log_directory_usable_bytes",
+        "Free space on the volume of a log directory",
+        &["directory"],
+    );
+    measured().for_each(|(name, facts)| family.add([name.into()], facts.usable_bytes as f64));
+    let family = page.gauge(
+        "ottla_log_directory_total_bytes",
+        "Size of the volume of a log directory",
+        &["directory"],
+    );
+    measured().for_each(|(name, facts)| family.add([name.into()], facts.total_bytes as f64));
+    let family = page.gauge(
+        "ottla_log_directory_stall_seconds",
+        "How long the oldest unfinished operation on a log directory has taken",
+        &["directory"],
+    );
+    names().zip(&dirs).for_each(|(name, dir)| family.add([name.into()], f64::from(dir.stall_ms() / 1000)));
+    let latencies = |read: fn(&LogDirState) -> Option<Latency>| {
+        names().zip(&dirs).filter_map(|(name, dir)| Some((name, read(dir)?))).collect()
+    };
+    page.histograms.push(Histograms {
+        name: "ottla_log_directory_write_duration_seconds",
+        help: "Time that a write to a log directory took",
+        label: "directory",
+        by_label_value: latencies(LogDirState::write_latency),
+    });
+    page.histograms.push(Histograms {
+        name: "ottla_log_directory_sync_duration_seconds",
+        help: "Time that an fsync in a log directory took",
+        label: "directory",
+        by_label_value: latencies(LogDirState::sync_latency),
+    });
 }
 
 /// These have the names that all Prometheus clients use. They need Linux's `/proc`.

@@ -22,8 +22,16 @@ pub enum Format {
 #[derive(Debug, Default)]
 pub(super) struct Page {
     pub(super) families: Vec<Family>,
-    /// By API.
-    pub(super) latencies: Vec<(String, Latency)>,
+    pub(super) histograms: Vec<Histograms>,
+}
+
+/// Histograms that differ in one label.
+#[derive(Debug)]
+pub(super) struct Histograms {
+    pub(super) name: &'static str,
+    pub(super) help: &'static str,
+    pub(super) label: &'static str,
+    pub(super) by_label_value: Vec<(String, Latency)>,
 }
 
 #[derive(Clone, Debug)]
@@ -129,14 +137,15 @@ impl Collector for Page {
                 }
             }
         }
-        let help = "Time from a request to its response, including the time that a fetch waits for records";
-        let mut samples =
-            encoder.encode_descriptor("ottla_request_duration_seconds", help, None, MetricType::Histogram)?;
-        for (api, Latency { sum, buckets, .. }) in &self.latencies {
-            let count = buckets.iter().map(|(_, count)| count).sum();
-            samples
-                .encode_family(&[("api", api.as_str())])?
-                .encode_histogram::<NoLabelSet>(*sum, count, buckets, None)?;
+        for family in &self.histograms {
+            let mut samples =
+                encoder.encode_descriptor(family.name, family.help, None, MetricType::Histogram)?;
+            for (label_value, Latency { sum, buckets, .. }) in &family.by_label_value {
+                let count = buckets.iter().map(|(_, count)| count).sum();
+                samples
+                    .encode_family(&[(family.label, label_value.as_str())])?
+                    .encode_histogram::<NoLabelSet>(*sum, count, buckets, None)?;
+            }
         }
         Ok(())
     }

@@ -1,19 +1,20 @@
 //! ListTransactions: the transactional ids that this broker coordinates.
 //!
 //! Version 1 adds a filter on the transaction's duration (KIP-994), and version 2 an RE2/J pattern for the id
-//! (KIP-1152).
+//! (KIP-1152). Another broker can instead ask for the [`verdicts`] on its open transactions.
 
 use base::error_code::ErrorCode;
 use base::time::WallTime;
 use groups::consumer::NameExpression;
 use net::session::Close;
-use protocol::messages::list_transactions_request::ListTransactionsRequest;
-use protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
-use security::acl::ResourceType;
+use protocol::messages::current::list_transactions_request::ListTransactionsRequest;
+use protocol::messages::current::list_transactions_response::{ListTransactionsResponse, TransactionState};
+use security::acl::{Operation, ResourceType};
 use transactions::{State, Transaction, Transactions};
 
 use crate::gather::gather;
 use crate::handler_context::Call;
+use crate::transactions::verdicts;
 
 /// A state that Kafka accepts as a filter but never persists.
 const TRANSIENT_STATE: &str = "PrepareEpochFence";
@@ -28,6 +29,14 @@ struct Filter {
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListTransactionsRequest = call.decode()?;
+    if !request.open_transactions.is_empty() {
+        if let Err(error_code) = call.rights().cluster_any(&[Operation::ClusterAction]) {
+            return call.answer(&ListTransactionsResponse { error_code, ..Default::default() });
+        }
+        let respond = call.answer_later(|response: ListTransactionsResponse| response);
+        verdicts::collect(call.broker, request.open_transactions, respond);
+        return Ok(());
+    }
     let text = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
     let Ok(pattern) = text.map(NameExpression::new).transpose() else {
         return call.answer(&ListTransactionsResponse {

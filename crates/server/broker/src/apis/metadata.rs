@@ -109,7 +109,23 @@ fn describe(
     if request.include_cluster_authorized_operations && (8..=10).contains(&version) {
         response.cluster_authorized_operations = rights.cluster_operations();
     }
+    if broker.is_withdrawn() {
+        leave_out(broker.node(), &mut response);
+    }
     (response, missing)
+}
+
+/// Responds as a fenced broker would. One whose metadata log hangs cannot learn that it is fenced.
+fn leave_out(node: NodeId, response: &mut MetadataResponse) {
+    response.brokers.retain(|broker| broker.node_id != node.0);
+    if response.controller_id == node.0 {
+        response.controller_id = response.brokers.first().map_or(NodeId::NONE.0, |broker| broker.node_id);
+    }
+    let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    for partition in partitions.filter(|partition| partition.leader_id == node.0) {
+        partition.error_code = ErrorCode::LEADER_NOT_AVAILABLE;
+        partition.leader_id = NodeId::NONE.0;
+    }
 }
 
 /// Returns whether a client's software name or version is that of librdkafka or one of its bindings.

@@ -1,6 +1,7 @@
 //! The log directories as request handlers see them: their states, free space and replica moves.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use base::sync::RwLock;
@@ -17,6 +18,7 @@ pub(super) struct Directories {
     states: RwLock<Vec<Arc<LogDirState>>>,
     facts: OnceLock<FindLogDirFacts>,
     moves: Arc<Moves>,
+    is_withdrawn: AtomicBool,
 }
 
 /// A log directory's absolute path and disk space, from the operating system.
@@ -62,7 +64,22 @@ impl Broker {
             && self.image().feature(METADATA_VERSION) >= level::CORDONED_LOG_DIRS
     }
 
-    pub(crate) fn log_dir_facts(&self, path: &Path) -> LogDirFacts {
+    /// Returns whether a directory is stuck and other brokers have taken over: see [`crate::log_dirs::Watchdog`].
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.directories.is_withdrawn.load(Ordering::Relaxed)
+    }
+
+    /// Returns the previous value.
+    pub(crate) fn set_withdrawn(&self, is_withdrawn: bool) -> bool {
+        self.directories.is_withdrawn.swap(is_withdrawn, Ordering::Relaxed)
+    }
+
+    /// Returns a directory's absolute path and disk space. A directory that is stalled is not asked for its space.
+    pub fn log_dir_facts(&self, path: &Path) -> LogDirFacts {
+        if self.log_dirs().iter().any(|dir| dir.path() == path && dir.is_stalled()) {
+            let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+            return LogDirFacts { absolute, total_bytes: -1, usable_bytes: -1 };
+        }
         match self.directories.facts.get() {
             Some(find) => find(path),
             None => LogDirFacts { absolute: path.to_owned(), total_bytes: -1, usable_bytes: -1 },

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use base::time::Now;
-use findings::{Code, Finding, Kind, Onsets, Progress, Skips, Subject};
+use findings::{Code, Finding, Kind, Onsets, Progress, Severity, Skips, Subject};
 use mirror_api::{PartitionState, Report};
 
 use super::{Check, Scope};
@@ -36,8 +36,12 @@ struct MirrorHistory {
 pub fn report(broker: &Broker, now: Now) -> Vec<Finding> {
     let own = || Subject::new(Kind::Broker, broker.node());
     let mut all = Vec::new();
+    let stuck = broker.health().watchdog_findings(Severity::Problem);
     for found in super::findings(broker, now) {
         match (found.scope, found.check) {
+            (_, Check::Disks) if stuck.iter().any(|(_, text)| *text == found.text) => {
+                all.push(Finding::new(own(), Code::DiskStuck, found.text))
+            }
             // These follow, with their own codes and subjects.
             (Scope::Metadata, _) | (_, Check::Mirrors) => {}
             (Scope::Cluster, check) => all.push(Finding::new(Subject::cluster(), code_of(check), found.text)),

@@ -20,6 +20,9 @@ use storage::log_dir::LOCK_FILE;
 use super::{Found, LogDirState, LogDirs};
 use crate::repair_state::LOG_END;
 
+pub(crate) const LOST_FILES: &str =
+    "files of this replica were removed or shortened while the broker was down";
+
 /// The result of the audit, and the files that keep it current.
 pub(crate) struct Audit {
     disk: Arc<dyn Disk>,
@@ -28,6 +31,8 @@ pub(crate) struct Audit {
     pub(crate) inventory: Inventory,
     /// The incomplete replicas at startup, each with the offset from which it must re-fetch.
     pub(crate) incomplete: Offsets,
+    /// Those of them that have no folder.
+    pub(crate) without_folder: BTreeSet<TopicPartition>,
     /// The last known high watermark of each log that the previous process hosted.
     pub(crate) high_watermarks: Offsets,
     /// The broker epoch of the process that last held this same lock file, and has therefore exited.
@@ -79,6 +84,7 @@ impl LogDirs {
             self.previous = Incarnation::default();
         }
 
+        let without_folder = incomplete.keys().filter(|name| !actual.contains_key(name)).cloned().collect();
         let known: BTreeSet<_> = expected.keys().chain(recorded.logs.keys()).collect();
         let mut high_watermarks = Offsets::new();
         for (name, extent) in actual.iter_mut().filter(|(name, _)| known.contains(name)) {
@@ -94,6 +100,7 @@ impl LogDirs {
             home: home.clone(),
             inventory,
             incomplete,
+            without_folder,
             high_watermarks,
             predecessor,
         }));
@@ -142,12 +149,10 @@ fn add_incomplete(expected: &Extents, actual: &Extents, incomplete: &mut Offsets
             _ if found.log_end < expected.log_end => LOG_END,
             _ => continue,
         };
-        tracing::error!(
-            partition = %name,
-            log_end = %found.log_end,
-            expected_log_end = %expected.log_end,
-            "files of this replica were removed or shortened while the broker was down"
-        );
+        // Only the metadata can tell a missing folder from a deleted topic: see `Repairs::adopt`.
+        if actual.contains_key(name) {
+            tracing::error!(partition = %name, log_end = %found.log_end, expected_log_end = %expected.log_end, "{LOST_FILES}");
+        }
         incomplete.entry(name.clone()).and_modify(|before| *before = from.min(*before)).or_insert(from);
     }
 }

@@ -5,16 +5,21 @@
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use base::ids::DirectoryId;
+use base::time::{Now, WallTime};
+use metadata::controller::DISK_STUCK_MS;
 use storage::disk::Disk;
+use storage::disk::activity::DirActivity;
 use storage::journal::Journal;
 
 use super::disk_space::{SpaceGuard, SpaceMeasurement};
 use super::reservation::{Reservation, Reservations};
+use super::watchdog::clock_offset_ms;
+use crate::metrics::Latency;
 
 /// A log directory of this broker.
 pub struct LogDirState {
@@ -24,6 +29,11 @@ pub struct LogDirState {
     failure: OnceLock<String>,
     space: Option<SpaceGuard>,
     reservations: Reservations,
+    activity: Option<Arc<DirActivity>>,
+    /// How long its oldest operation has been in flight at least.
+    stall_ms: AtomicI32,
+    /// The most by which retention believes the wall clock to be ahead of the monotonic clock.
+    clock_offset_max_ms: AtomicI64,
     /// Set at startup with `ottla.log.journal.enable`.
     pub(crate) journal: OnceLock<Arc<Journal>>,
     /// Its free space or the repair of one of its replicas has changed state.
@@ -46,6 +56,9 @@ impl LogDirState {
             failure: OnceLock::new(),
             space: None,
             reservations: Reservations::default(),
+            activity: None,
+            stall_ms: 0.into(),
+            clock_offset_max_ms: i64::MAX.into(),
             journal: OnceLock::new(),
             needs_review: false.into(),
             has_suspects: false.into(),
@@ -56,7 +69,56 @@ impl LogDirState {
 
     /// Enables free space tracking on `disk`.
     pub(super) fn on_disk(self, disk: Arc<dyn Disk>, reserve_bytes: i64) -> Self {
-        Self { space: Some(SpaceGuard::new(disk, reserve_bytes)), ..self }
+        Self {
+            activity: disk.activity(&self.path),
+            space: Some(SpaceGuard::new(disk, reserve_bytes)),
+            ..self
+        }
+    }
+
+    /// Returns its operations in flight, if they are watched.
+    pub fn activity(&self) -> Option<&Arc<DirActivity>> {
+        self.activity.as_ref()
+    }
+
+    /// Returns how long its writes took.
+    pub fn write_latency(&self) -> Option<Latency> {
+        self.activity().map(|activity| Latency::of(&activity.writes))
+    }
+
+    /// Returns how long its syncs took.
+    pub fn sync_latency(&self) -> Option<Latency> {
+        self.activity().map(|activity| Latency::of(&activity.syncs))
+    }
+
+    /// Returns how long its oldest operation has been in flight at least, in whole ticks of the watchdog.
+    pub fn stall_ms(&self) -> i32 {
+        self.stall_ms.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_stall_ms(&self, stall_ms: i32) {
+        self.stall_ms.store(stall_ms, Ordering::Relaxed);
+    }
+
+    /// Returns whether another operation would probably hang too.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.stall_ms() > 0
+    }
+
+    /// Returns whether other replicas should take over.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.stall_ms() >= DISK_STUCK_MS
+    }
+
+    pub(super) fn set_clock_offset_max(&self, offset_ms: i64) {
+        self.clock_offset_max_ms.store(offset_ms, Ordering::Relaxed);
+    }
+
+    /// Returns the time by which data expires. It follows a jump of the wall clock only once that has lasted.
+    pub(crate) fn retention_time(&self, now: Now) -> Now {
+        let offset_max_ms = self.clock_offset_max_ms.load(Ordering::Relaxed);
+        let excess_ms = clock_offset_ms(now).saturating_sub(offset_max_ms).max(0);
+        Now { wall: WallTime(now.wall.0 - excess_ms), ..now }
     }
 
     pub(crate) fn disk(&self) -> Option<&dyn Disk> {

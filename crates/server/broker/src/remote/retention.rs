@@ -78,8 +78,9 @@ impl Context {
 
     async fn apply_retention_below(&self, replica: &Replica, confirmed_end: Offset) -> Result<(), Failure> {
         let (remote, shared) = (self.remote_log(replica.shared())?, replica.handle.shared.clone());
+        let now = shared.log_dir().retention_time(self.now());
         let is_due =
-            shared.reader().is_tiered_retention_due_below(&remote, shared.leads(), confirmed_end, self.now());
+            shared.reader().is_tiered_retention_due_below(&remote, shared.leads(), confirmed_end, now);
         if shared.write_state().awaits_log_end_check()
             || !is_due.map_err(|error| replica.local_failure(error))?
         {
@@ -88,6 +89,7 @@ impl Context {
         let log_start = shared.reader().ends().log_start;
         replica
             .with_log(move |log, now| {
+                let now = shared.log_dir().retention_time(now);
                 log.apply_tiered_retention_below(&remote, shared.leads(), confirmed_end, now)
             })
             .await?;

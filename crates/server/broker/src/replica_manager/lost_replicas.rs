@@ -22,7 +22,7 @@ use storage::file_names::TopicPartition;
 use storage::inventory::Extent;
 
 use super::{HostedDir, ReplicaManager};
-use crate::log_dirs::{Audit, LogDirs};
+use crate::log_dirs::{Audit, LOST_FILES, LogDirs};
 use crate::partition::{PartitionHandle, PartitionShared};
 use crate::repair_state::{LOG_END, Repair};
 
@@ -68,6 +68,9 @@ impl Repairs {
             shared.advance_repair(Repair::Intact, Repair::Incomplete(*from));
         }
         let Some(audit) = &self.audit else { return };
+        if audit.without_folder.contains(&name) && self.incomplete.contains_key(&name) {
+            tracing::error!(partition = %name, "{LOST_FILES}");
+        }
         let high_watermark =
             audit.high_watermarks.get(&name).filter(|_| is_found).copied().unwrap_or(Offset::ZERO);
         match audit.inventory.entry(&name) {

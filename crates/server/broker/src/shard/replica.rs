@@ -33,7 +33,7 @@ use base::config::tiered_storage::METADATA_TOPIC;
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, Offset, ProducerId};
 use base::time::{MonoTime, Now};
-use machine::Producer;
+use machine::{Marker, Producer};
 use replication::acks::{Acks, Durability, ReplicaEnds, answering_end};
 use replication::follower_progress::Followers;
 use storage::Ends;
@@ -67,6 +67,8 @@ pub(super) struct HostedReplica {
     shared: Arc<PartitionShared>,
     leader_and_isr: LeaderAndIsr,
     durability: Durability,
+    /// The log is treated as durable until it is synced up to here, because a transaction on a durable topic needs that.
+    sync_end: Offset,
     /// What the next write consists of.
     staged: Option<Content>,
     /// The replica is in its shard's list of partitions to settle.
@@ -137,6 +139,12 @@ impl HostedReplica {
             preallocation: Preallocation::new(now),
             slot: adopt.slot,
             leader_and_isr: adopt.leader_and_isr,
+            // The previous process may have ended before its fsync.
+            sync_end: if adopt.shared.serves_durable_transactions() {
+                adopt.log.ends().log_end
+            } else {
+                Offset::ZERO
+            },
             announced: adopt.log.ends(),
             awaits_log_start: None,
             log: adopt.log,
@@ -176,6 +184,21 @@ impl HostedReplica {
     pub(super) fn is_in_transaction(&self, producer: Producer) -> bool {
         let entry = self.log.producers().entry(producer.id);
         entry.is_some_and(|entry| entry.epoch() == producer.epoch && entry.transaction_start().is_some())
+    }
+
+    /// Returns the marker that aborts a transaction which is open here from an earlier epoch of the producer.
+    pub(super) fn abort_of_earlier_epoch(&self, producer: Producer) -> Option<Marker> {
+        let entry = self.log.producers().entry(producer.id)?;
+        (entry.epoch() < producer.epoch && entry.transaction_start().is_some()).then(|| Marker {
+            producer: Producer { id: producer.id, epoch: entry.epoch() },
+            coordinator_epoch: entry.coordinator_epoch().max(0),
+            committed: false,
+            is_epoch_new: false,
+        })
+    }
+
+    pub(super) fn shared(&self) -> &Arc<PartitionShared> {
+        &self.shared
     }
 
     /// Returns whether the log has state for this producer id.
@@ -254,10 +277,13 @@ impl HostedReplica {
         staged: Result<Appended, AppendRefusal>,
         effects: &mut Effects,
     ) -> Staging {
-        let Append { acks, mut appender, .. } = append;
+        let Append { acks, mut appender, batch, .. } = append;
         match staged {
             Ok(appended) => {
                 let needed = appended.last_offset.next();
+                if self.is_internal && self.shared.is_of_durable_transaction(&batch) {
+                    self.sync_end = self.log.staged_end();
+                }
                 if self.relayed.is_some()
                     && let Appender::Producer(part) = &mut appender
                 {
@@ -456,13 +482,17 @@ impl HostedReplica {
     /// Returns whether segments have expired, or preallocated blocks must be released.
     pub(super) fn has_space_to_reclaim(&self, now: Now) -> bool {
         // Retention reports the error.
-        let has_expired = || self.log.count_expired_segments(now).map_or(true, |count| count > 0);
-        !self.log.is_offline() && (self.has_blocks_to_release(now) || has_expired())
+        let has_expired =
+            || self.log.count_expired_segments(self.dir.retention_time(now)).map_or(true, |count| count > 0);
+        let must_give_up = || self.dir.is_full() && self.log.count_segments_to_give_up() > 0;
+        !self.log.is_offline() && (self.has_blocks_to_release(now) || has_expired() || must_give_up())
     }
 
     pub(super) fn apply_retention(&mut self, now: Now, effects: &mut Effects) {
-        let result =
-            self.with_lowered_extent(LOG_END, now, |this| this.log.delete_old_segments(now).map(drop));
+        let result = self.with_lowered_extent(LOG_END, now, |this| {
+            this.log.delete_old_segments(this.dir.retention_time(now))?;
+            if this.dir.is_full() { this.log.give_up_segments(now) } else { Ok(()) }
+        });
         match result {
             Ok(()) => self.release_idle(now, effects),
             Err(error) => self.fail(&error, effects),
@@ -479,7 +509,7 @@ impl HostedReplica {
     }
 
     pub(super) fn expire_producers(&mut self, now: Now) {
-        self.log.expire_producers(now);
+        self.log.expire_producers(self.dir.retention_time(now));
     }
 
     /// Removes deleted segments' files once `file.delete.delay.ms` has passed.
@@ -519,9 +549,13 @@ impl HostedReplica {
         self.log.ends()
     }
 
+    fn durability(&self) -> Durability {
+        if self.ends().durable_end < self.sync_end { Durability::Synced } else { self.durability }
+    }
+
     fn wants_sync(&self, now: Now) -> bool {
         let ends = self.ends();
-        let must_fsync = self.durability == Durability::Synced && ends.durable_end < ends.log_end;
+        let must_fsync = self.durability() == Durability::Synced && ends.durable_end < ends.log_end;
         must_fsync || self.log.flush_due(now)
     }
 
@@ -529,6 +563,7 @@ impl HostedReplica {
         if self.waiting.iter().all(VecDeque::is_empty) {
             return;
         }
+        let durability = self.durability();
         let ends = self.ends();
         let ends = ReplicaEnds {
             log_end: ends.log_end,
@@ -541,7 +576,7 @@ impl HostedReplica {
                 "pending appends are sorted by offset"
             );
             while let Some(first) = queue.front() {
-                let end = answering_end(first.acks, self.durability, ends);
+                let end = answering_end(first.acks, durability, ends);
                 if end.is_some_and(|end| end < first.needed) {
                     break;
                 }

@@ -25,9 +25,11 @@ use base::error_code::ErrorCode;
 use base::ids::{ProducerId, Sequence};
 use base::time::Now;
 use machine::{Marker, Producer};
+use replication::acks::Acks;
 use storage::append::AppendRefusal;
 
-use super::{Append, Effects, Op, Shard};
+use super::{Append, Appender, Effects, MarkerPart, Op, Shard};
+use crate::coordinator_runtime::marker_batch;
 use crate::partition::Slot;
 
 /// The result of a verification.
@@ -116,6 +118,20 @@ impl Shard {
             true => Err(AppendRefusal::of(ErrorCode::INVALID_TXN_STATE)),
             false => result,
         };
+        if result.is_ok() {
+            self.abort_earlier_epoch(slot, producer, now, effects);
+        }
+        if self.parked.contains_key(&slot) {
+            self.verifications.0.insert((slot, producer.id), waiting);
+            return self.handle(Op::Verified(slot, producer, result), now, effects);
+        }
+        let is_still_open =
+            self.get(slot).is_some_and(|replica| replica.abort_of_earlier_epoch(producer).is_some());
+        let result = result.and(if is_still_open {
+            Err(AppendRefusal::of(ErrorCode::NOT_ENOUGH_REPLICAS))
+        } else {
+            Ok(())
+        });
         while let Some((append, verification)) =
             waiting.batches.pop_front_if(|(_, verification)| verification.producer == producer)
         {
@@ -143,6 +159,25 @@ impl Shard {
         for (append, verification) in waiting.batches {
             self.handle(Op::AppendInTransaction(append, Box::new(verification)), now, effects);
         }
+    }
+
+    /// The coordinator has begun a transaction in a later epoch, so it will send no marker for one that is still open here.
+    /// Without an abort, the new transaction's commit would include those records.
+    fn abort_earlier_epoch(&mut self, slot: Slot, producer: Producer, now: Now, effects: &mut Effects) {
+        let Some(replica) = self.get(slot) else { return };
+        let Some(marker) = replica.abort_of_earlier_epoch(producer) else { return };
+        let shared = replica.shared().clone();
+        let on_written = Box::new(move |code: ErrorCode| {
+            if code.is_none() {
+                shared.note_unknown_abort(marker.producer, now.mono);
+            }
+        });
+        let appender = Appender::Marker(MarkerPart { marker, on_written });
+        self.stage(
+            Append { slot, batch: marker_batch(&marker, now.wall), acks: Acks::All, appender },
+            now,
+            effects,
+        );
     }
 
     /// Returns whether the batch should start at sequence 0 but does not, so that earlier batches are

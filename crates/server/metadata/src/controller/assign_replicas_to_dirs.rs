@@ -87,7 +87,8 @@ impl Brokers<'_> {
         if partition.isr.iter().filter(|id| **id != broker).count() < needed {
             return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
         }
-        let record = reassign_directory(image, topic, index, (broker, directory), self.defaults);
+        let record =
+            reassign_directory(image, topic, index, (broker, directory), self.defaults, self.reports);
         Ok(record.map(MetadataRecord::PartitionChange))
     }
 }

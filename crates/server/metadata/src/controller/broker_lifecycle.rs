@@ -11,23 +11,24 @@
 use std::collections::BTreeSet;
 
 use base::error_code::ErrorCode;
-use base::ids::{BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset};
+use base::ids::{BrokerEpoch, DirectoryId, NodeId, Offset};
 use base::refusal::Refusal;
-use machine::{ReplicatedState, Stamp};
-use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use machine::View;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
+use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::broker_registration_change_record::BrokerRegistrationChangeRecord;
-use protocol::records::partition_change_record::PartitionChangeRecord;
 use protocol::records::register_broker_record::{BrokerEndpoint, BrokerFeature, RegisterBrokerRecord};
 use protocol::records::unregister_broker_record::UnregisterBrokerRecord;
 
+use super::DISK_STUCK_MS;
 use super::broker_sessions::Sessions;
+use super::log_comparison::LogReports;
 use super::partition_leader_election::{BrokerEvent, Defaults, elect, leads_any};
-use crate::image::{Broker, Image, METADATA_VERSION, ReplayError, SupportedVersions};
+use crate::image::{Broker, Image, METADATA_VERSION, SupportedVersions};
 use crate::record_versions::level;
 use crate::state::State;
 
@@ -37,6 +38,7 @@ pub(crate) struct Brokers<'a> {
     /// The offset that the first record will get.
     pub(crate) next_offset: Offset,
     pub(crate) defaults: Defaults,
+    pub(crate) reports: Option<&'a LogReports>,
 }
 
 /// The result of a heartbeat.
@@ -54,9 +56,17 @@ enum BrokerState {
     ShutdownNow,
 }
 
-impl Brokers<'_> {
+impl<'a> Brokers<'a> {
+    pub(crate) fn new(view: &View<'a, State>, defaults: Defaults, reports: &'a LogReports) -> Self {
+        Self { state: view.replicated, next_offset: view.next_offset, defaults, reports: Some(reports) }
+    }
+
     fn image(&self) -> &Image {
         self.state.image()
+    }
+
+    fn elect(&self, change: BrokerEvent) -> Vec<MetadataRecord> {
+        elect(self.image(), change, self.defaults, self.reports)
     }
 
     /// Registers a broker. Returns the records and its broker epoch.
@@ -77,7 +87,7 @@ impl Brokers<'_> {
                 let has_elr = self.metadata_version() >= level::ELIGIBLE_LEADER_REPLICAS;
                 let change =
                     if is_clean || !has_elr { BrokerEvent::leaving(id) } else { BrokerEvent::unclean(id) };
-                records = elect(self.image(), change, self.defaults);
+                records = self.elect(change);
                 (BrokerEpoch(self.next_offset.0), true, false)
             }
         };
@@ -228,6 +238,7 @@ impl Brokers<'_> {
             next == BrokerState::ControlledShutdown,
             Offset(request.current_metadata_offset),
         );
+        sessions.set_disk_stall(id, request.disk_stall_ms);
         self.change_directories(broker, request, &mut records);
         if next == BrokerState::ControlledShutdown {
             sessions.set_controlled_shutdown_offset(id, self.next_offset.plus(records.len() as i64 - 1));
@@ -254,7 +265,9 @@ impl Brokers<'_> {
             BrokerState::Fenced => BrokerState::Fenced,
             // Both flags mean that the process has exited, so there is no controlled shutdown to wait for.
             _ if request.want_fence && request.want_shut_down => BrokerState::ShutdownNow,
-            BrokerState::Unfenced if request.want_fence => BrokerState::Fenced,
+            BrokerState::Unfenced if request.want_fence && self.may_fence(request, sessions) => {
+                BrokerState::Fenced
+            }
             BrokerState::Unfenced if request.want_shut_down => BrokerState::ControlledShutdown,
             BrokerState::Unfenced => BrokerState::Unfenced,
             // The other brokers must learn the new leaders before this one stops serving.
@@ -262,6 +275,19 @@ impl Brokers<'_> {
             _ if sessions.others_have_seen_shutdown(broker.id) => BrokerState::ShutdownNow,
             _ => BrokerState::ControlledShutdown,
         }
+    }
+
+    /// Returns whether to grant a broker's wish to be fenced. One whose disk hangs is fenced only if another replica can take
+    /// over. If several hang at once, none is: each partition would then depend on the one that was fenced last.
+    fn may_fence(&self, request: &BrokerHeartbeatRequest, sessions: &Sessions) -> bool {
+        if request.disk_stall_ms < DISK_STUCK_MS {
+            return true;
+        }
+        let id = NodeId(request.broker_id);
+        let partitions = self.image().topics().flat_map(|topic| topic.partitions.values());
+        let mut shared = partitions.filter(|one| one.isr.len() > 1 && one.isr.contains(&id)).peekable();
+        let works = |other: &NodeId| *other != id && !sessions.has_slow_disk(*other);
+        shared.peek().is_some() && shared.all(|one| one.isr.iter().any(works))
     }
 
     fn transition(&self, broker: &Broker, next: BrokerState) -> Vec<MetadataRecord> {
@@ -276,12 +302,12 @@ impl Brokers<'_> {
             BrokerState::Fenced | BrokerState::ShutdownNow => self.fence(broker),
             BrokerState::Unfenced => {
                 let mut records = vec![change(-1, 0)];
-                records.extend(elect(self.image(), BrokerEvent::joining(broker.id), self.defaults));
+                records.extend(self.elect(BrokerEvent::joining(broker.id)));
                 records
             }
             BrokerState::ControlledShutdown => {
                 let mut records = vec![change(0, 1)];
-                records.extend(elect(self.image(), BrokerEvent::leaving(broker.id), self.defaults));
+                records.extend(self.elect(BrokerEvent::leaving(broker.id)));
                 records
             }
         }
@@ -289,7 +315,7 @@ impl Brokers<'_> {
 
     /// Returns the records that fence a broker, and remove it as a leader and from the ISRs.
     pub(crate) fn fence(&self, broker: &Broker) -> Vec<MetadataRecord> {
-        let mut records = elect(self.image(), BrokerEvent::leaving(broker.id), self.defaults);
+        let mut records = self.elect(BrokerEvent::leaving(broker.id));
         let change = BrokerRegistrationChangeRecord { fenced: 1, ..self.change_of(broker) };
         records.push(MetadataRecord::BrokerRegistrationChange(change));
         records
@@ -308,7 +334,7 @@ impl Brokers<'_> {
             };
             return (Vec::new(), response);
         };
-        let mut records = elect(self.image(), BrokerEvent::leaving(broker.id), self.defaults);
+        let mut records = self.elect(BrokerEvent::leaving(broker.id));
         records.push(MetadataRecord::UnregisterBroker(UnregisterBrokerRecord {
             broker_id: broker.id.0,
             broker_epoch: broker.epoch.0,
@@ -329,7 +355,7 @@ impl Brokers<'_> {
             let lost: Vec<_> = broker.directories.iter().copied().filter(is_lost).collect();
             for directory in &lost {
                 let change = BrokerEvent::lost(broker.id, *directory);
-                records.extend(elect(self.image(), change, self.defaults));
+                records.extend(self.elect(change));
             }
             if !lost.is_empty() {
                 let online = broker.directories.iter().filter(|directory| !is_lost(directory));
@@ -363,45 +389,6 @@ impl Brokers<'_> {
     fn metadata_version(&self) -> i16 {
         self.image().feature(METADATA_VERSION)
     }
-}
-
-/// Returns the records that fence these brokers, for a quorum that is rebuilt while no controller runs.
-///
-/// They leave each ISR at the same high watermark. So where the ISR ends below `min.insync.replicas`, all of them join
-/// the ELR, and not only the last ones.
-pub(crate) fn fence_offline(
-    mut state: State,
-    brokers: impl Iterator<Item = NodeId>,
-    mut next_offset: Offset,
-    epoch: LeaderEpoch,
-) -> Result<Vec<MetadataRecord>, ReplayError> {
-    let (mut all, defaults) = (Vec::new(), Defaults { unclean: false, min_insync_replicas: 1 });
-    let before = state.image().clone();
-    for id in brokers {
-        let Some(broker) = state.image().broker(id).filter(|broker| !broker.fenced) else { continue };
-        let records = Brokers { state: &state, next_offset, defaults }.fence(broker);
-        for record in &records {
-            state.replay(Stamp::new(next_offset, epoch), record)?;
-            next_offset = next_offset.next();
-        }
-        all.extend(records);
-    }
-    for topic in state.image().topics() {
-        for (index, partition) in topic.partitions.iter().filter(|(_, partition)| !partition.elr.is_empty()) {
-            let was_in_sync = before.partition(topic.id, *index).into_iter().flat_map(|earlier| &earlier.isr);
-            let dropped = was_in_sync.filter(|id| !partition.isr.contains(id) && !partition.elr.contains(id));
-            let elr: Vec<_> = partition.elr.iter().chain(dropped).map(|id| id.0).collect();
-            if elr.len() > partition.elr.len() {
-                all.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
-                    partition_id: index.0,
-                    topic_id: topic.id.0,
-                    eligible_leader_replicas: Some(elr),
-                    ..Default::default()
-                }));
-            }
-        }
-    }
-    Ok(all)
 }
 
 impl BrokerState {

@@ -2,13 +2,13 @@
 //!
 //! Sessions and the brokers' metadata offsets are kept in memory only, and are lost on controller failover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::{BrokerEpoch, NodeId, Offset};
 use base::time::{MonoTime, Now};
 use machine::{Decision, TimerChange, View};
 
-use super::{Controller, ControllerTimer};
+use super::{Controller, ControllerTimer, DISK_STUCK_MS};
 use crate::state::State;
 
 /// The sessions of all brokers.
@@ -29,10 +29,16 @@ struct HeartbeatState {
     metadata_offset: Offset,
     /// The metadata offset that all active brokers must reach before this one may shut down.
     controlled_shutdown_offset: Offset,
+    /// For how long a log directory had not responded at its last heartbeat.
+    disk_stall_ms: i32,
 }
 
-const NO_HEARTBEAT: HeartbeatState =
-    HeartbeatState { active: false, metadata_offset: Offset::NONE, controlled_shutdown_offset: Offset::NONE };
+const NO_HEARTBEAT: HeartbeatState = HeartbeatState {
+    active: false,
+    metadata_offset: Offset::NONE,
+    controlled_shutdown_offset: Offset::NONE,
+    disk_stall_ms: 0,
+};
 
 impl Controller {
     /// Renews the broker's session, and returns the change to its expiry timer.
@@ -50,8 +56,15 @@ impl Controller {
         self.sessions.set_now(now);
         match view.replicated.image().broker(id) {
             Some(broker) if !broker.fenced && !self.sessions.is_valid(id, broker.epoch) => {
-                self.sessions.touch(id, true, false, Offset::NONE);
-                let records = self.brokers(&view).fence(broker);
+                let unfenced = view.replicated.image().brokers().filter(|other| !other.fenced);
+                let silent = unfenced.filter(|other| self.sessions.is_silent(other.id, other.epoch));
+                let silent: BTreeSet<NodeId> = silent.map(|other| other.id).collect();
+                let brokers = self.brokers(&view);
+                let (fenced, records) = match brokers.fence_with_silent(id, &silent, view.epoch) {
+                    Some(records) => (silent, records),
+                    None => (BTreeSet::from([id]), brokers.fence(broker)),
+                };
+                fenced.into_iter().for_each(|id| self.sessions.touch(id, true, false, Offset::NONE));
                 Decision { records, ..Decision::nothing() }
             }
             _ => Decision::nothing(),
@@ -89,6 +102,21 @@ impl Sessions {
         self.valid.get(&(id, epoch)).is_some_and(|until| *until > self.now)
     }
 
+    /// Returns whether more than half of the broker's session has passed without a heartbeat.
+    fn is_silent(&self, id: NodeId, epoch: BrokerEpoch) -> bool {
+        self.valid.get(&(id, epoch)).is_none_or(|until| *until < self.now.plus_ms(self.timeout_ms / 2))
+    }
+
+    /// Records a heartbeat's `DiskStallMs`, after [`Self::touch`].
+    pub(crate) fn set_disk_stall(&mut self, id: NodeId, stall_ms: i32) {
+        self.brokers.entry(id).and_modify(|state| state.disk_stall_ms = stall_ms);
+    }
+
+    /// Returns whether a log directory of the broker is stuck, or on its way there.
+    pub(crate) fn has_slow_disk(&self, id: NodeId) -> bool {
+        self.brokers.get(&id).is_some_and(|state| state.disk_stall_ms >= DISK_STUCK_MS / 4)
+    }
+
     /// Records a broker's state and metadata offset after a heartbeat.
     pub(crate) fn touch(&mut self, id: NodeId, fenced: bool, shutting_down: bool, metadata_offset: Offset) {
         let state = self.brokers.entry(id).or_insert(NO_HEARTBEAT);
@@ -124,7 +152,7 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
-    use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+    use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
     use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 
     use super::*;

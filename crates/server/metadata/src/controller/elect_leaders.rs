@@ -118,7 +118,7 @@ fn elect(
         topic.partition(index).ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
     let has_wanted_leader = match election_type {
         ElectionType::Preferred => partition.replicas.first() == Some(&partition.leader),
-        ElectionType::Unclean | ElectionType::KeepLeader => partition.leader != NodeId::NONE,
+        _ => partition.leader != NodeId::NONE,
     };
     if has_wanted_leader {
         return Err(Refusal::of(ErrorCode::ELECTION_NOT_NEEDED));
@@ -126,7 +126,7 @@ fn elect(
     let record = change(image, topic, index, Target { election_type, ..Target::of(partition) }, defaults);
     let code = match election_type {
         ElectionType::Preferred => ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
-        ElectionType::Unclean | ElectionType::KeepLeader => ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
+        _ => ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
     };
     record.map(MetadataRecord::PartitionChange).ok_or_else(|| Refusal::of(code))
 }

@@ -11,6 +11,9 @@
 //! 4. the last known leader, if ISR and ELR are both empty (an unclean election);
 //! 5. any replica, if unclean elections are allowed.
 //!
+//! A replica that may have lost records in a power loss does not become the leader of a leaderless partition by these
+//! rules: see `log_comparison`.
+//!
 //! Without ELR (KIP-966) the ISR is never emptied, because its last member is the only replica known to have
 //! every committed record. Tested by
 //! `elections_prefer_the_isr_then_the_elr_then_unclean_if_enabled`. With ELR, a replica whose removal leaves
@@ -26,6 +29,7 @@ use base::uuid::Uuid;
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::partition_change_record::PartitionChangeRecord;
 
+use super::log_comparison::LogReports;
 use super::replica_placement::default_directory;
 use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{Image, LeaderRecoveryState, METADATA_VERSION, Partition, Resource, Topic};
@@ -57,16 +61,23 @@ pub(crate) struct BrokerEvent {
     pub(crate) lost: Option<(NodeId, DirectoryId)>,
 }
 
-/// Returns the records for all partitions that `change` affects.
-pub(crate) fn elect(image: &Image, change: BrokerEvent, defaults: Defaults) -> Vec<MetadataRecord> {
+/// Returns the records for all partitions that `change` affects. Without `reports`, no partition waits to compare logs.
+pub(crate) fn elect(
+    image: &Image,
+    change: BrokerEvent,
+    defaults: Defaults,
+    reports: Option<&LogReports>,
+) -> Vec<MetadataRecord> {
     let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
     let mut records = Vec::new();
     for topic in image.topics() {
         let affected = topic.partitions.iter().filter(|(_, partition)| change.affects(partition));
         let mut election = None;
         for (index, partition) in affected {
-            let election =
-                election.get_or_insert_with(|| Election::of(image, topic, change, has_elr, defaults));
+            let election = election.get_or_insert_with(|| Election {
+                reports,
+                ..Election::of(image, topic, change, has_elr, defaults)
+            });
             let record = election.run(topic.id, *index, partition);
             records.extend(record.map(MetadataRecord::PartitionChange));
         }
@@ -82,6 +93,7 @@ pub(crate) fn reassign_directory(
     index: PartitionIndex,
     (replica, directory): (NodeId, DirectoryId),
     defaults: Defaults,
+    reports: Option<&LogReports>,
 ) -> Option<PartitionChangeRecord> {
     let mut partition = topic.partition(index)?.clone();
     let position = partition.replicas.iter().position(|id| *id == replica)?;
@@ -93,7 +105,7 @@ pub(crate) fn reassign_directory(
     let is_online = image.broker(replica).is_some_and(|broker| broker.has_online_directory(directory));
     let change = if is_online { BrokerEvent::default() } else { BrokerEvent::lost(replica, directory) };
     let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
-    let election = Election::of(image, topic, change, has_elr, defaults);
+    let election = Election { reports, ..Election::of(image, topic, change, has_elr, defaults) };
     let is_candidate = partition.elr.contains(&replica) || partition.last_known_elr.contains(&replica);
     let elects = change.affects(&partition) || partition.leader == NodeId::NONE || is_candidate;
     let record = elects.then(|| election.run(topic.id, index, &partition)).flatten();
@@ -117,6 +129,18 @@ pub(crate) fn change(
     let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
     let election = Election::of(image, topic, BrokerEvent::default(), has_elr, defaults);
     election.change(topic.id, index, topic.partition(index)?, target)
+}
+
+/// Returns the replica that the rules elect now, without a look at the logs.
+pub(crate) fn would_be_leader(
+    image: &Image,
+    topic: &Topic,
+    partition: &Partition,
+    defaults: Defaults,
+) -> Option<NodeId> {
+    let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
+    let election = Election::of(image, topic, BrokerEvent::default(), has_elr, defaults);
+    election.leader(partition, &Target::of(partition), &partition.elr).replica()
 }
 
 /// Returns the topic's effective `unclean.leader.election.enable`.
@@ -155,6 +179,8 @@ pub(crate) enum ElectionType {
     Preferred,
     /// Allows any live replica, which may lose committed records.
     Unclean,
+    /// Elects this replica, whose log is the best of those that were compared.
+    BestLog(NodeId),
 }
 
 impl Target {
@@ -188,6 +214,7 @@ struct Election<'a> {
     unclean: bool,
     /// The topic's `min.insync.replicas`, or `None` if ELR is disabled.
     min_insync_replicas: Option<usize>,
+    reports: Option<&'a LogReports>,
 }
 
 /// The result of an election.
@@ -197,6 +224,15 @@ enum Leader {
     /// The leader may lack committed records.
     Unclean(NodeId),
     Offline,
+}
+
+impl Leader {
+    fn replica(&self) -> Option<NodeId> {
+        match self {
+            Self::Clean(id) | Self::Unclean(id) => Some(*id),
+            Self::Offline => None,
+        }
+    }
 }
 
 impl BrokerEvent {
@@ -250,7 +286,13 @@ impl<'a> Election<'a> {
             .and_then(|value| value.trim().parse().ok())
             .unwrap_or(defaults.min_insync_replicas);
         let min_insync_replicas = usize::try_from(min_insync_replicas).unwrap_or(1);
-        Self { image, change, unclean, min_insync_replicas: has_elr.then_some(min_insync_replicas) }
+        Self {
+            image,
+            change,
+            unclean,
+            min_insync_replicas: has_elr.then_some(min_insync_replicas),
+            reports: None,
+        }
     }
 
     fn run(
@@ -278,7 +320,13 @@ impl<'a> Election<'a> {
         elr.retain(|id| replicas.contains(id));
         let mut record =
             PartitionChangeRecord { partition_id: index.0, topic_id: topic.0, ..Default::default() };
-        let (id, is_clean) = match self.leader(partition, &target, &elr) {
+        let leader = self.leader(partition, &target, &elr);
+        let must_wait = partition.leader == NodeId::NONE
+            && (self.reports.zip(leader.replica())).is_some_and(|(reports, candidate)| {
+                reports.must_compare((topic, index), partition, candidate)
+            });
+        let (id, is_clean) = match leader {
+            _ if must_wait => (NodeId::NONE, true),
             Leader::Clean(id) => (id, true),
             Leader::Unclean(id) => (id, false),
             Leader::Offline => (NodeId::NONE, true),
@@ -352,6 +400,9 @@ impl<'a> Election<'a> {
 
     fn leader(&self, partition: &Partition, target: &Target, elr: &[NodeId]) -> Leader {
         let Target { replicas, isr, election_type, .. } = target;
+        if let ElectionType::BestLog(id) = election_type {
+            return Leader::Unclean(*id);
+        }
         let eligible = |id: &NodeId| isr.contains(id) || (isr.is_empty() && elr.contains(id));
         let can_lead = |id: &NodeId| self.can_lead(partition, *id);
         let preferred = replicas.first().filter(|_| *election_type == ElectionType::Preferred);

@@ -294,7 +294,7 @@ fn partition_with_elr(isr: &[i32], elr: &[i32], last_known: &[i32], leader: i32)
 fn with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_records() {
     let check =
         |image: &Image, change: BrokerEvent, min_insync_replicas: i32, expect: PartitionChangeRecord| {
-            let records = elect(image, change, Defaults { min_insync_replicas, ..DEFAULTS });
+            let records = elect(image, change, Defaults { min_insync_replicas, ..DEFAULTS }, None);
             assert_eq!(records, [MetadataRecord::PartitionChange(expect)]);
         };
     let change = |leader: i32, isr: Option<&[i32]>, elr: Option<&[i32]>, last_known: Option<&[i32]>| {
@@ -315,7 +315,7 @@ fn with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_rec
     check(&whole, leaving(1), 1, change(none, Some(&[]), Some(&[1]), Some(&[1])));
     let stopped = partition_with_elr(&[], &[1], &[1], -1);
     check(&stopped, joining(1), 1, change(1, Some(&[1]), Some(&[]), Some(&[])));
-    assert_eq!(elect(&stopped, joining(2), DEFAULTS), []);
+    assert_eq!(elect(&stopped, joining(2), DEFAULTS, None), []);
     // After an unclean shutdown it can be elected only as the last known leader, and is then RECOVERING.
     check(&whole, unclean(1), 1, change(none, Some(&[]), None, Some(&[1])));
     check(&stopped, unclean(1), 1, change(same, None, Some(&[]), None));
@@ -323,7 +323,7 @@ fn with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_rec
         PartitionChangeRecord { leader_recovery_state: 1, ..change(1, Some(&[1]), None, Some(&[])) };
     let killed = partition_with_elr(&[], &[], &[1], -1);
     check(&killed, joining(1), 1, recovering);
-    assert_eq!(elect(&killed, joining(2), DEFAULTS), []);
+    assert_eq!(elect(&killed, joining(2), DEFAULTS, None), []);
     // The other ELR members stay eligible.
     let both = partition_with_elr(&[], &[1, 2], &[], -1);
     check(&both, joining(2), 2, change(2, Some(&[2]), Some(&[1]), None));
@@ -342,7 +342,7 @@ fn with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_rec
 #[test]
 fn elections_prefer_the_isr_then_the_elr_then_unclean_if_enabled() {
     let check = |image: &Image, change: BrokerEvent, expect: Option<PartitionChangeRecord>| {
-        let records = elect(image, change, DEFAULTS);
+        let records = elect(image, change, DEFAULTS, None);
         assert_eq!(records, expect.map(MetadataRecord::PartitionChange).into_iter().collect::<Vec<_>>());
     };
     let change = |leader: i32, isr: Option<&[i32]>| {

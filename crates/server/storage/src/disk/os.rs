@@ -24,6 +24,7 @@ use rustix::fs::{FileType, FlockOperation, Mode, OFlags};
 use wire::piece::RangeFile;
 
 mod blocking;
+mod file_system;
 mod freeing;
 mod incarnation;
 mod mapping;
@@ -158,7 +159,7 @@ impl File for OsFile {
 
     #[cfg(target_os = "linux")]
     fn preallocate(&self, range: Range<u64>) -> io::Result<()> {
-        if base::platform::is_portable() {
+        if !file_system::FileSystem::of(self.file()).gains_from_preallocation() {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let flags = rustix::fs::FallocateFlags::KEEP_SIZE;
@@ -352,6 +353,14 @@ mod tests {
         let mut expect = vec![0; 3];
         expect.extend(parts.concat());
         assert_eq!(read_file(&OsDisk, &path).unwrap().unwrap(), expect);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn nothing_is_preallocated_on_other_file_systems_than_ext4_and_xfs() {
+        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+        let file = OsDisk.open(&dir.path().join("file"), OpenMode::Create).unwrap();
+        assert_eq!(file.preallocate(0..4096).unwrap_err().kind(), io::ErrorKind::Unsupported);
     }
 
     #[test]

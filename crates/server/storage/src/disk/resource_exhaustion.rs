@@ -19,6 +19,7 @@ use base::sync::Mutex;
 use base::time::WallTime;
 use wire::piece::RangeFile;
 
+use super::activity::DirActivity;
 use super::{DirEntry, Disk, File, FileCache, Lock, Mapping, Metadata, OpenMode, Space};
 use crate::ballast;
 use crate::error::{is_out_of_descriptors, is_out_of_space};
@@ -148,6 +149,10 @@ impl Disk for BudgetedDisk {
 
     fn space(&self, dir: &Path) -> Option<Space> {
         self.0.inner.space(dir)
+    }
+
+    fn activity(&self, dir: &Path) -> Option<Arc<DirActivity>> {
+        self.0.inner.activity(dir)
     }
 
     fn file_cache(&self) -> Option<&FileCache> {

@@ -8,6 +8,7 @@ use base::sync::Mutex;
 
 use super::format::Target;
 use super::{Journal, JournaledSegment, Ticket};
+use crate::disk::read_full;
 use crate::error::Error;
 use crate::log::Log;
 
@@ -19,6 +20,8 @@ const WRITE_BYTES_MAX: u64 = 1 << 20;
 pub(crate) enum Coverage {
     #[default]
     Incomplete,
+    /// That job is in flight, and covers the segment up to this position. A replay could not place an entry yet.
+    AfterSync(u64),
     /// It has, in the entries up to this one.
     Complete(Ticket),
 }
@@ -101,6 +104,26 @@ impl Log {
             let ticket = self.try_copy_to_journal(position, parts);
             self.durability.coverage = ticket.map_or(Coverage::Incomplete, Coverage::Complete);
         }
+    }
+
+    /// Copies to the journal what was written while the active segment's fsync was in flight.
+    pub(crate) fn catch_up_journal(&mut self) {
+        let Coverage::AfterSync(position) = self.durability.coverage else { return };
+        let last = match self.active.segment.size().checked_sub(position) {
+            Some(0) => Some(Ticket::default()),
+            Some(length @ ..=WRITE_BYTES_MAX) => self
+                .read_active(position, length as usize)
+                .and_then(|bytes| self.try_copy_to_journal(position, std::iter::once(&bytes[..]))),
+            _ => None,
+        };
+        self.durability.coverage = last.map_or(Coverage::Incomplete, Coverage::Complete);
+    }
+
+    /// Returns `None` after an error, which the segment's own fsync then reports.
+    fn read_active(&self, position: u64, length: usize) -> Option<Vec<u8>> {
+        let mut bytes = vec![0; length];
+        let filled = read_full(&*self.active.segment.opened().ok()?, &mut bytes, position).ok()?;
+        (filled == length).then_some(bytes)
     }
 
     fn try_copy_to_journal<'a>(

@@ -10,6 +10,7 @@ use crate::disk::crash_recorder::{Change, RecorderDisk};
 use crate::disk::memory::{Crash, Fault, Operation};
 use crate::disk::{read_file, remove_dir_with_files};
 use crate::file_names::{DirKind, FileKind};
+use crate::flush::SyncJob;
 use crate::journal::{self, FILE_NAMES, Journal, WITNESS_DIR};
 use crate::log_dir::LogDir;
 use crate::{partition_metadata, quarantine};
@@ -36,6 +37,8 @@ struct Node<'a> {
     /// Called before the disk can show a weaker promise, and after it holds a stronger one.
     on_promise: &'a dyn Fn(&[Promise; 2]),
     steps: u32,
+    /// A job that was created, and has not run yet.
+    held: Option<SyncJob>,
 }
 
 fn log_spec(disk: &Arc<dyn Disk>, index: usize) -> LogSpec {
@@ -70,7 +73,7 @@ impl<'a> Node<'a> {
         for log in &mut logs {
             log.use_journal(&journal);
         }
-        Ok(Self { dir, journal, logs, promises: Default::default(), on_promise, steps: 0 })
+        Ok(Self { dir, journal, logs, promises: Default::default(), on_promise, steps: 0, held: None })
     }
 
     /// `a` appends and `s` syncs. A digit names the log.
@@ -82,6 +85,8 @@ impl<'a> Node<'a> {
             match step.trim_end_matches(['0', '1']) {
                 "a" => self.append(index)?,
                 "s" => self.sync()?,
+                "hold" => self.held = self.logs[index].sync_job(),
+                "run" => self.logs[index].synced(self.held.take().unwrap().run(), now(0))?,
                 "trim" => self.journal.trim_job().map_or(Ok(()), |job| job.run())?,
                 "roll" => self.logs[index].roll(now(0))?,
                 "cut" => self.shorten(index, end - 2, |log, end| log.truncate_to(end, now(0)))?,
@@ -209,6 +214,17 @@ fn every_crash_state_has_what_was_acknowledged_and_nothing_that_was_removed() {
 #[test]
 fn a_log_that_is_created_again_gets_no_entry_of_its_predecessor() {
     check_crash_states("a1 s a1 s delete1 a1 s a1 s a1 s", |_| {});
+}
+
+#[test]
+fn a_new_segment_gets_no_entry_while_its_own_fsync_is_in_flight() {
+    let script = "a1 s a0 hold0 a0 a1 s run0 s trim a0 roll0 a0 hold0 a0 a1 s run0 a0 s";
+    check_crash_states(script, |_| {});
+    let mut node = played(&MemoryDisk::new().shared(), "a0 hold0 a0 run0");
+    assert!(
+        node.logs[0].sync_job().unwrap().uses_journal(),
+        "a log under constant load must reach the journal"
+    );
 }
 
 #[test]

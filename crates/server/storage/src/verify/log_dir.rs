@@ -51,7 +51,12 @@ pub(super) fn verify(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result
         }
         let Some(topic_partition) = partition_of(&path, &entry.name, report) else { continue };
         let at = |name| checkpoints[name].get(&topic_partition).copied();
-        let hints = RecoveryHints { clean, recovery_point: at(RECOVERY_POINTS), log_start: at(LOG_STARTS) };
+        let hints = RecoveryHints {
+            clean,
+            recovery_point: at(RECOVERY_POINTS),
+            log_start: at(LOG_STARTS),
+            is_compacted: at(checkpoint::FIRST_DIRTY).is_some(),
+        };
         let found = partition::verify(disk, &path, hints, &mut decompressors, report)?;
         if let Some(id) = found.topic_id
             && topic_partition.topic != METADATA_TOPIC

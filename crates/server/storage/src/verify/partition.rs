@@ -25,6 +25,8 @@ pub(super) struct RecoveryHints {
     pub(super) recovery_point: Option<Offset>,
     /// The checkpointed log start offset.
     pub(super) log_start: Option<Offset>,
+    /// The cleaner checkpoint lists the log.
+    pub(super) is_compacted: bool,
 }
 
 /// The result of verifying a partition.
@@ -138,6 +140,9 @@ fn segments(
     let bases: Vec<Offset> = files.segments.iter().copied().collect();
     let (mut end, mut whole) = (None, true);
     let mut checker = EpochChecker::default();
+    let mut gaps = Vec::new();
+    // A follower can have a compacted log that it has not cleaned itself.
+    let mut is_compacted = hints.is_compacted;
     for (at, base) in bases.iter().enumerate() {
         let next = bases.get(at + 1).copied();
         let synced = hints.recovery_point.zip(next).is_some_and(|(point, next)| next <= point);
@@ -145,7 +150,9 @@ fn segments(
         let bounds = Bounds { base: *base, next, trusted: hints.clean || synced, synced_end };
         let has = |kind| files.indexes.get(&kind).is_some_and(|bases| bases.contains(base));
         let path = FileKind::Log.path(dir, *base);
+        let mut next_offset = *base;
         let mut on_batch = |batch: &BatchInfo, report: &mut Report| {
+            is_compacted |= std::mem::replace(&mut next_offset, batch.next_offset()) < batch.base_offset;
             let start = hints.log_start.unwrap_or(batch.base_offset).max(batch.base_offset);
             // The checkpoint gets a new epoch only before its batches are flushed. A start adds the others.
             let is_pending = !bounds.trusted
@@ -158,6 +165,13 @@ fn segments(
         let segment_end = segment::verify(disk, dir, bounds, &has, decompressors, &mut on_batch, report)?;
         whole &= segment_end.is_some();
         end = segment_end;
+        // A power loss can take the end of a segment that was not synced.
+        gaps.extend(segment_end.zip(next).filter(|(end, next)| bounds.trusted && end < next));
+    }
+    for (start, end) in gaps.into_iter().filter(|(_, end)| !is_compacted && Some(*end) > hints.log_start) {
+        let what =
+            format!("follows a gap: the segment with the offsets {start} to {} is missing", end.plus(-1));
+        report.add(Fault::NoSegment, Severity::Wrong, &FileKind::Log.path(dir, end), Some(0), what);
     }
     checker.finish(&dir.join(leader_epochs::FILE_NAME), report);
     Ok(end.filter(|_| whole))

@@ -42,7 +42,8 @@ impl TransactionCoordinator {
     }
 
     pub(super) fn expire(&mut self, context: Context<'_>) -> Decision {
-        let cutoff = context.now.wall.plus_ms(-i64::from(self.settings.expiration_ms));
+        let cutoff =
+            self.expiry_clock.read(context.now).wall.plus_ms(-i64::from(self.settings.expiration_ms));
         let is_unused = |state| matches!(state, State::Empty | State::CompleteCommit | State::CompleteAbort);
         let transactions = context.transactions.iter();
         let unused = transactions

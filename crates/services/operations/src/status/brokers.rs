@@ -16,6 +16,7 @@ use crate::Result;
 
 /// A node that takes longer is reported as not responding.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const FENCED_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter that has not fetched for this long counts as not following. It equals the quorum's fetch timeout.
 const FETCH_TIMEOUT_MS: i64 = 2000;
 
@@ -40,7 +41,8 @@ pub(super) async fn gather(admin: &Admin, status: &mut Status) -> Result<()> {
         let quorum = timeout(RESPONSE_TIMEOUT, admin.describe_quorum()).await.ok().transpose();
         quorum.map(|quorum| cluster.quorum = quorum)
     };
-    let (of_quorum, responses) = tokio::join!(of_quorum, join_all(requests));
+    let (of_quorum, responses, of_fenced) = tokio::join!(of_quorum, join_all(requests), stuck_disks(admin));
+    status.report.findings.extend(of_fenced);
     for (id, response) in ids.into_iter().zip(responses) {
         let Ok(response) = response else {
             let cause = format!("broker {id} does not respond");
@@ -57,6 +59,25 @@ pub(super) async fn gather(admin: &Admin, status: &mut Status) -> Result<()> {
         cluster.sizes.extend(sizes.into_iter().map(|(partition, size)| ((id, partition), size)));
     }
     Ok(of_quorum?)
+}
+
+/// Asks the fenced brokers whether a disk is the cause. Most do not respond, which other findings cover.
+async fn stuck_disks(admin: &Admin) -> Vec<Finding> {
+    let Ok(Ok(endpoints)) = timeout(FENCED_TIMEOUT, admin.list_endpoints(true)).await else {
+        return Vec::new();
+    };
+    let fenced = endpoints.iter().filter(|endpoint| endpoint.is_fenced);
+    let requests = fenced.map(|endpoint| {
+        timeout(
+            FENCED_TIMEOUT,
+            admin.describe_fenced_broker_configs(&endpoint.node, &[findings::BROKER_CONFIG]),
+        )
+    });
+    let entries = join_all(Vec::from_iter(requests)).await.into_iter().flatten().flatten().flatten();
+    let rows: Vec<String> = entries.filter_map(|entry| entry.value).collect();
+    let findings =
+        rows.iter().flat_map(|rows| rows.lines()).filter_map(|row| serde_json::from_str::<Finding>(row).ok());
+    findings.filter(|finding| finding.code == Code::DiskStuck).collect()
 }
 
 async fn ask(admin: &Admin, id: NodeId) -> Result<Response> {
@@ -118,9 +139,15 @@ impl Status {
         let mut all = Vec::new();
         match (&self.cluster.alive, &self.cluster.quorum) {
             (Some(alive), Some(quorum)) => {
+                // A disk that hangs is the cause of the others.
+                let (stuck, reported): (Vec<_>, Vec<_>) =
+                    reported.into_iter().partition(|finding| finding.code == Code::DiskStuck);
+                let mut absent = absent_brokers(&self.cluster, alive);
+                absent.retain(|away| stuck.iter().all(|disk| disk.subject != away.subject));
+                all.extend(stuck);
                 all.extend(partitions(&self.cluster).map(date));
                 all.extend(reported);
-                all.extend(absent_brokers(&self.cluster, alive));
+                all.extend(absent);
                 all.extend(lagging_controllers(quorum));
             }
             (alive, _) => {

@@ -12,6 +12,7 @@
 //! - The last response had a stale leader epoch or caused a storage error, which is reported at once.
 //! - The last response listed a partition twice. The second entry triggers the report for the first.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -157,12 +158,13 @@ impl HostedReplica {
         now: Now,
     ) -> Result<Followed, Error> {
         if let Repair::Truncating(offset) = self.shared.repair()
-            && let Some(followed) = self.truncate_for_repair(offset, now)?
+            && let Some(followed) = self.truncate_for_repair(offset, log_start..high_watermark, now)?
         {
             return Ok(followed);
         }
         // Without space the log start still advances, which frees some.
         let has_space = batches.is_empty() || self.dir.admits(batches.len(), self.is_internal);
+        let must_sync = has_space && self.is_internal && self.shared.is_of_durable_transaction(&batches);
         let is_moved = has_space && self.log.begin_with(&batches, now)?;
         if has_space
             && !batches.is_empty()
@@ -173,6 +175,9 @@ impl HostedReplica {
             return Ok(Followed::Refused);
         }
         self.log.write_staged(now)?;
+        if must_sync {
+            self.sync_end = self.ends().log_end;
+        }
         let committed = high_watermark.min(self.ends().log_end);
         if committed > self.ends().high_watermark {
             self.commit(committed);
@@ -193,7 +198,24 @@ impl HostedReplica {
     }
 
     /// Returns `None` if there is nothing to truncate, so that the leader's response still applies.
-    fn truncate_for_repair(&mut self, offset: Offset, now: Now) -> Result<Option<Followed>, Error> {
+    fn truncate_for_repair(
+        &mut self,
+        offset: Offset,
+        of_leader: Range<Offset>,
+        now: Now,
+    ) -> Result<Option<Followed>, Error> {
+        let ends = self.ends();
+        let lacks_oldest = offset < ends.local_log_start && of_leader.start < ends.local_log_start;
+        // The leader has compared the two logs, or it would have asked for a truncation.
+        if lacks_oldest
+            && self.known_high_watermark() <= of_leader.end
+            && !self.shared.precedes_unclean_election()
+        {
+            tracing::warn!(partition = %self.shared.name(), "the oldest segments are missing; fetching the whole log again");
+            self.with_lowered_extent(Offset::ZERO, now, |this| this.log.truncate_to(offset, now))?;
+            self.shared.advance_repair(Repair::Truncating(offset), Repair::Refetching);
+            return Ok(Some(Followed::Truncated));
+        }
         let followed = (offset < self.ends().log_end).then(|| self.truncate(offset, now)).transpose()?;
         if followed != Some(Followed::Refused) {
             self.shared.advance_repair(Repair::Truncating(offset), Repair::Refetching);
@@ -201,11 +223,14 @@ impl HostedReplica {
         Ok(followed)
     }
 
-    /// Truncates the log. Committed records are quarantined; without space for that, the replica waits.
+    /// Truncates the log. Records that may be committed are quarantined; without space for that, the replica waits.
     pub(super) fn truncate(&mut self, offset: Offset, now: Now) -> Result<Followed, Error> {
         let offset = self.log.before_gap(offset)?;
         let (partition, high_watermark) = (self.shared.name(), self.known_high_watermark());
-        if offset.max(self.ends().log_start) >= high_watermark {
+        // A power loss leaves an old high watermark.
+        let committed_max =
+            if self.shared.precedes_unclean_election() { self.ends().log_end } else { high_watermark };
+        if offset.max(self.ends().log_start) >= committed_max {
             tracing::info!(%partition, %offset, "truncating uncommitted records");
             self.with_lowered_extent(Offset::ZERO, now, |this| this.log.truncate_to(offset, now))?;
             return Ok(Followed::Truncated);
@@ -216,7 +241,9 @@ impl HostedReplica {
         }
         let dir = self
             .with_lowered_extent(Offset::ZERO, now, |this| this.log.quarantine_and_truncate(offset, now))?;
-        tracing::error!(%partition, %offset, %high_watermark, quarantine = %dir.display(), "truncated below the high watermark; the records are quarantined");
+        let what =
+            if offset < high_watermark { "below the high watermark" } else { "after an unclean election" };
+        tracing::error!(%partition, %offset, %high_watermark, quarantine = %dir.display(), "truncated {what}; the records are quarantined");
         self.dir.has_quarantined.store(true, Ordering::Release);
         Ok(Followed::Truncated)
     }
@@ -224,7 +251,7 @@ impl HostedReplica {
     /// Notifies the replica fetcher, once the log is as durable as its next fetch offset will claim.
     pub(super) fn notify_fetcher(&mut self) {
         let ends = self.ends();
-        if leader_end(self.durability, ends.log_end, ends.durable_end) < ends.log_end {
+        if leader_end(self.durability(), ends.log_end, ends.durable_end) < ends.log_end {
             return;
         }
         if let Some((followed, on_followed)) = self.followed.take() {

@@ -14,7 +14,9 @@
 //! The test `lagging_follower_holds_the_high_watermark_until_the_shrink_is_committed` checks a pending
 //! shrink.
 
-use base::ids::Offset;
+use std::sync::atomic::Ordering;
+
+use base::ids::{NodeId, Offset};
 use base::time::Now;
 use replication::acks::leader_end;
 
@@ -24,7 +26,7 @@ use crate::partition::Role;
 impl HostedReplica {
     pub(super) fn advance_high_watermark(&mut self) {
         let ends = self.ends();
-        let own = leader_end(self.durability, ends.log_end, ends.durable_end);
+        let own = leader_end(self.durability(), ends.log_end, ends.durable_end);
         if own <= ends.high_watermark {
             return;
         }
@@ -67,5 +69,15 @@ impl HostedReplica {
         self.shared.set_waiting_since(
             (self.leader_and_isr.leads() && ends.high_watermark < ends.log_end).then_some(since),
         );
+        if ends.high_watermark < ends.log_end {
+            self.shared.awaited_follower.store(self.slowest_follower(ends.log_end).0, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the in-sync follower that is furthest behind `log_end`, or [`NodeId::NONE`] if none is behind.
+    fn slowest_follower(&self, log_end: Offset) -> NodeId {
+        let Role::Leader { in_sync, .. } = &self.leader_and_isr.role else { return NodeId::NONE };
+        let ends = in_sync.iter().map(|node| (self.followers.fetch_offset(*node), *node));
+        ends.min().filter(|(end, _)| *end < Some(log_end)).map_or(NodeId::NONE, |(_, node)| node)
     }
 }

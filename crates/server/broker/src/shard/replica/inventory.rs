@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - `HostedReplica::settle` writes the new log end offset to the entry, without an fsync, before it
-//!   acknowledges an append. A partition with a single replica is exempt: its entry is empty while it leads.
+//!   acknowledges an append.
 //! - Retention, compaction and truncation lower the entry before they shrink the log, and write it again
 //!   afterwards, so that a crash in between does not look like data loss. The exception is an empty follower
 //!   log that restarts at a lower offset (`Log::begin_with`): its entry is lowered only afterwards. When a
@@ -19,7 +19,7 @@ use storage::Error;
 use storage::inventory::Extent;
 
 use super::HostedReplica;
-use crate::partition::{PartitionShared, Role};
+use crate::partition::PartitionShared;
 
 /// A high watermark that moves without an append is recorded at the next multiple of this, for all partitions
 /// together.
@@ -49,11 +49,6 @@ impl HostedReplica {
     }
 
     pub(super) fn record_extent(&mut self, now: Now) -> Result<(), Error> {
-        // A sole replica has no better copy to defer to, so its appends skip this write.
-        if matches!(&self.leader_and_isr.role, Role::Leader { replicas, .. } if replicas.is_empty()) {
-            self.recorded.segments = 0;
-            return self.write_extent(Extent::EMPTY);
-        }
         let (before, reader) = (self.recorded.extent, self.shared.reader());
         let segments = reader.segment_count();
         let has_rolled = std::mem::replace(&mut self.recorded.segments, segments) != segments;

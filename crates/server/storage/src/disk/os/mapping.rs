@@ -5,6 +5,7 @@ use std::os::fd::AsRawFd;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::file_system::FileSystem;
 use crate::disk::Mapping;
 
 pub(super) struct OsMapping {
@@ -23,7 +24,7 @@ impl OsMapping {
     /// Maps the first `length` bytes, which the file need not have yet.
     #[expect(unsafe_code, reason = "mmap has no safe form")]
     pub(super) fn new(file: &File, length: usize) -> Option<Self> {
-        if !overwrites_in_place(file) {
+        if !FileSystem::of(file).overwrites_in_place() {
             return None;
         }
         let protection = libc::PROT_READ | libc::PROT_WRITE;
@@ -54,20 +55,4 @@ impl Drop for OsMapping {
         // SAFETY: this is the whole mapping, and no reference into it outlives `store`.
         unsafe { libc::munmap(self.words.as_ptr().cast(), self.length) };
     }
-}
-
-/// A store that fails ends the process with SIGBUS. On a copy-on-write or network file system, a full disk would be enough.
-#[cfg(target_os = "linux")]
-fn overwrites_in_place(file: &File) -> bool {
-    const EXT4: u32 = 0xEF53;
-    const XFS: u32 = 0x5846_5342;
-    const TMPFS: u32 = 0x0102_1994;
-
-    !base::platform::is_portable()
-        && rustix::fs::fstatfs(file).is_ok_and(|volume| matches!(volume.f_type as u32, EXT4 | XFS | TMPFS))
-}
-
-#[cfg(not(target_os = "linux"))]
-fn overwrites_in_place(_: &File) -> bool {
-    false
 }
