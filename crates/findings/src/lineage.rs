@@ -110,7 +110,9 @@ impl Report {
         });
         self.findings.sort_by_key(|finding| {
             let depth = causes_above.get(&finding.subject).copied().unwrap_or(0);
-            (finding.severity, !finding.makes_cluster_unhealthy(), depth, finding.subject.kind)
+            // A disk that hangs causes findings about the whole cluster.
+            let is_other = finding.code != Code::DiskStuck;
+            (finding.severity, is_other, !finding.makes_cluster_unhealthy(), depth, finding.subject.kind)
         });
     }
 }

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster import BROKERS, Cluster, Node, Wrong, free_port, node_settings, program, until
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from volume import Volume
 
@@ -25,7 +25,7 @@ class Rig(Cluster):
         apart = lambda node: [f"metadata.log.dir={home}/{node}-metadata"] * metadata_apart
         super().__init__(program(), home, ["min.insync.replicas=2", *settings], combined=True, own=apart)
 
-    def cut_power(self) -> None:
+    def cut_power(self, reboots: bool = True) -> None:
         """All nodes at once. Their volumes are mounted again, but they are not started."""
         for node in self.nodes.values():
             node.process.send_signal(signal.SIGSTOP)
@@ -35,8 +35,9 @@ class Rig(Cluster):
         for volume in self.volumes.values():
             volume.unmount()
             volume.mount()
-            # After a reboot, a node does not recognize its predecessor's lock. A new ctime has the same effect.
-            (volume.path / ".lock").touch()
+            if reboots:
+                # A node then does not recognize its predecessor's lock. A new ctime has the same effect.
+                (volume.path / ".lock").touch()
 
     def status(self) -> dict[str, Any]:
         return json.loads(self.tool("status", "-o", "json") or "{}")
@@ -51,6 +52,9 @@ class Rig(Cluster):
     def await_clear(self) -> None:
         self.await_healthy()
         until("no findings", lambda: not self.findings(), 120, 0.5)
+
+    def active_controller(self) -> int:
+        return int(self.await_tool("kafka-metadata-quorum describe --status", "LeaderId:").split("LeaderId:")[1].split()[0])
 
     def leaders(self, topic: str) -> dict[int, int]:
         found = AdminClient({"bootstrap.servers": self.servers, "log_level": 0}).list_topics(topic, 30).topics[topic]
@@ -125,14 +129,19 @@ class Load(threading.Thread):
         self.topic, self.partitions, self.first = topic, partitions, first
         self.producer, self.stopping = producer(servers), threading.Event()
         self.acked: dict[int, float] = {}
+        self.failure: Exception | None = None
         self.start()
 
     def run(self) -> None:
         for number in range(self.first, self.first + 300_000):
             if self.stopping.wait(0.002):
                 return
-            self.producer.produce(self.topic, b"record-%d;" % number, partition=number % self.partitions, on_delivery=self.note)
-            self.producer.poll(0)
+            try:
+                self.producer.produce(self.topic, b"record-%d;" % number, partition=number % self.partitions, on_delivery=self.note)
+                self.producer.poll(0)
+            except (KafkaException, SystemError) as error:
+                self.failure = error
+                return
 
     def note(self, error: Any, message: Any) -> None:
         if error is None:
@@ -149,17 +158,21 @@ class Load(threading.Thread):
 
         return float(max(until("a write to each partition", firsts, 120, 0.2)))
 
-    def abandon(self) -> set[int]:
-        """Stops without another retry. Returns what was acknowledged."""
+    def await_progress_or_failure(self) -> None:
+        before = len(self.acked)
+        until("the producer's progress or failure", lambda: self.failure or len(self.acked) > before, 60, 0.2)
+
+    def abandon(self) -> None:
+        """Stops without another retry."""
         self.stopping.set()
         self.join()
-        self.producer.purge()
-        self.producer.flush(10)
-        return set(self.acked)
+        if not self.failure:
+            self.producer.purge()
+            self.producer.flush(10)
 
     def finish(self) -> set[int]:
         self.stopping.set()
         self.join()
-        if self.producer.flush(120):
-            raise Wrong("writes are stuck")
+        if self.failure or self.producer.flush(120):
+            raise Wrong(f"writes are stuck: {self.failure}")
         return set(self.acked)

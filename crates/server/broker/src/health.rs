@@ -42,6 +42,7 @@ pub use report::{Services, report};
 
 /// A high watermark that has not moved for this long, with records waiting, is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
+const FREEING: &str = "Delete one or all of its records, lower its retention.ms, or set retention.bytes below half of a partition's size";
 /// Partitions named in one finding.
 const EXAMPLES: usize = 3;
 /// The replication factor that an internal topic should have, given enough brokers.
@@ -324,7 +325,11 @@ fn largest_topics(partitions: &[PartitionHandle], dir: &Arc<LogDirState>) -> Str
     sizes.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
     let names: Vec<_> =
         sizes.iter().take(EXAMPLES).map(|(topic, bytes)| format!("{topic} ({} MiB)", bytes >> 20)).collect();
-    if names.is_empty() { String::new() } else { format!("; its largest topics: {}", names.join(", ")) }
+    if names.is_empty() {
+        String::new()
+    } else {
+        format!("; its largest topics: {}. {FREEING}", names.join(", "))
+    }
 }
 
 fn replica_findings(broker: &Broker) -> Vec<Finding> {

@@ -176,6 +176,11 @@ impl LogDirs {
         }
     }
 
+    /// Returns how long the directory of the metadata log has not responded.
+    pub fn metadata_stall_ms(&self) -> i32 {
+        self.locked.iter().find(|(_, state)| state.holds_metadata()).map_or(0, |(_, state)| state.stall_ms())
+    }
+
     /// Returns all directories in `log.dirs` order, including failed ones.
     pub fn states(&self) -> &[Arc<LogDirState>] {
         &self.states

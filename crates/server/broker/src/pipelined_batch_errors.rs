@@ -89,10 +89,30 @@ impl RefusedBatches {
     ) -> Option<ErrorCode> {
         let (first, code, until) = *self.state().entries.get(key)?;
         let expected = last.map_or(first, |last| last.advanced(1));
-        (now < until && expected.0 < sequence.0).then_some(code)
+        // The batches before `first` are missing for good, as after a power loss, and its producer must learn that.
+        (now < until && expected.0 < sequence.0 && first.0 < sequence.0).then_some(code)
     }
 
     fn state(&self) -> MutexGuard<'_, RefusalState> {
         self.state.lock()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_applies_to_the_later_batches_and_not_to_its_own_retry() {
+        let key = ProducerPartition {
+            producer: (ProducerId(1), ProducerEpoch(0)),
+            topic: ("t".to_owned(), Uuid::ZERO),
+            partition: 0,
+        };
+        let refused = RefusedBatches::default();
+        refused.record(key.clone(), Sequence(20), ErrorCode::NOT_ENOUGH_REPLICAS, MonoTime(0), RETENTION_MS);
+        let error_for =
+            |sequence| refused.error_for(&key, Sequence(sequence), Some(Sequence(9)), MonoTime(1));
+        assert_eq!([20, 21].map(error_for), [None, Some(ErrorCode::NOT_ENOUGH_REPLICAS)]);
     }
 }

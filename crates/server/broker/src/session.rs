@@ -419,7 +419,6 @@ fn only_describes(api: ApiKey) -> bool {
             | ApiKey::SASL_HANDSHAKE
             | ApiKey::SASL_AUTHENTICATE
             | ApiKey::METADATA
-            | ApiKey::FETCH
             | ApiKey::DESCRIBE_CLUSTER
             | ApiKey::DESCRIBE_CONFIGS
             | ApiKey::DESCRIBE_LOG_DIRS

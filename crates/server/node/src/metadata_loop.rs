@@ -58,6 +58,8 @@ const FETCH_MAX_WAIT_MS: i64 = 500;
 /// The interval of the free space check of the log directories.
 const SPACE_CHECK_MS: i64 = 1_000;
 const FIRST_SPACE_CHECK_MS: i64 = 100;
+/// An active controller stops responding when its disk has stalled for this long.
+const STEP_BACK_MS: i32 = 4_000;
 
 /// The metadata event loop of a node: its replica of the metadata log, and the components that depend on it.
 pub struct Metadata {
@@ -386,6 +388,13 @@ impl Metadata {
         }
         if is_checkpoint && member.replica_manager.may_write_checkpoints() {
             self.checkpoint_writer.start(&self.dirs, &self.broker);
+        }
+        let must_step_back = self.replica.is_active()
+            && self.replica.has_other_voters()
+            && self.dirs.metadata_stall_ms() >= STEP_BACK_MS;
+        if must_step_back && member.replica_manager.may_write_checkpoints() {
+            // It could not commit its own broker's fencing. While it waits for the disk, the voters elect another.
+            self.dirs.write_checkpoints(&self.broker);
         }
         member.replica_manager.run(now)?;
         if member.replica_manager.may_write_checkpoints() {

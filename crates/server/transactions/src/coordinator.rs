@@ -137,7 +137,12 @@ impl LeaderState for TransactionCoordinator {
             {
                 Decision::nothing()
             }
-            TransactionRequest::MarkersWritten { id, producer, done, fenced, .. } => {
+            TransactionRequest::MarkersWritten { id, producer, done, fenced, is_overtaken, .. } => {
+                if let Some(ending) =
+                    self.pending_markers.get_mut(&id).filter(|ending| ending.producer == producer)
+                {
+                    ending.is_overtaken |= is_overtaken;
+                }
                 let decision = self.markers_written(context, &id, producer, &done, fenced);
                 Decision { reply: Some(Reply::Done), ..decision }
             }

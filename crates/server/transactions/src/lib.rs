@@ -18,9 +18,10 @@
 //!   (`no_marker_is_sent_before_the_prepare_record_is_committed`).
 //! - A transactional id's next transaction begins only after every partition of the previous one has
 //!   acknowledged its marker (asserted in `Transaction::with_partitions`, and when the Complete record is
-//!   built). A partition that was deleted or has an old message format needs no marker. An AddPartitionsToTxn
+//!   built). A partition that was deleted, has an old message format or has a later transaction of the producer
+//!   needs no marker. An AddPartitionsToTxn
 //!   that comes earlier waits for completion, and gets CONCURRENT_TRANSACTIONS if that takes too long. If a
-//!   partition fences a marker, the coordinator stops retrying, and the transaction stays prepared until a
+//!   partition has seen a newer coordinator, the coordinator stops retrying, and the transaction stays prepared until a
 //!   new election or a rollback resends its markers.
 //! - The result of a marker write counts only in the coordinator epoch that sent it
 //!   (`a_marker_result_of_an_earlier_coordinator_epoch_is_ignored`).

@@ -70,9 +70,11 @@ pub enum TransactionRequest {
         coordinator_epoch: i32,
         /// The partitions that now have the marker, or no longer exist.
         done: Vec<TopicPartition>,
-        /// Whether a partition has seen a newer producer epoch or coordinator epoch. The coordinator then
-        /// stops sending this transaction's markers.
+        /// Whether a partition has seen a newer coordinator epoch. The coordinator then stops sending this
+        /// transaction's markers.
         fenced: bool,
+        /// Whether one of `done` needed no marker, because it has a later transaction of the producer.
+        is_overtaken: bool,
     },
     /// Replaces the settings.
     Settings(Settings),
@@ -122,6 +124,8 @@ pub struct WriteMarkers {
 pub struct Ending {
     /// The producer id and epoch that the markers carry.
     pub producer: Producer,
+    /// A partition has a later transaction of the producer, so the coordinator has lost records.
+    pub is_overtaken: bool,
     /// Whether they are commit markers. Otherwise they are abort markers.
     pub committed: bool,
     /// The transaction version with which the transaction ended.

@@ -186,6 +186,11 @@ impl Transaction {
         self.producer.epoch >= EXHAUSTED_EPOCH
     }
 
+    /// Makes the next InitProducerId allocate a new producer id.
+    pub(crate) fn exhaust_epochs(&mut self) {
+        self.producer.epoch = self.producer.epoch.max(EXHAUSTED_EPOCH);
+    }
+
     /// Whether `producer` is the exhausted id and epoch that the last transition replaced, as a retry would
     /// name them.
     pub(crate) fn is_retry_of_last_epoch(&self, producer: Producer) -> bool {

@@ -78,7 +78,7 @@ impl Harness {
                 version: version.parse().unwrap(),
                 fresh: None,
             }),
-            ["markers", "written"] => {
+            ["markers", result @ ("written" | "overtaken")] => {
                 for WriteMarkers { id, ending } in std::mem::take(&mut self.markers_in_flight) {
                     let done = ending.untold.into_iter().collect();
                     self.submit(TransactionRequest::MarkersWritten {
@@ -87,6 +87,7 @@ impl Harness {
                         coordinator_epoch: ending.coordinator_epoch,
                         done,
                         fenced: false,
+                        is_overtaken: result == "overtaken",
                     });
                 }
             }
@@ -98,6 +99,7 @@ impl Harness {
                         coordinator_epoch: ending.coordinator_epoch,
                         done: vec![],
                         fenced: false,
+                        is_overtaken: false,
                     };
                     self.submit(operation);
                 }
@@ -125,6 +127,7 @@ impl Harness {
                     coordinator_epoch,
                     done: vec![],
                     fenced: true,
+                    is_overtaken: false,
                 });
             }
             [leader @ ("another" | "this"), "leads"] => {
@@ -247,6 +250,18 @@ fn unwritten_markers_are_retried_also_after_a_failover() {
         ("another leads", "> commit 1000/1 in 1"),
         ("markers written", ""),
         ("state", "CompleteCommit 1000/1"),
+    ]);
+}
+
+#[test]
+fn a_coordinator_that_a_partition_has_overtaken_issues_a_new_producer_id() {
+    Harness::new(2).check(&[
+        ("init", "1000/0"),
+        ("add 1000/0 2 0", "NONE"),
+        ("end 1000/0 2 abort", "> abort 1000/1 in 1, 1000/1"),
+        ("markers overtaken", ""),
+        ("add 1000/1 2 0", "PRODUCER_FENCED"),
+        ("init", "1001/0"),
     ]);
 }
 

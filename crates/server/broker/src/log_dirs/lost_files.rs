@@ -67,7 +67,12 @@ impl LogDirs {
         let predecessor = (!lock.is_empty() && lock == recorded.lock).then_some(recorded.epoch);
 
         let mut actual = extents(found);
-        let expected = self.expected(&recorded, is_proof || predecessor.is_some(), &actual);
+        let currency = match (is_proof, predecessor) {
+            (true, _) => Currency::Current,
+            (false, Some(_)) => Currency::Remounted,
+            (false, None) => Currency::Stale,
+        };
+        let expected = self.expected(&recorded, currency, &actual);
         let mut incomplete = read_offsets(&*disk, &dir.path().join(INCOMPLETE_FILE_NAME))?;
         add_incomplete(&expected, &actual, &mut incomplete);
         if !incomplete.is_empty() {
@@ -108,20 +113,39 @@ impl LogDirs {
     }
 
     /// Returns what each log must hold. After a power loss, the inventory shows only which logs existed.
-    fn expected(&self, recorded: &Recorded, is_current: bool, actual: &Extents) -> Extents {
+    fn expected(&self, recorded: &Recorded, currency: Currency, actual: &Extents) -> Extents {
         let all_online = self.states.iter().all(|dir| dir.is_online());
         let mut expected = recorded.logs.clone();
-        expected.retain(|name, _| if actual.contains_key(name) { is_current } else { all_online });
+        expected.retain(
+            |name, _| if actual.contains_key(name) { currency != Currency::Stale } else { all_online },
+        );
+        if currency == Currency::Remounted {
+            for (_, extent) in expected.iter_mut().filter(|(name, _)| actual.contains_key(name)) {
+                *extent = Extent::new(Offset::ZERO, extent.closed_bytes, Offset::ZERO);
+            }
+        }
         let online = self.locked.iter().filter(|(_, state)| state.is_online());
         for (name, end) in online.flat_map(|(dir, _)| dir.checkpointed_ends()) {
             // The checkpoints lag behind a truncation; the inventory does not.
             let extent = expected.entry(name).or_insert(Extent::EMPTY);
-            if *extent == Extent::EMPTY {
+            if *extent == Extent::EMPTY || (currency == Currency::Remounted && extent.log_end == Offset::ZERO)
+            {
                 extent.log_end = end;
             }
         }
         expected
     }
+}
+
+/// What the inventory proves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Currency {
+    /// No write was lost.
+    Current,
+    /// The machine has not rebooted, but the volume was mounted again: in a new container, or after it was detached. The
+    /// latter takes unsynced records, like a power loss.
+    Remounted,
+    Stale,
 }
 
 type Extents = BTreeMap<TopicPartition, Extent>;

@@ -43,10 +43,18 @@ pub(super) fn write(
     // A dropped part counts as not written.
     let fallback = remaining.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
     let parts = gather(fallback, move |codes: Vec<ErrorCode>| {
-        let fenced = codes.iter().any(|code| is_fenced(*code));
+        let fenced = codes.contains(&ErrorCode::TRANSACTION_COORDINATOR_FENCED);
+        let is_overtaken = codes.contains(&ErrorCode::INVALID_PRODUCER_EPOCH);
         let written = partitions.into_iter().zip(codes).filter(|(_, code)| is_done(*code));
         let done = written.map(|(partition, _)| partition).collect();
-        let operation = TransactionRequest::MarkersWritten { id, producer, coordinator_epoch, done, fenced };
+        let operation = TransactionRequest::MarkersWritten {
+            id,
+            producer,
+            coordinator_epoch,
+            done,
+            fenced,
+            is_overtaken,
+        };
         owner.transactions().queue.submit_one(Event::Decide(coordinator, operation, Box::new(|_| {})));
     });
     let image = broker.image();
@@ -151,9 +159,8 @@ fn send_markers(
 /// Returns whether the partition needs no retry. Logs in an old message format cannot hold markers, and need
 /// none.
 fn is_done(code: ErrorCode) -> bool {
-    matches!(code, ErrorCode::NONE | ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT)
-}
-
-fn is_fenced(code: ErrorCode) -> bool {
-    matches!(code, ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::TRANSACTION_COORDINATOR_FENCED)
+    matches!(
+        code,
+        ErrorCode::NONE | ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT | ErrorCode::INVALID_PRODUCER_EPOCH
+    )
 }

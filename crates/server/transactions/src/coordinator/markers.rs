@@ -23,6 +23,7 @@ impl TransactionCoordinator {
     ) {
         let ending = Ending {
             producer: prepared.producer,
+            is_overtaken: false,
             committed: prepared.is_committed(),
             version: prepared.version,
             coordinator_epoch: context.epoch,
@@ -46,7 +47,7 @@ impl TransactionCoordinator {
             return Decision::nothing();
         };
         if fenced {
-            tracing::warn!(%id, producer = %producer.id, "the transaction's markers were fenced by a newer producer or coordinator epoch");
+            tracing::warn!(%id, producer = %producer.id, "the transaction's markers were fenced by a newer coordinator epoch");
             self.pending_markers.remove(id);
             return Decision::nothing();
         }
@@ -80,7 +81,12 @@ impl TransactionCoordinator {
         );
         let prepared = context.transactions.get(id).filter(|transaction| transaction.state.is_ending());
         let Some(prepared) = prepared else { return Decision::nothing() };
-        let completed = prepared.completed(context.now.wall);
+        let mut completed = prepared.completed(context.now.wall);
+        if self.pending_markers[id].is_overtaken && completed.producer.id == prepared.producer.id {
+            // It is unknown how many epochs were lost, and the partitions reject each of them.
+            tracing::warn!(%id, producer = %completed.producer.id, "a partition has later transactions than the coordinator; the producer is fenced, and its successor gets a new id");
+            completed.exhaust_epochs();
+        }
         let mut decision = Decision { records: vec![self.record(id, &completed)], ..Decision::nothing() };
         self.resume_parked(context, id, completed, &mut decision);
         decision
