@@ -4,6 +4,7 @@
 //! whose call exceeds `task.deadline.ms`, fails alone, with the reason in its status.
 
 mod context;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +15,7 @@ pub use context::{
     ConnectorContext, ErrantRecordReporter, Progress, SinkTaskContext, SourceReports, SourceTaskContext,
     StoredOffsets,
 };
+pub use tables::{CapturedTable, RepairStep, Sweep, SweepOutcome};
 
 use crate::config::{Config, Properties, Validation};
 use crate::error::Result;

@@ -50,8 +50,9 @@ pub use base::config::tiered_storage::{Azure, Gcs};
 pub use config::{Config, ConfigKey, Importance, Properties, Type, Validation, Validator};
 pub use config_providers::Providers;
 pub use connector::{
-    Connector, ConnectorContext, DeliveryListener, ErrantRecordReporter, OffsetChanges, Progress,
-    SinkOffsets, SinkTask, SinkTaskContext, SourceReports, SourceTask, SourceTaskContext, StoredOffsets,
+    CapturedTable, Connector, ConnectorContext, DeliveryListener, ErrantRecordReporter, OffsetChanges,
+    Progress, RepairStep, SinkOffsets, SinkTask, SinkTaskContext, SourceReports, SourceTask,
+    SourceTaskContext, StoredOffsets, Sweep, SweepOutcome,
 };
 pub use data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};
 pub use error::{Error, ErrorKind, Result};

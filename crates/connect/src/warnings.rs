@@ -40,6 +40,8 @@ pub enum InputProblem {
     Missing,
     /// It cannot be read. That is a problem after a minute.
     Unreadable,
+    /// A table's topic no longer has the table's rows. That is a problem at once.
+    Diverged,
     /// It may yet appear, as a file may. That is a warning after a minute.
     Awaited,
 }

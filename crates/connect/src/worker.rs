@@ -23,6 +23,7 @@ mod sink_task;
 mod source_producer;
 mod source_task;
 mod submitted_records;
+mod table_topics;
 mod task;
 mod topic_creation;
 

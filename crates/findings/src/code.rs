@@ -96,6 +96,7 @@ codes! {
     ConnectorUnassigned "connector_unassigned" Problem "Start the worker that has left. Otherwise another takes over after scheduled.rebalance.max.delay.ms.",
     ConnectorWarning "connector_warning" Warning "Check that this is what you want. The warning ends an hour after the last case, or with `ottla connector restart NAME`.",
     ConnectorWithoutInput "connector_without_input" Warning "Check the settings that select its tables, topics or files.",
+    TableDiverged "table_diverged" Problem "Repair it as the cause says. For an archive that should keep old rows, set ottla.resnapshot=never.",
     QueryFailed "query_failed" Problem "Remove the cause. `PAUSE NAME; RESUME NAME;` then restarts it at once.",
     QueryStalled "query_stalled" Problem "Check that its topics can be read and written. `EXPLAIN NAME;` has its errors.",
     QueryRejecting "query_rejecting" Problem "Correct what the error names: the records' producer, the input's format and types, or a config of the output topic.",

@@ -1,5 +1,7 @@
 //! What Connect adds to the records that it captures. Sinks and SQL read it.
 
+use serde::{Deserialize, Serialize};
+
 use crate::schema_id::Part;
 
 /// What change data capture writes by default for a large value that an UPDATE has not changed.
@@ -48,5 +50,39 @@ impl<'a> SchemaEntry<'a> {
         let hash = fields.next()?;
         let checksum = u32::from_str_radix(fields.next()?, 16).ok()?;
         Some(Self { is_text, hash, checksum })
+    }
+}
+
+/// A database table whose change events are in a compacted topic, as JSON with `logical.format=text`.
+///
+/// Connect's schema topic has it under [`Self::record_key`], before the first record with these columns is sent.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TableDescription {
+    /// Readers ignore a description unless this is [`Self::FORMAT`].
+    pub format: u32,
+    /// The name of its topic.
+    pub topic: String,
+    /// The id of that topic.
+    pub topic_id: String,
+    /// Its schema in SQL.
+    pub schema: String,
+    /// Its name in that schema.
+    pub name: String,
+    /// The columns of its primary key.
+    pub key: Vec<String>,
+    /// The schema of an event's `after`, as `JsonConverter` writes it.
+    pub row: serde_json::Value,
+}
+
+impl TableDescription {
+    /// The current format.
+    pub const FORMAT: u32 = 1;
+    /// How the key of its record begins. The hash of a schema has no colon.
+    pub const KEY_PREFIX: &str = "table:";
+
+    /// Returns the key of its record.
+    pub fn record_key(&self) -> String {
+        format!("{}{}", Self::KEY_PREFIX, self.topic_id)
     }
 }

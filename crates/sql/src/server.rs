@@ -12,6 +12,8 @@
 
 mod audit;
 mod bounded_queue;
+#[cfg(feature = "analytics")]
+mod captured_tables;
 mod command_replay;
 mod command_topic;
 mod connect_schemas;
@@ -182,6 +184,8 @@ struct Inner {
     recent_topics: undeclared_topics::RecentTopics,
     connect_schemas: connect_schemas::ConnectSchemas,
     #[cfg(feature = "analytics")]
+    captured_tables: Arc<captured_tables::CapturedTables>,
+    #[cfg(feature = "analytics")]
     sampled_columns: standard_query::SampledColumns,
     #[cfg(feature = "analytics")]
     views: views::ViewRuntime,
@@ -248,6 +252,8 @@ impl Server {
         let cluster_id = admin.describe_cluster().await.map_err(unreachable)?.cluster_id;
         let producer = client.producer().build().await.map_err(unreachable)?;
         let owners = Arc::new(Owners::new(admin.clone(), !options.security.properties().is_empty()));
+        #[cfg(feature = "analytics")]
+        let captured_tables = Arc::new(captured_tables::CapturedTables::new(client.clone(), admin.clone()));
         let mut state = State::new(registry.schemas(), properties.clone());
         let runtime = tokio::runtime::Handle::current();
         state.schema_access = Some(schema_access::SchemaAccess { owners: owners.clone(), runtime });
@@ -294,6 +300,8 @@ impl Server {
             key_samples: Default::default(),
             recent_topics: Default::default(),
             connect_schemas: Default::default(),
+            #[cfg(feature = "analytics")]
+            captured_tables,
             #[cfg(feature = "analytics")]
             sampled_columns: Default::default(),
             #[cfg(feature = "analytics")]

@@ -7,6 +7,7 @@
 //! Invariant: after each call of [`Dataflow::flush`], the output so far equals the view's SELECT over the records so far.
 
 mod aggregate;
+mod captured;
 mod catalog;
 mod dataflow;
 mod definition;
@@ -23,6 +24,7 @@ mod table_versions;
 mod tests;
 mod top_n;
 
+pub(crate) use captured::{Captured, read_event};
 pub(crate) use catalog::{Change, Views};
 pub(crate) use dataflow::Dataflow;
 pub(crate) use definition::{Body, Input, Materialized, TopicIds, View, ViewId};

@@ -130,13 +130,17 @@ def revoked_replication(pipe):
 
 def second_capture(pipe, settings):
     pipe.source.sql("CREATE TABLE refunds (id int PRIMARY KEY); ALTER TABLE refunds OWNER TO app; CREATE PUBLICATION few FOR TABLE orders, refunds")
-    pipe.connector("few", pipe.config("capture") | {"topic.prefix": "few", "slot.name": "few", "publication.name": "few", "name": "few"} | settings)
+    pipe.connector("few", pipe.config("capture") | {"topic.prefix": "few", "slot.name": "few", "publication.name": "few", "name": "few", "table.exclude.list": ""} | settings)
+
+
+def codes(pipe):
+    return [one["code"] for one in pipe.status()["findings"]]
 
 
 def publish_again(pipe):
-    """The problem ends, but a warning tells of the changes that were missed."""
+    """The problem ends, but the changes that were missed remain a finding."""
     pipe.source.sql("ALTER PUBLICATION few ADD TABLE refunds")
-    until("the warning", lambda: [one["code"] for one in pipe.status()["findings"]] == ["records_skipped"], seconds=LIMIT, pause=2)
+    until("the divergence", lambda: codes(pipe) == ["table_diverged", "records_skipped"], seconds=LIMIT, pause=2)
     remove_second_capture(pipe)
 
 
@@ -150,7 +154,7 @@ def remove_second_capture(pipe):
 def table_leaves_publication(pipe):
     """It leaves while the connector is stopped."""
     second_capture(pipe, {})
-    until("the stored tables", lambda: "refunds" in pipe.ottla("consume", "_ottla_connect_offsets").stdout, pause=1)
+    until("the stored tables", lambda: re.search(r'"tables":.*refunds', pipe.ottla("consume", "_ottla_connect_offsets").stdout), pause=1)
     pipe.ottla("connector", "stop", "few")
     pipe.source.sql("ALTER PUBLICATION few DROP TABLE refunds")
     pipe.ottla("connector", "resume", "few")
@@ -161,6 +165,7 @@ def table_leaves_publication(pipe):
 @fault
 def listed_table_leaves_publication(pipe):
     second_capture(pipe, {"table.include.list": "public.orders,public.refunds", "topic.prefix": "listed"})
+    until("the snapshot", lambda: pipe.ottla("consume", "listed.public.orders", check=False).stdout, pause=1)
     pipe.source.sql("ALTER PUBLICATION few DROP TABLE refunds")
     yield Expect("connector few", "connector_incomplete", "public.refunds is not in the publication few")
     publish_again(pipe)
@@ -372,7 +377,7 @@ def listed_table_is_renamed(pipe):
     pipe.source.sql("ALTER TABLE refunds RENAME TO returns")
     yield Expect("connector few", "connector_incomplete", "public.refunds of table.include.list was dropped or renamed")
     pipe.source.sql("ALTER TABLE returns RENAME TO refunds")
-    until("the end of the problem", lambda: not pipe.status()["findings"], seconds=LIMIT, pause=2)
+    until("the divergence", lambda: codes(pipe) == ["table_diverged"], seconds=LIMIT, pause=2)
     remove_second_capture(pipe)
 
 

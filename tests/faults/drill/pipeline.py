@@ -114,7 +114,8 @@ class Pipeline:
         self.order(3)
         self.connector("capture", {
             "connector.class": "PostgresConnector", "database.hostname": "127.0.0.1", "database.user": "app", "database.password": "first",
-            "database.dbname": "postgres", "topic.prefix": "shop", "topic.creation.default.partitions": 3, "topic.creation.default.replication.factor": -1,
+            "database.dbname": "postgres", "topic.prefix": "shop", "table.exclude.list": "public.refunds,public.returns",
+            "topic.creation.default.partitions": 3, "topic.creation.default.replication.factor": -1,
             "transforms": "rows,keys", "transforms.rows.type": "ExtractNewRecordState", "transforms.keys.type": "ExtractField$Key", "transforms.keys.field": "id",
         })
         until("the snapshot", lambda: self.ottla("consume", ORDERS, check=False).stdout.count("\n") == 3, pause=1)

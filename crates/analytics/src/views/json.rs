@@ -118,7 +118,8 @@ fn read_interval(text: &str) -> Option<Value> {
     Some(crate::values::interval(months.parse().ok()?, days.parse().ok()?, micros))
 }
 
-pub(super) fn read(raw: &str, kind: &Type) -> Option<Value> {
+/// Returns the value of some JSON, or `None` if it does not have this type.
+pub fn read(raw: &str, kind: &Type) -> Option<Value> {
     let text = raw.trim_matches('"');
     let epoch = DateTime::UNIX_EPOCH.naive_utc();
     Some(match kind {

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use base::sync::{Mutex, MutexGuard, RwLock};
 use client::{GroupMetadata, TopicPartition};
 
+use super::{CapturedTable, RepairStep, SweepOutcome};
 use crate::error::{Error, Result};
 use crate::record::{ConnectRecord, OffsetMap, SinkRecord};
 use crate::topic_identity::TopicIdentity;
@@ -114,6 +115,8 @@ pub struct SourceTaskContext {
     tolerates: bool,
     reports: Arc<Mutex<SourceReports>>,
     delivered_polls: Arc<AtomicU64>,
+    topics_with_records: Arc<Mutex<BTreeSet<Arc<str>>>>,
+    sweep_outcome: Arc<Mutex<Option<SweepOutcome>>>,
 }
 
 /// What a source task has reported during a poll, beside its records.
@@ -126,6 +129,10 @@ pub struct SourceReports {
     pub offsets: Vec<(Arc<OffsetMap>, OffsetMap)>,
     /// From [`SourceTaskContext::report_silence`].
     pub silence: Option<(Duration, String)>,
+    /// From [`SourceTaskContext::declare_table`].
+    pub tables: Vec<CapturedTable>,
+    /// From [`SourceTaskContext::repair`].
+    pub repair: Option<RepairStep>,
 }
 
 /// The progress of a finite operation, such as a snapshot.
@@ -196,6 +203,36 @@ impl SourceTaskContext {
     /// Stores an offset without a record, once all records up to and including those of the current poll are delivered.
     pub fn advance(&self, partition: Arc<OffsetMap>, offset: OffsetMap) {
         self.reports.lock().offsets.push((partition, offset));
+    }
+
+    /// Has the worker create a table's topic before it sends the records of the current poll. If the table has a key, the topic is
+    /// compacted, and SQL lists the table. Call it again when the columns change.
+    pub fn declare_table(&self, table: CapturedTable) {
+        self.reports.lock().tables.push(table);
+    }
+
+    /// Returns whether the topic of a table had records when an earlier poll of this task first declared it.
+    pub fn had_records(&self, topic: &str) -> bool {
+        self.topics_with_records.lock().contains(topic)
+    }
+
+    pub(crate) fn note_records(&self, topic: Arc<str>) {
+        self.topics_with_records.lock().insert(topic);
+    }
+
+    /// Has the worker take a step between this poll and the next. A poll can have one.
+    pub fn repair(&self, step: RepairStep) {
+        let earlier = self.reports.lock().repair.replace(step);
+        assert!(earlier.is_none(), "a poll has one step of a repair");
+    }
+
+    /// Takes the outcome of the sweep that the last poll has asked for. Its deletes are acknowledged.
+    pub fn take_sweep_outcome(&self) -> Option<SweepOutcome> {
+        self.sweep_outcome.lock().take()
+    }
+
+    pub(crate) fn set_sweep_outcome(&self, outcome: SweepOutcome) {
+        *self.sweep_outcome.lock() = Some(outcome);
     }
 
     /// Returns all source partitions of the connector, with their stored offsets.

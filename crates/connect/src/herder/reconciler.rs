@@ -618,6 +618,16 @@ impl Listener for Voice {
         self.herder.shared.statuses.topics(&task.connector).iter().any(|used| used == topic)
     }
 
+    fn other_source(&self, task: &TaskId, topic: &str) -> Option<String> {
+        let shared = &self.herder.shared;
+        let writes = |(name, config): &(&String, &Properties)| {
+            **name != task.connector
+                && plugin_of(shared.plugins, config).is_ok_and(|plugin| plugin.is_source())
+                && shared.statuses.topics(name).iter().any(|used| used == topic)
+        };
+        shared.configs.now().connectors.iter().find(writes).map(|(name, _)| name.clone())
+    }
+
     fn state(&self, task: &TaskId, state: State, trace: Option<String>) {
         let worker_id = self.herder.shared.worker_id.clone();
         let trace = trace.map(|trace| {

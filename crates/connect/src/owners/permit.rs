@@ -72,6 +72,12 @@ impl Permit {
         denial.map_or(Ok(()), |reason| Err(Error::fatal(reason)))
     }
 
+    /// Returns whether the owner may do something that the connector can run without.
+    pub(crate) fn allows_topic(&self, operation: Operation, topic: &str) -> bool {
+        let needs = [(operation, ResourceType::Topic, topic.to_owned())].into();
+        self.account.as_ref().is_none_or(|account| account.denial(&needs).is_none())
+    }
+
     /// Checks that a topic exists, or that the owner may create it. Writing to it could do that with the worker's permissions.
     pub(crate) async fn check_creation(&self, admin: &Admin, topic: &str) -> Result<()> {
         let Some(account) = &self.account else { return Ok(()) };

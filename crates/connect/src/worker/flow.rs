@@ -245,6 +245,7 @@ impl State {
             let (code, patience_ms) = match problem {
                 InputProblem::Missing => (Code::ConnectorIncomplete, 0),
                 InputProblem::Unreadable => (Code::ConnectorIncomplete, PATIENCE_MS),
+                InputProblem::Diverged => (Code::TableDiverged, 0),
                 InputProblem::Awaited => (Code::ConnectorWithoutInput, PATIENCE_MS),
             };
             Some(new(code, cause).since(*since_ms)).filter(|finding| finding.has_lasted(patience_ms, now_ms))

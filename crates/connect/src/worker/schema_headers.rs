@@ -154,6 +154,6 @@ impl Store {
             Some(writer) => writer,
             none => none.insert(SchemaWriter::open(&self.access).await?),
         };
-        writer.write(hash, schema_json).await
+        writer.write(hash.to_string(), schema_json).await
     }
 }

@@ -1,5 +1,5 @@
 //! The compacted topic with the schemas that headers refer to. A record's value is a schema as `JsonConverter` writes it, and its key is
-//! the hash of that value.
+//! the hash of that value. The topic also has the [descriptions of captured tables](formats::captured::TableDescription).
 //!
 //! Each cluster writes a topic of its own name, so that mirrored and restored ones fit beside it. Readers use all of them.
 //!
@@ -76,9 +76,9 @@ impl SchemaWriter {
         Ok(Self { producer, topic })
     }
 
-    /// Returns once the schema is committed.
-    pub(super) async fn write(&self, hash: SchemaHash, schema_json: Vec<u8>) -> Result<()> {
-        let record = Record::new(self.topic.as_str()).key(hash.to_string()).value(schema_json);
+    /// Returns once the record is committed.
+    pub(super) async fn write(&self, key: String, json: Vec<u8>) -> Result<()> {
+        let record = Record::new(self.topic.as_str()).key(key).value(json);
         let written = async { self.producer.send(record).await?.await }.await;
         written
             .map(drop)

@@ -1,6 +1,9 @@
 //! The loop of a source task: `poll`, transforms, converters and the producer. Source offsets are committed
 //! after their records are acknowledged, or in the same transaction.
 
+mod repair;
+mod stale_keys;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,6 +20,7 @@ use super::metrics::TaskMetrics;
 use super::schema_headers::SchemaHeaders;
 use super::source_producer::{Outlet, produce_error};
 use super::submitted_records::{Pending, Submitted};
+use super::table_topics::TableTopics;
 use super::task::{Task, Wanted};
 use super::topic_creation::TopicCreation;
 use crate::connector::{SourceTask, SourceTaskContext};
@@ -40,6 +44,9 @@ struct Source {
     has_atomic_offsets: bool,
     topics: Option<TopicCreation>,
     schema_headers: Option<SchemaHeaders>,
+    tables: TableTopics,
+    /// Set between the two steps of a repair.
+    mark: Option<repair::Mark>,
     used: std::collections::HashSet<Arc<str>>,
     /// The bytes that were sent since the owner's quota was last charged.
     uncharged: usize,
@@ -99,6 +106,8 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
         schema_headers: SchemaHeaders::of(&task, outlet.cluster()),
         outlet,
         topics,
+        tables: TableTopics::default(),
+        mark: None,
         used: std::collections::HashSet::new(),
         uncharged: 0,
         submitted: Submitted::default(),
@@ -219,6 +228,17 @@ impl Source {
             self.task.state(State::Running);
         }
         let reports = self.context.take_reports();
+        if !reports.tables.is_empty() {
+            let cluster = self.outlet.cluster();
+            Box::pin(self.tables.declare(
+                reports.tables,
+                &self.task,
+                &self.context,
+                cluster,
+                self.topics.as_mut(),
+            ))
+            .await?;
+        }
         for (record, error) in reports.rejected {
             self.task
                 .errors
@@ -240,6 +260,9 @@ impl Source {
                     self.send(record, &pending).await?
                 }
             }
+        }
+        if let Some(step) = reports.repair {
+            Box::pin(self.repair(step)).await?;
         }
         if !reports.offsets.is_empty() {
             self.submitted.advance(reports.offsets);

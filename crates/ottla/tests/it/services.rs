@@ -1,6 +1,7 @@
 //! A node with the schema registry, Connect and SQL.
 
 mod capture_avro;
+mod captured_tables;
 pub(crate) mod command_line;
 mod connect_types;
 mod connector_releases;

@@ -1,13 +1,17 @@
 //! The connectors of a Kafka Connect cluster.
 
+mod capture;
 mod iceberg_sink;
 mod secrets;
+mod snapshot;
 
+pub use capture::Capture;
 pub use iceberg_sink::IcebergSink;
 pub use secrets::hide_secrets;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use service::http::Method;
+pub use snapshot::request_snapshot;
 
 use crate::Service::Connect;
 use crate::rest::{items, segment};

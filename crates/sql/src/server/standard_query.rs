@@ -2,12 +2,14 @@
 //!
 //! Invariant: a query gets only the tables that its caller may read, and its catalog lists only those that the caller may describe.
 
+mod captured_table;
 mod functions;
 mod relations;
 mod sources;
 mod table;
 mod view_table;
 
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -107,7 +109,10 @@ impl Server {
             on_thread_start: service::panics::unwind_on_this_thread,
         };
         let functions = functions::named(needs.functions.iter().map(String::as_str), &engine);
-        let schemas = views.schemas.into_keys().collect();
+        let listed = listings.iter().map(|listing| &listing.name).filter(|name| !name.is_public());
+        let schemas =
+            BTreeSet::from_iter(views.schemas.into_keys().chain(listed.map(|name| name.schema.clone())));
+        let schemas = Vec::from_iter(schemas);
         let user = session.user.as_ref().map_or(request.user, |user| user.name()).to_owned();
         let environment = Environment {
             tables,

@@ -78,6 +78,8 @@ pub(super) struct Tables {
     replicas: Mutex<BTreeMap<ShardId, Arc<Replica>>>,
     /// The shards that queries found nowhere, and until when they are kept here.
     leases: Mutex<BTreeMap<ShardId, Instant>>,
+    /// The captured tables that queries have read, and until when they are kept. No catalog has them.
+    captured: Mutex<BTreeMap<i64, (Arc<Source>, Instant)>>,
     status: Mutex<Status>,
     followers: Followers,
     pub(super) halts: Arc<Halts>,
@@ -135,6 +137,7 @@ impl Tables {
             copies: properties.limit(limits::TABLE_REPLICAS) as usize,
             replicas: Mutex::default(),
             leases: Mutex::default(),
+            captured: Mutex::default(),
             status: Mutex::default(),
             followers: Followers::start(client, properties.row_budget(), halts.clone(), wake.clone()).await?,
             halts,
@@ -181,6 +184,8 @@ impl Tables {
         loop {
             let mut sources = read().engine.views.sources();
             sources.extend(read().engine.catalog.sources.values().cloned());
+            self.captured.lock().retain(|_, (_, until)| *until > Instant::now());
+            sources.extend(self.captured.lock().values().map(|(source, _)| source.clone()));
             let tables = self.clone();
             let _ = tokio::task::spawn_blocking(move || tables.reconcile(&sources)).await;
             tokio::select! {
@@ -259,6 +264,13 @@ impl Tables {
             self.wake.notify_one();
             Miss::Loading(Some(error.to_string()))
         })
+    }
+
+    /// Lets the shards of a captured table be loaded.
+    #[cfg(feature = "analytics")]
+    pub(super) fn admit_captured(&self, source: &Arc<Source>) {
+        // It outlasts the leases that the query takes.
+        self.captured.lock().insert(source.id, (source.clone(), Instant::now() + 6 * LEASE));
     }
 
     fn lease(&self, id: ShardId) {

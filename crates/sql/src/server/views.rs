@@ -7,6 +7,7 @@
 //! Invariant: a view's state, output, input offsets and status are committed in one transaction. Its transactional id fences the
 //! previous task, so the election only has to be right eventually.
 
+mod changed_columns;
 mod changelog;
 mod election;
 mod health;

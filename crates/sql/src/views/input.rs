@@ -7,6 +7,7 @@ use client::ConsumerRecord;
 use formats::schema_id::Part;
 use streams::SerdeRef;
 
+use super::captured::{Captured, read_event};
 use super::dataflow::Context;
 use super::state::inconsistent;
 use super::table_versions::{self, Content, Version};
@@ -25,12 +26,15 @@ pub(crate) struct Feed {
     pub(crate) source: Arc<Source>,
     /// Those of the view that writes the topic, if the input is one.
     pub(crate) view_columns: Option<Vec<TypedColumn>>,
+    /// The table as it was at CREATE, if the input is a captured one.
+    pub(crate) captured: Option<Captured>,
 }
 
 enum Rows {
     /// With the slot of each column.
     OfSource(Box<Decoder>, Vec<usize>),
     OfView(Vec<TypedColumn>),
+    OfCapture(Vec<TypedColumn>),
 }
 
 pub(super) struct Reader {
@@ -57,17 +61,18 @@ fn import(context: &Context<'_>, row: &[Value], slots: &[usize]) -> Option<Vec<V
 impl Reader {
     pub(super) fn new(
         operator: usize,
-        Feed { source, view_columns }: &Feed,
+        Feed { source, view_columns, captured }: &Feed,
         names: &[String],
     ) -> Result<Self> {
         let missing = || inconsistent("an input lacks a column");
-        let rows = match view_columns {
-            Some(columns) => {
-                let used =
-                    names.iter().map(|name| columns.iter().find(|column| column.name == *name).cloned());
-                Rows::OfView(used.collect::<Option<_>>().ok_or_else(missing)?)
-            }
-            None => {
+        let used = |columns: &[TypedColumn]| {
+            let used = names.iter().map(|name| columns.iter().find(|column| column.name == *name).cloned());
+            used.collect::<Option<Vec<_>>>().ok_or_else(missing)
+        };
+        let rows = match (view_columns, captured) {
+            (Some(columns), _) => Rows::OfView(used(columns)?),
+            (None, Some(table)) => Rows::OfCapture(used(&table.columns)?),
+            (None, None) => {
                 let (columns, all_slots) =
                     standard_names::columns(source, &analytics::Statement::SYSTEM_COLUMNS);
                 let slots = names
@@ -108,6 +113,16 @@ impl Reader {
                     || Content::Error(unreadable_row(&self.topic, record.offset.0)),
                     Content::Row,
                 );
+            }
+            Rows::OfCapture(columns) => {
+                return match read_event(value, columns) {
+                    Ok(Some(row)) => Content::Row(row),
+                    Ok(None) => Content::Tombstone { read_at: context.clock },
+                    Err(cause) => Content::Error(format!(
+                        "Cannot read the record at {}-{} offset {}: {cause}.",
+                        self.topic, record.partition, record.offset
+                    )),
+                };
             }
         };
         let headers: Vec<_> = record.headers.iter().collect();

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Captured;
 use crate::catalog::{Source, TimestampColumn, Windowing};
 use crate::data::codec;
 use crate::data::types::SqlType;
@@ -32,6 +33,9 @@ pub(crate) struct StoredSource {
     is_filled_by_query: bool,
     time_texts: Vec<Vec<String>>,
     initial_row: Option<[Vec<u8>; 2]>,
+    /// It replaces the columns and formats above.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) captured: Option<Captured>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -90,10 +94,18 @@ impl StoredSource {
                 .initial_row
                 .as_ref()
                 .map(|(key, row)| [codec::encode(&key.columns), codec::encode(&row.0)]),
+            captured: None,
         }
     }
 
+    pub(crate) fn of_captured(table: &Captured) -> Self {
+        Self { id: None, captured: Some(table.clone()), ..Self::of(&table.as_source(), None) }
+    }
+
     pub(crate) fn load(&self, schemas: SchemasRef) -> Source {
+        if let Some(table) = &self.captured {
+            return table.as_source();
+        }
         let column = |(name, kind, role): &(String, StoredType, Role)| Column {
             name: name.clone(),
             kind: kind.load(),

@@ -155,9 +155,11 @@ struct Driver {
 }
 
 fn open(view: &View, clock: i64) -> Dataflow {
-    let feeds = view
-        .input_sources()
-        .map(|source| Feed { source: Arc::new(source.load(Default::default())), view_columns: None });
+    let feeds = view.input_sources().map(|source| Feed {
+        source: Arc::new(source.load(Default::default())),
+        view_columns: None,
+        captured: None,
+    });
     Dataflow::new(view, &view.materialized().unwrap().plan, &Vec::from_iter(feeds), clock).unwrap()
 }
 

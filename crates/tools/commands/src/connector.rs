@@ -1,5 +1,6 @@
 //! `ottla connector`.
 
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -23,6 +24,24 @@ pub(crate) enum Command {
         /// Replace the configuration if the connector exists
         #[arg(long)]
         replace: bool,
+    },
+    /// Keep the tables of a PostgreSQL, MySQL or MariaDB database in topics and in SQL
+    Capture {
+        /// Such as postgres://user@localhost/shop. The password comes from PGPASSWORD, MYSQL_PWD or a prompt.
+        url: String,
+        /// The connector's name and the prefix of its topics [default: the database's name]
+        #[arg(long)]
+        name: Option<String>,
+        /// Another setting of the connector, such as table.include.list=public.orders
+        #[arg(short, long, value_name = "NAME=VALUE")]
+        config: Vec<String>,
+    },
+    /// Have a capture send tables again, and delete the rows that they no longer have
+    Snapshot {
+        name: String,
+        /// Such as public.orders
+        #[arg(required = true)]
+        tables: Vec<String>,
     },
     /// Have the worker check a file
     Validate { file: PathBuf },
@@ -103,6 +122,48 @@ async fn describe(session: &Session, name: &str) -> Result<connectors::Descripti
     Ok(description)
 }
 
+async fn capture(
+    url: &str,
+    name: Option<&str>,
+    settings: &[String],
+    session: &Session,
+    output: &Output,
+) -> Result<()> {
+    let mut capture = connectors::Capture::plan(url, name, |variable| std::env::var(variable).ok())?;
+    for setting in settings {
+        let (name, value) = setting
+            .split_once('=')
+            .ok_or_else(|| Error::invalid(format!("'{setting}' is not NAME=VALUE.")))?;
+        capture.config.insert(name.to_owned(), value.to_owned());
+    }
+    let mut errors = capture.check(session).await?;
+    let needs_password = errors.iter().any(|error| error.contains("password"));
+    if needs_password && !capture.config.contains_key("database.password") && std::io::stdin().is_terminal() {
+        let password = crate::user::password()
+            .map_err(|error| Error::invalid(format!("cannot read the password: {error}")))?;
+        capture.config.insert("database.password".to_owned(), password);
+        errors = capture.check(session).await?;
+    }
+    if !errors.is_empty() {
+        return Err(Error::invalid(errors.join("\n")));
+    }
+    let name = &capture.name;
+    let created = capture.create(session).await?;
+    if let Some(error) = &created.summary.error {
+        return Err(Error::invalid(format!("The connector {name} was created, but has an error: {error}")));
+    }
+    for task in &created.task_details {
+        for warning in task["warnings"].as_array().into_iter().flatten() {
+            warn(warning["message"].as_str().unwrap_or_default());
+        }
+    }
+    let prefix = &capture.config["topic.prefix"];
+    output.done(
+        json!({"name": name}),
+        &format!("Created connector {name}. Its topics are {prefix}.SCHEMA.TABLE, and its tables in SQL {prefix}_SCHEMA.TABLE."),
+    )
+}
+
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let control = async |name: &str, action, done: &str| {
         connectors::control(session, name, action).await?;
@@ -140,6 +201,17 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             }
             connectors::save(session, &name, &config, replace).await?;
             output.done(json!({"name": name}), &format!("Saved connector {name}."))
+        }
+        Command::Capture { url, name, config } => {
+            capture(&url, name.as_deref(), &config, session, output).await
+        }
+        Command::Snapshot { name, tables } => {
+            connectors::request_snapshot(session, &name, &tables).await?;
+            let text = format!(
+                "Requested a snapshot of {}. `ottla status` reports if it cannot be taken.",
+                tables.join(", ")
+            );
+            output.done(json!({"name": name, "tables": tables}), &text)
         }
         Command::Validate { file } => {
             let mut settings = connectors::validate(session, &read(&file)?.1).await?;

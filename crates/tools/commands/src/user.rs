@@ -51,7 +51,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
 }
 
 /// It is never an argument, which other users of the machine could see.
-fn password() -> std::io::Result<String> {
+pub(crate) fn password() -> std::io::Result<String> {
     if std::io::stdin().is_terminal() {
         eprint!("Password: ");
         return console::Term::stderr().read_secure_line();

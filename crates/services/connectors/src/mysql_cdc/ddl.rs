@@ -118,6 +118,33 @@ impl SchemaChange {
         columns.map(|column| (table, column.as_str())).collect()
     }
 
+    /// Whether the statement drops a table, or takes its name away.
+    pub(super) fn removes(&self, table: &TableName) -> bool {
+        match &self.ddl {
+            Some(Ddl::DropDatabase(name)) => *name == table.0,
+            Some(Ddl::DropTables(names)) => names.contains(table),
+            Some(Ddl::CreateTable { name, .. }) => name == table && self.mentions("replace"),
+            Some(Ddl::RenameTables(pairs)) => pairs.iter().any(|(from, _)| from == table),
+            Some(Ddl::AlterTable { name, changes }) => {
+                name == table && changes.iter().any(|change| matches!(change, Change::RenameTable(_)))
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the columns that the statement drops from a table, or renames.
+    pub(super) fn dropped_columns(&self, table: &TableName) -> Vec<&str> {
+        let Some(Ddl::AlterTable { name, changes }) = &self.ddl else { return Vec::new() };
+        let columns = changes.iter().filter(|_| name == table).filter_map(|change| match change {
+            Change::DropColumn { name, if_present: false } | Change::RenameColumn { name, .. } => Some(name),
+            Change::ReplaceColumn { name, column, .. } if !is_same(name, &column.definition.name) => {
+                Some(name)
+            }
+            _ => None,
+        });
+        columns.map(String::as_str).collect()
+    }
+
     fn mentions(&self, name: &str) -> bool {
         self.words.contains(&name.to_lowercase()) || self.is_garbled && !name.is_ascii()
     }

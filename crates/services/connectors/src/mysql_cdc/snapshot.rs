@@ -16,9 +16,13 @@ use super::stream::BATCH_BYTES;
 use super::table::{Origin, Table};
 use crate::common::cdc::config::SnapshotMode;
 use crate::common::cdc::envelope;
+use crate::common::cdc::repair::{self, Tally};
 use crate::common::cdc::signal::{COMMIT_WAIT, Request};
+use crate::common::cdc::table_watch::TableName;
 
 const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+/// The application's writes queue behind a lock that is being waited for.
+const REPAIR_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Snapshot {
     connection: Connection,
@@ -37,6 +41,7 @@ pub(super) struct Snapshot {
     done: u64,
     expected: u64,
     is_finished: bool,
+    tally: Tally,
 }
 
 fn path(table: &Listed) -> String {
@@ -47,6 +52,22 @@ pub(super) async fn captured_tables(connection: &mut Connection, settings: &Sett
     let mut tables = catalog::tables(connection).await?;
     tables.retain(|table| settings.takes_table(&table.database, &table.name));
     Ok(tables)
+}
+
+/// Has the worker prepare the topic of a table, as the catalog describes it now.
+pub(super) async fn declare(
+    connection: &mut Connection,
+    database: &str,
+    name: &str,
+    settings: &Settings,
+    context: &SourceTaskContext,
+) -> Result<()> {
+    let mut columns = catalog::columns(connection, database, name).await?;
+    catalog::add_key(connection, database, name, &mut columns).await?;
+    if !columns.is_empty() {
+        Table::new(database, name, columns, settings)?.layout.declare(&settings.selection, context);
+    }
+    Ok(())
 }
 
 /// Blocks commits until the returned connection is dropped. Managed servers deny the global lock, so table locks are the fallback.
@@ -158,6 +179,41 @@ impl Snapshot {
         Ok(Self { request: Some(request), ..snapshot })
     }
 
+    /// Begins a snapshot that sees all transactions up to `position`. Returns `None` if one is not visible yet.
+    pub(super) async fn for_repair(
+        table: &TableName,
+        position: Position,
+        settings: Arc<Settings>,
+        context: SourceTaskContext,
+    ) -> Result<Option<Self>> {
+        let mut connection = Connection::open(&settings).await?;
+        prepare(&mut connection).await?;
+        if connection.is_mariadb {
+            connection.query(BEGIN).await?;
+            if Position::of_snapshot(&mut connection).await? < position.at {
+                return Ok(None);
+            }
+        } else {
+            let timeout = settings
+                .lock_timeout
+                .ok_or_else(|| Error::config("cannot wait for commits with snapshot.locking.mode=none"))?;
+            let mut locker = match lock(&settings, timeout.min(REPAIR_LOCK_TIMEOUT)).await {
+                Err(error) if error.is_retriable() => return Ok(None),
+                locker => locker?,
+            };
+            connection.query(BEGIN).await?;
+            locker.query("UNLOCK TABLES").await?;
+            locker.close().await;
+        }
+        let request = Arc::new(Request::for_repair(table));
+        let mut tables = captured_tables(&mut connection, &settings).await?;
+        request.select(&mut tables, |table| format!("{}.{}", table.database, table.name));
+        Ok(Some(Self {
+            request: Some(request),
+            ..Self::new(connection, settings, context, position, tables)
+        }))
+    }
+
     fn new(
         connection: Connection,
         settings: Arc<Settings>,
@@ -188,6 +244,7 @@ impl Snapshot {
             done: 0,
             expected,
             is_finished: false,
+            tally: Tally::default(),
         }
     }
 
@@ -236,7 +293,10 @@ impl Snapshot {
                     )?));
                     self.origin.snapshot = envelope::after_first(self.origin.snapshot);
                 }
-                Err(error) => self.context.reject(table.dead_letter(&cells), error)?,
+                Err(error) => {
+                    self.tally.rejected += 1;
+                    self.context.reject(table.dead_letter(&cells), error)?;
+                }
             }
         }
         let partition = &self.settings.partition;
@@ -293,11 +353,24 @@ impl Snapshot {
             None => scope.subquery(database, name).unwrap_or_else(|| path(listed)),
         };
         let sql = format!("SELECT {} FROM {from}", list.collect::<Vec<_>>().join(", "));
-        self.open = Some(Table::new(database, name, columns, &self.settings)?);
+        let table = Table::new(database, name, columns, &self.settings)?;
+        table.layout.declare(&self.settings.selection, &self.context);
+        self.tally.open(&table.layout);
+        self.open = Some(table);
         connection
             .start_query(&sql)
             .await
             .map(drop)
             .map_err(|error| error.within(format!("the snapshot of {database}.{name}")))
+    }
+}
+
+impl repair::Rows for Snapshot {
+    async fn next_rows(&mut self) -> Result<Option<Vec<SourceRecord>>> {
+        if self.is_finished { Ok(None) } else { self.next().await.map(Some) }
+    }
+
+    fn tally(&self) -> &Tally {
+        &self.tally
     }
 }

@@ -17,14 +17,14 @@ use super::config::Settings;
 use super::connection::Connection;
 use super::position::Position;
 use super::resume::{Resumption, resume};
-use super::snapshot::{Snapshot, captured_tables};
+use super::snapshot::{Snapshot, captured_tables, declare};
 use super::stored_history::StoredHistory;
 use super::stream::Stream;
-use super::{config, position};
+use super::{config, position, repairs, server_check};
 use crate::common::cdc::added_tables::ListChange;
 use crate::common::cdc::config::SnapshotMode;
-use crate::common::cdc::include_exclude;
 use crate::common::cdc::offsets::{check_offsets, is_unfinished};
+use crate::common::cdc::{self, include_exclude};
 
 pub(crate) const MYSQL: Plugin = Plugin {
     class: "io.debezium.connector.mysql.MySqlConnector",
@@ -49,6 +49,7 @@ impl Connector for MySqlCapture {
         if let Err((key, why)) = include_exclude::check(validation.properties(), config::KEYS) {
             validation.error(key, why);
         }
+        cdc::server_check::validate(validation, config::KEYS, server_check::missing_statements).await;
     }
 
     async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
@@ -103,6 +104,11 @@ impl Running {
         }
         let mut connection = Connection::open(&settings).await?;
         let server = position::check_server(&mut connection).await?;
+        if settings.selection.has_table_topics {
+            for table in captured_tables(&mut connection, &settings).await? {
+                declare(&mut connection, &table.database, &table.name, &settings, &context).await?;
+            }
+        }
         if let Some(position) = &self.resume {
             match Box::pin(resume(position, &mut connection, &server, &settings)).await? {
                 Resumption::At(mut position) => {
@@ -121,6 +127,11 @@ impl Running {
                 }
             }
             self.resume = None;
+        }
+        if !context.is_preview() && settings.selection.watch.lock().is_active() {
+            // Before the snapshot, so that a change during it counts.
+            repairs::observe(&mut connection, &settings, &context).await?;
+            settings.selection.watch.lock().expect_snapshot();
         }
         Ok(Phase::Snapshot(Box::new(Snapshot::begin(connection, server, settings, context).await?)))
     }
@@ -165,6 +176,9 @@ impl Running {
             Phase::Stream(stream) => {
                 let records = stream.next().await?;
                 self.resume = Some(stream.committed().clone());
+                if stream.is_between_transactions() {
+                    self.settings.selection.watch.lock().save(&self.context);
+                }
                 return Ok(records);
             }
         }
@@ -196,6 +210,7 @@ impl SourceTask for CaptureTask {
         let resume =
             stored.map(|offset| Position::from_offset(&offset, |tables| history.load(tables))).transpose()?;
         let list_change = ListChange::find(config, "database", &settings.selection.prefix, &context)?;
+        settings.selection.watch.lock().load(&context);
         let mut running = Running {
             settings,
             context,

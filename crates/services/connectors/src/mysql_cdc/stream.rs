@@ -20,6 +20,7 @@ use super::cursor::Cursor;
 use super::gtid::Gtid;
 use super::gtid_filter::GtidFilter;
 use super::position::Position;
+use super::repairs::Repairs;
 use super::row_values::read_row;
 use super::schema_history::History;
 use super::schema_recovery::PendingDdl;
@@ -98,6 +99,7 @@ pub(super) struct Stream {
     snapshot: Option<Box<Snapshot>>,
     /// Whether that transaction has ended. Its commit is deferred until the snapshots are complete.
     is_paused: bool,
+    repairs: Repairs,
     /// Whether tables may have come or gone since the task last listed them.
     pub(super) may_have_other_tables: bool,
 }
@@ -109,6 +111,7 @@ impl Stream {
         settings: Arc<Settings>,
         context: SourceTaskContext,
     ) -> Result<Self> {
+        settings.selection.begin_streaming(&context);
         let charsets = catalog::charsets(&mut connection).await?;
         Ok(Self {
             binlog: Binlog::follow(connection, settings.server_id, &position.at, settings.includes_query)
@@ -122,6 +125,7 @@ impl Stream {
             requests: VecDeque::new(),
             snapshot: None,
             is_paused: false,
+            repairs: Repairs::default(),
             settings,
             context,
             charsets,
@@ -160,6 +164,18 @@ impl Stream {
     pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
         if let Some(error) = self.failure.take() {
             return Err(error);
+        }
+        if self.is_between_transactions() && self.repairs.has_work(&self.binlog.end) {
+            let was_running = self.repairs.is_running();
+            let records = Box::pin(self.repairs.next(&self.committed, &self.settings, &self.context)).await?;
+            if was_running && !self.repairs.is_running() {
+                // The position is stored with the end of the repair, so that no earlier change is repeated after it.
+                self.context
+                    .advance(self.settings.partition.clone(), self.stored_history.offset(&self.committed));
+            }
+            if was_running || self.repairs.is_running() {
+                return Ok(records);
+            }
         }
         self.read_signal().await?;
         if self.is_paused {
@@ -202,6 +218,16 @@ impl Stream {
         }
         self.reported = Some((self.committed.clone(), Instant::now() + IDLE_INTERVAL));
         Ok(records)
+    }
+
+    /// Whether all changes so far have been returned, and no signal waits for its snapshot.
+    pub(super) fn is_between_transactions(&self) -> bool {
+        !self.in_transaction && !self.is_paused && self.records.is_empty()
+    }
+
+    fn is_repair_due(&self) -> bool {
+        !self.in_transaction
+            && (self.repairs.has_work(&self.binlog.end) || self.settings.selection.watch.lock().has_unsaved())
     }
 
     /// Pauses between two transactions if the signal topic has a request.
@@ -282,7 +308,7 @@ impl Stream {
             if let Some(event) = self.next_event()? {
                 bytes += event.data.len();
                 self.apply(&event).await?;
-                if self.is_signal_due() {
+                if self.is_signal_due() || self.is_repair_due() {
                     break;
                 }
                 continue;

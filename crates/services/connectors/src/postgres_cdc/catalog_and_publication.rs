@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use connect::{Error, InputProblem, Result, SourceTaskContext};
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
 use super::columns::SqlType;
 use super::config::Settings;
@@ -12,10 +13,18 @@ use super::pgoutput::Relation;
 use super::table::{Described, Table};
 use crate::common::cdc::config::SnapshotMode;
 use crate::common::cdc::include_exclude::SNAPSHOT_ADVICE;
+use crate::common::cdc::table_watch::Resnapshot;
 use crate::common::postgres::{failed as postgres_failed, open as open_postgres};
 
 /// A table's OID, schema and name.
-type Listed = (u32, String, String);
+pub(super) type Listed = (u32, String, String);
+
+/// Whether the table `c` and its partitions can be published without breaking their updates, and have the key in their deletes.
+const HAS_IDENTITY: &str = "NOT EXISTS (SELECT FROM pg_class l \
+    WHERE l.oid = ANY(ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) || c.oid) AND l.relkind = 'r' AND l.relreplident <> 'f' \
+    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = l.oid AND i.indimmediate AND (l.relreplident = 'd' AND i.indisprimary \
+    OR l.relreplident = 'i' AND i.indisreplident \
+    AND (i.indisprimary OR NOT EXISTS (SELECT FROM pg_index p WHERE p.indrelid = l.oid AND p.indisprimary)))))";
 
 pub(super) struct Session {
     pub(super) client: Client,
@@ -35,6 +44,11 @@ impl Session {
         let session = "SET DateStyle='ISO, YMD'; SET IntervalStyle='iso_8601'; SET bytea_output='hex'; SET extra_float_digits=1; \
                        SET TimeZone='UTC'; SET lc_monetary='C'";
         client.batch_execute(session).await.map_err(|error| postgres_failed("open a session", &error))?;
+        if settings.selection.has_table_topics {
+            // A read that a policy would filter fails instead.
+            let set = client.batch_execute("SET row_security = off").await;
+            set.map_err(|error| postgres_failed("open a session", &error))?;
+        }
         let database = settings.address.database.as_str().into();
         Ok(Self {
             client,
@@ -49,15 +63,23 @@ impl Session {
 
     /// The chosen tables, by name, each with its OID. A partitioned table replaces its partitions if it is published through its root.
     pub(super) async fn tables(&self) -> Result<Vec<Listed>> {
+        self.tables_where(self.identity_condition()).await
+    }
+
+    fn identity_condition(&self) -> &'static str {
+        if self.settings.selection.has_table_topics { HAS_IDENTITY } else { "true" }
+    }
+
+    async fn tables_where(&self, condition: &str) -> Result<Vec<Listed>> {
         let sql = "WITH roots AS (SELECT c.oid FROM pg_publication_tables p JOIN pg_namespace n ON n.nspname = p.schemaname \
                    JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = p.tablename WHERE p.pubname = $1 AND c.relkind = 'p') \
                    SELECT c.oid, n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
                    WHERE (c.oid IN (TABLE roots) OR c.relkind = 'r' AND NOT EXISTS \
                    (SELECT FROM pg_partition_ancestors(c.oid) a WHERE a.relid::oid IN (TABLE roots))) \
-                   AND c.relpersistence = 'p' AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 2, 3";
+                   AND c.relpersistence = 'p' AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_'";
         let rows = self
             .client
-            .query(sql, &[&self.settings.publication])
+            .query(&format!("{sql} AND {condition} ORDER BY 2, 3"), &[&self.settings.publication])
             .await
             .map_err(|error| postgres_failed("list the tables", &error))?;
         let tables = rows.iter().map(|row| (row.get(0), row.get(1), row.get(2)));
@@ -67,7 +89,7 @@ impl Session {
     }
 
     /// The chosen partitioned tables whose partitions are all among `tables`. Publishing them includes future partitions.
-    async fn complete_parents(&self, tables: &[Listed]) -> Result<Vec<Listed>> {
+    pub(super) async fn complete_parents(&self, tables: &[Listed]) -> Result<Vec<Listed>> {
         let sql = "SELECT c.oid, n.nspname::text, c.relname::text, \
                    NOT EXISTS (SELECT FROM pg_partition_tree(c.oid) WHERE isleaf AND relid::oid <> ALL($1)) \
                    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'p' \
@@ -76,7 +98,7 @@ impl Session {
         let mut parents = Vec::new();
         for row in self
             .client
-            .query(sql, &[&chosen])
+            .query(&format!("{sql} AND {}", self.identity_condition()), &[&chosen])
             .await
             .map_err(|error| postgres_failed("list the partitioned tables", &error))?
         {
@@ -96,8 +118,45 @@ impl Session {
 
     /// Creates the publication if it is missing and `publication.autocreate.mode` allows it. If the stream `continues`, no snapshot follows.
     pub(super) async fn publish(&mut self, continues: bool) -> Result<()> {
+        if self.settings.selection.has_table_topics {
+            super::replica_identity::apply(self, &self.tables_where("true").await?).await?;
+            self.leave_out_tables_without_identity().await?;
+        }
         let tables = self.tables().await?;
         self.publish_tables(tables, continues).await
+    }
+
+    /// Warns of them, and takes them out of a publication that the connector maintains.
+    async fn leave_out_tables_without_identity(&mut self) -> Result<()> {
+        for table in self.tables_where(&format!("NOT {HAS_IDENTITY}")).await? {
+            let name = table_list(&[table]);
+            if !self.reported.insert(name.clone()) {
+                continue;
+            }
+            self.settings.selection.warnings.warn(
+                &name,
+                "it is not captured, because its replica identity is neither a primary key nor FULL. Add one, or exclude the table",
+            );
+            if self.settings.publish == "filtered" {
+                let sql =
+                    format!("ALTER PUBLICATION {} DROP TABLE {name}", quote(&self.settings.publication));
+                // It fails if the table was never published.
+                if let Err(error) = self.client.batch_execute(&sql).await {
+                    tracing::debug!(%error, "{name} was not dropped from the publication");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the worker prepare the topics of these tables, also of the empty ones.
+    pub(super) async fn declare(&mut self, tables: &[Listed]) -> Result<()> {
+        if self.settings.selection.has_table_topics {
+            for (oid, schema, name) in tables {
+                self.describe(*oid, schema, name).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn publish_tables(&mut self, mut tables: Vec<Listed>, continues: bool) -> Result<()> {
@@ -121,26 +180,24 @@ impl Session {
         if known && self.settings.publish != "filtered" {
             return self.report_unpublished(&tables).await;
         }
-        if continues && known {
+        if continues && known && self.settings.selection.resnapshot != Resnapshot::Auto {
             self.report_missed_rows(&tables).await?;
         }
         let quoted = quote(&name);
 
         tables.extend(self.complete_parents(&tables).await?);
-        let tables = || -> Result<String> {
-            if tables.is_empty() {
+        let is_own = self.settings.selection.has_table_topics;
+        let listed = table_list(&tables);
+        let sql = match (self.settings.publish.as_str(), known) {
+            ("filtered", true) if tables.is_empty() && is_own => return Ok(()),
+            ("filtered", false) if tables.is_empty() && is_own => {
+                format!("CREATE PUBLICATION {quoted}{options}")
+            }
+            ("filtered", _) if tables.is_empty() => {
                 return Err(Error::config("no table matches schema.include.list and table.include.list"));
             }
-            Ok(tables
-                .iter()
-                .map(|(_, schema, name)| format!("{}.{}", quote(schema), quote(name)))
-                .collect::<Vec<_>>()
-                .join(","))
-        };
-        let sql = match (self.settings.publish.as_str(), known) {
-            ("filtered", true) => format!("ALTER PUBLICATION {quoted} SET TABLE {}", tables()?),
-            ("filtered", false) => format!("CREATE PUBLICATION {quoted} FOR TABLE {}{options}", tables()?),
-
+            ("filtered", true) => format!("ALTER PUBLICATION {quoted} SET TABLE {listed}"),
+            ("filtered", false) => format!("CREATE PUBLICATION {quoted} FOR TABLE {listed}{options}"),
             ("disabled", false) => {
                 return Err(Error::fatal(format!(
                     "there is no publication {name}, and publication.autocreate.mode=disabled forbids creating it"
@@ -148,7 +205,11 @@ impl Session {
             }
             _ => format!("CREATE PUBLICATION {quoted} FOR ALL TABLES{options}"),
         };
-        self.client.batch_execute(&sql).await.map_err(failed)?;
+        match self.client.batch_execute(&sql).await {
+            // An administrator has created the publication. A table that it lacks becomes a finding.
+            Err(error) if known && is_own && error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {}
+            published => published.map_err(failed)?,
+        }
         // The new publication decides whether partitions are listed, or their roots.
         let tables = self.tables().await?;
         self.report_unpublished(&tables).await
@@ -183,6 +244,9 @@ impl Session {
 
     /// Handles tables that were created or replaced while the connector runs. It needs [`Self::chooses_tables`].
     pub(super) async fn follow_publication(&mut self) -> Result<()> {
+        if self.settings.selection.has_table_topics {
+            self.leave_out_tables_without_identity().await?;
+        }
         let tables = self.tables().await?;
         let unpublished = self.unpublished(&tables).await?;
         let Settings { selection, publication, .. } = &*self.settings;
@@ -244,7 +308,7 @@ impl Session {
         let what = format!("read the columns of {schema}.{name}");
         let rows = self.client.query(sql, &[&table]).await.map_err(|error| postgres_failed(&what, &error))?;
         let columns = rows.iter().map(|row| (row.get(0), row.get(1), row.get(2))).collect();
-        self.table(table, schema, name, columns).await
+        self.table(table, schema, name, columns, &[]).await
     }
 
     /// Describes a table from a Relation message. What that omits comes from the catalog, which may be newer.
@@ -254,7 +318,8 @@ impl Session {
             .iter()
             .map(|column| (column.name.clone(), column.kind, column.modifier))
             .collect();
-        let mut table = self.table(relation.id, &relation.schema, &relation.name, columns).await?;
+        let key = self.logged_key(relation);
+        let mut table = self.table(relation.id, &relation.schema, &relation.name, columns, &key).await?;
         table.identity = relation.columns.iter().map(|column| column.key).collect();
         table.identity_has_key = table.layout.key.iter().all(|index| relation.columns[*index].key);
         table.identity_is_full = table.layout.all_columns(|index| relation.columns[index].key);
@@ -267,12 +332,34 @@ impl Session {
         Ok(table)
     }
 
+    /// Returns the primary key as of a Relation message, for a compacted topic. The catalog no longer has it if the table was dropped.
+    fn logged_key(&self, relation: &Relation) -> Vec<String> {
+        let selection = &self.settings.selection;
+        if !selection.has_table_topics {
+            return Vec::new();
+        }
+        let known = selection.watch.lock().key_columns(&(relation.schema.clone(), relation.name.clone()));
+        let identity = Vec::from_iter(
+            relation.columns.iter().filter(|column| column.key).map(|column| column.name.clone()),
+        );
+        // Only the catalog has the order of the columns.
+        let fits = known.iter().all(|name| identity.contains(name))
+            && (!relation.has_default_identity || known.len() == identity.len());
+        match (fits, relation.has_default_identity) {
+            (true, _) => known,
+            (false, true) => identity,
+            (false, false) => Vec::new(),
+        }
+    }
+
+    /// `logged_key` applies unless the catalog has a key of that length.
     async fn table(
         &mut self,
         table: u32,
         schema: &str,
         name: &str,
         columns: Vec<(String, u32, i32)>,
+        logged_key: &[String],
     ) -> Result<Table> {
         let sql = "SELECT a.attname::text, a.attnotnull, array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum), \
                    pg_get_expr(d.adbin, d.adrelid) FROM pg_attribute a \
@@ -306,7 +393,15 @@ impl Session {
                 default,
             });
         }
-        Table::new(schema, name, described, &self.settings)
+        if described.iter().filter(|column| column.key.is_some()).count() < logged_key.len() {
+            for column in &mut described {
+                column.key =
+                    logged_key.iter().position(|name| *name == column.name).map(|index| index as i32);
+            }
+        }
+        let table = Table::new(schema, name, described, &self.settings)?;
+        table.layout.declare(&self.settings.selection, &self.context);
+        Ok(table)
     }
 
     /// Resolves a type by its OID, including its base or element type.
@@ -352,4 +447,9 @@ impl Session {
 
 pub(super) fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+pub(super) fn table_list(tables: &[Listed]) -> String {
+    Vec::from_iter(tables.iter().map(|(_, schema, name)| format!("{}.{}", quote(schema), quote(name))))
+        .join(", ")
 }

@@ -10,6 +10,8 @@ pub(super) struct Relation {
     pub(super) id: u32,
     pub(super) schema: String,
     pub(super) name: String,
+    /// Whether its replica identity is the primary key.
+    pub(super) has_default_identity: bool,
     pub(super) columns: Vec<RelationColumn>,
 }
 
@@ -108,7 +110,7 @@ fn read_change<'a>(reader: &mut Reader<'a>) -> Option<Change<'a>> {
     Some(match reader.byte()? {
         b'R' => {
             let (id, schema, name) = (reader.int()?, reader.text()?, reader.text()?);
-            reader.byte()?;
+            let has_default_identity = reader.byte()? == b'd';
             let count = reader.short()?;
             let column = |_| {
                 let key = reader.byte()? & 1 == 1;
@@ -116,7 +118,7 @@ fn read_change<'a>(reader: &mut Reader<'a>) -> Option<Change<'a>> {
                 Some(RelationColumn { name, key, kind, modifier: reader.int()?.cast_signed() })
             };
             let columns = (0..count).map(column).collect::<Option<_>>()?;
-            Change::Relation(Relation { id, schema, name, columns })
+            Change::Relation(Relation { id, schema, name, has_default_identity, columns })
         }
         b'I' => {
             let relation = reader.int()?;
@@ -168,8 +170,13 @@ mod tests {
         assert_eq!(read(&update).unwrap(), expect);
         let relation = b"R\0\0\0\x07public\0orders\0d\0\x01\x01id\0\0\0\0\x17\xff\xff\xff\xff";
         let column = RelationColumn { name: "id".to_owned(), key: true, kind: 23, modifier: -1 };
-        let expect =
-            Relation { id: 7, schema: "public".to_owned(), name: "orders".to_owned(), columns: vec![column] };
+        let expect = Relation {
+            id: 7,
+            has_default_identity: true,
+            schema: "public".to_owned(),
+            name: "orders".to_owned(),
+            columns: vec![column],
+        };
         assert_eq!(read(relation).unwrap(), Change::Relation(expect));
         while update.pop().is_some() {
             assert!(read(&update).is_err(), "{update:?}");

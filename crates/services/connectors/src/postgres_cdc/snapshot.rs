@@ -12,6 +12,7 @@ use super::source_info::{self, Origin};
 use super::stream::{Slot, offset};
 use super::table::{Cell, Table};
 use crate::common::cdc::envelope;
+use crate::common::cdc::repair::{self, Tally};
 use crate::common::cdc::signal::Request;
 use crate::common::postgres::failed as postgres_failed;
 
@@ -33,6 +34,7 @@ pub(super) struct Snapshot {
     /// The estimated row count, from table statistics.
     expected: Option<u64>,
     ended: bool,
+    tally: Tally,
 }
 
 impl Snapshot {
@@ -92,6 +94,7 @@ impl Snapshot {
             done: 0,
             expected,
             ended: false,
+            tally: Tally::default(),
         })
     }
 
@@ -144,6 +147,7 @@ impl Snapshot {
                 let sql = format!("SELECT {columns} FROM {from}");
                 let rows = self.session.client.simple_query_raw(&sql).await;
                 let rows = rows.map_err(|error| postgres_failed(&format!("read {schema}.{name}"), &error))?;
+                self.tally.open(&table.layout);
                 self.open = Some((table, Box::pin(rows)));
                 continue;
             };
@@ -161,6 +165,7 @@ impl Snapshot {
             let row = match table.row(&cells, &self.session.settings.forms.unavailable) {
                 Ok(row) => row,
                 Err(error) => {
+                    self.tally.rejected += 1;
                     self.session.context.reject(table.as_text(&cells), error)?;
                     break;
                 }
@@ -198,6 +203,17 @@ impl Snapshot {
         let ended = self.session.client.batch_execute("COMMIT").await;
         ended.map_err(|error| postgres_failed("end the snapshot", &error))?;
         Ok((self.session, self.slot, Arc::unwrap_or_clone(self.partition)))
+    }
+}
+
+impl repair::Rows for Snapshot {
+    async fn next_rows(&mut self) -> Result<Option<Vec<SourceRecord>>> {
+        self.session.context.progress(Some(self.progress()));
+        self.next().await
+    }
+
+    fn tally(&self) -> &Tally {
+        &self.tally
     }
 }
 

@@ -14,11 +14,11 @@ use super::config::Settings;
 use super::snapshot::Snapshot;
 use super::stream::Stream;
 use super::wal_identity::WalIdentity;
-use super::{config, slot_claim, stream};
+use super::{config, repairs, server_check, slot_claim, stream};
 use crate::common::cdc::added_tables::ListChange;
 use crate::common::cdc::config::SnapshotMode;
-use crate::common::cdc::include_exclude;
 use crate::common::cdc::offsets::{SERVER, check_offsets, is_unfinished};
+use crate::common::cdc::{self, include_exclude};
 
 pub(crate) const PLUGIN: Plugin = Plugin {
     class: "io.debezium.connector.postgresql.PostgresConnector",
@@ -37,6 +37,7 @@ impl Connector for PostgresCapture {
         if let Err((key, why)) = include_exclude::check(validation.properties(), config::KEYS) {
             validation.error(key, why);
         }
+        cdc::server_check::validate(validation, config::KEYS, server_check::missing_statements).await;
     }
 
     async fn task_configs(&mut self, config: &Config, _tasks_max: usize) -> Result<Vec<Properties>> {
@@ -112,6 +113,9 @@ impl CaptureTask {
             .await?;
         let tables = session.tables().await?;
         session.remember_columns(&tables).await?;
+        session.declare(&tables).await?;
+        // Before the snapshot, so that a change during it counts.
+        repairs::observe(&mut session).await?;
         let slot = stream::Slot::open(settings, &mut session, self.resume.as_ref()).await?;
         self.identity = slot.identity.clone();
         if !slot.resumes {
@@ -144,6 +148,7 @@ impl CaptureTask {
             return self.stream(session, slot, partition(settings)).await;
         }
         self.resume = None;
+        settings.selection.watch.lock().expect_snapshot();
         Ok(Phase::Snapshot(Box::new(Snapshot::begin(session, Some(slot), partition(settings), None).await?)))
     }
 
@@ -166,6 +171,9 @@ impl CaptureTask {
                     self.identity.add_to(&mut offset);
                     self.context.advance(Arc::new(partition(settings)), offset.clone());
                     self.resume = Some(offset);
+                }
+                if stream.is_between_transactions() {
+                    settings.selection.watch.lock().save(&self.context);
                 }
                 return Ok(records);
             }
@@ -199,6 +207,7 @@ impl SourceTask for CaptureTask {
         self.resume = context.offset(&partition(&settings)).filter(|offset| !is_unfinished(offset));
         self.stored = self.resume.as_ref().and_then(position_of).unwrap_or(0);
         self.list_change = ListChange::find(config, "schema", &settings.selection.prefix, &context)?;
+        settings.selection.watch.lock().load(&context);
         self.context = context;
         self.phase = self.connect(&settings, true).await?;
         self.settings = Some(settings);

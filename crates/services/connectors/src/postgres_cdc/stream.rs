@@ -11,7 +11,9 @@ use super::catalog_and_publication::Session;
 use super::config::Settings;
 use super::pgoutput::{self, Change};
 use super::published_tables::PublishedTables;
+use super::repairs::Repairs;
 use super::replication_connection::{Event, Log, Reader};
+use super::reselect::Reselect;
 use super::snapshot::Snapshot;
 use super::source_info::{self, Origin};
 use super::table::{Cell, Table};
@@ -182,6 +184,8 @@ pub(super) struct Stream {
     idle_due: Instant,
     publication_checked: Instant,
     published: PublishedTables,
+    reselect: Reselect,
+    repairs: Repairs,
     /// When the server last sent a change or a keepalive.
     heard_at: Instant,
     heartbeat: Heartbeat,
@@ -195,6 +199,7 @@ pub(super) struct Stream {
 impl Stream {
     pub(super) async fn start(session: Session, slot: Slot, partition: OffsetMap) -> Result<Self> {
         let settings = slot.settings.clone();
+        settings.selection.begin_streaming(&session.context);
         let log = slot.log.start(&settings, slot.position, slot.confirmed).await?;
         let origin = Origin {
             server: settings.selection.prefix.as_str().into(),
@@ -206,6 +211,8 @@ impl Stream {
         Ok(Self {
             log,
             published: PublishedTables::load(&session),
+            reselect: Reselect::default(),
+            repairs: Repairs::new(),
             signals: SignalReader::open(settings.signal_topic.as_ref(), &session.context).await?,
             session,
             heartbeat: settings.heartbeat.clone(),
@@ -236,6 +243,17 @@ impl Stream {
 
     /// Returns the next changes, or none after the poll interval.
     pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
+        if self.is_between_transactions() && self.repairs.has_work(self.seen) {
+            let was_running = self.repairs.is_running();
+            let records = Box::pin(self.repairs.next(&mut self.session, &self.partition, self.seen)).await?;
+            if was_running {
+                // The position is stored with the end of the repair, so that no earlier change is repeated after it.
+                (self.heard_at, self.idle_due) = (Instant::now(), Instant::now());
+            }
+            if was_running || self.repairs.is_running() {
+                return Ok(records);
+            }
+        }
         if let Some(signals) = self.signals.as_mut().filter(|_| self.requests.is_empty()) {
             self.requests.extend(signals.next().await?);
         }
@@ -255,7 +273,15 @@ impl Stream {
         self.beat(&mut records).await?;
         while records.len() < self.settings.batch && !self.is_paused() {
             if let Some(event) = self.log.buffered() {
+                let is_commit = matches!(event, Event::Commit { .. });
                 self.take(event, &mut records).await?;
+                // Under a steady load, a poll would otherwise rarely end between two transactions.
+                if is_commit
+                    && (self.repairs.has_work(self.seen)
+                        || self.settings.selection.watch.lock().has_unsaved())
+                {
+                    break;
+                }
                 continue;
             }
             // Wait for the first change, then add only those that have already arrived.
@@ -270,6 +296,11 @@ impl Stream {
             self.session.context.report_silence(self.heard_at.elapsed(), cause);
         }
         Ok(records)
+    }
+
+    /// Whether all changes so far have been returned, and no signal waits for its snapshot.
+    pub(super) fn is_between_transactions(&self) -> bool {
+        !self.in_transaction && self.requests.is_empty()
     }
 
     /// Whether requested snapshots precede the next transaction.
@@ -415,6 +446,7 @@ impl Stream {
                 for table in relations.iter().filter_map(|relation| self.tables.get(relation)?.as_ref()) {
                     self.settings.selection.check_truncation(&table.layout.namespace, &table.layout.name)?;
                 }
+                self.repairs.hurry();
                 return Ok(Vec::new());
             }
             Change::Message { prefix, content } => {
@@ -436,7 +468,7 @@ impl Stream {
         )?;
         let placeholder = &self.settings.forms.unavailable;
         // Take unchanged TOAST values from the old row, if it was sent.
-        let new: Option<Vec<_>> = new.map(|new| match &old {
+        let mut new: Option<Vec<_>> = new.map(|new| match &old {
             Some(old) => new
                 .into_iter()
                 .zip(old)
@@ -446,6 +478,11 @@ impl Stream {
                 .collect(),
             None => new,
         });
+        if self.settings.selection.has_table_topics
+            && let Some(new) = new.as_mut().filter(|new| new.contains(&Cell::Unchanged))
+        {
+            Box::pin(self.reselect.complete(&self.session, table, self.origin.transaction, new)).await?;
+        }
         if let (Some(old), Some(new), true) = (&old, &new, self.settings.selection.skips_unchanged)
             && table.identity_is_full
             && table.layout.all_columns(|index| old.get(index) == new.get(index))

@@ -133,6 +133,10 @@ impl Table {
         Ok(value)
     }
 
+    pub(super) fn column_name(&self, index: usize) -> &str {
+        self.columns.get(index).map_or("", |(column, _)| &column.name)
+    }
+
     fn path(&self, index: usize) -> String {
         format!("{}.{}.{}", self.layout.namespace, self.layout.name, self.columns[index].0.name)
     }

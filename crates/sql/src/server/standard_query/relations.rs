@@ -10,6 +10,7 @@ use analytics::{CatalogUse, Name, PlainView, Relation, Statement};
 use futures_util::future::BoxFuture;
 use service::http::Operation;
 
+use super::captured_table::CapturedTable;
 use super::table::{Reading, SourceTable};
 use super::view_table::ViewTable;
 use crate::catalog::Source;
@@ -20,7 +21,7 @@ use crate::server::session::Session;
 use crate::server::tenants::Tenant;
 use crate::server::topic_scan::Ranges;
 use crate::syntax::statement::Kind;
-use crate::views::{Body, Input, View, Views};
+use crate::views::{Body, Captured, Input, View, Views};
 
 /// Each use of a view counts, because it is planned again.
 const EXPANSIONS_MAX: usize = 200;
@@ -78,6 +79,9 @@ impl Expansion<'_> {
             let mut tables = BTreeMap::new();
             for (name, input) in inputs {
                 let relation = match &input {
+                    Input::Source(stored) if let Some(table) = &stored.captured => {
+                        self.captured(table, &input).await?
+                    }
                     Input::Source(stored) => {
                         self.source(self.server.load_source(stored), &input, statement).await?
                     }
@@ -136,6 +140,7 @@ impl Expansion<'_> {
         self.session.caller.topic(Operation::Read, &source.topic)?;
         self.server.check_current(&source)?;
         let ranges = self.ranges(&source).await?;
+        self.warn_of(&source, &ranges).await;
         let (columns, slots) = crate::standard_names::columns(&source, statement.system_columns());
         Ok(Relation::Table(Arc::new(SourceTable {
             source: Arc::new(source),
@@ -144,6 +149,38 @@ impl Expansion<'_> {
             ranges,
             columns,
             slots,
+            reading: self.reading.clone(),
+        })))
+    }
+
+    async fn warn_of(&mut self, source: &Source, ranges: &Ranges) {
+        if self.is_run
+            && let Some(notice) = self.server.notice_about_rows(source, ranges).await
+            && !self.needs.warnings.contains(&notice)
+        {
+            self.needs.warnings.push(notice);
+        }
+    }
+
+    async fn captured(&mut self, table: &Captured, input: &Input) -> Result<Relation, Rejection> {
+        self.session.caller.topic(Operation::Read, &table.topic)?;
+        let current = if self.needs.depth == 0 {
+            Arc::new(table.clone())
+        } else {
+            let found = self.server.0.captured_tables.of_topic(&table.topic).await?;
+            found.ok_or_else(|| analytics::Error::undefined_table(&table.name.to_string()))?
+        };
+        let source = Arc::new(current.as_source());
+        self.server.0.tables.admit_captured(&source);
+        let ranges = self.ranges(&source).await?;
+        self.warn_of(&source, &ranges).await;
+        Ok(Relation::Table(Arc::new(CapturedTable {
+            table: table.clone(),
+            current,
+            source,
+            number: self.number(input),
+            fields: table.columns.iter().map(|column| column.to_source()).collect(),
+            ranges,
             reading: self.reading.clone(),
         })))
     }

@@ -20,7 +20,7 @@ use crate::server::tenants::Tenant;
 use crate::server::topic_scan::{Ranges, TopicScan};
 use crate::standard_names as names;
 use crate::syntax::statement::Kind;
-use crate::views::{Input, StoredSource, View, Views};
+use crate::views::{Captured, Input, StoredSource, View, Views};
 
 /// A tool asks for the columns of all tables many times in a row.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
@@ -39,8 +39,69 @@ fn visible_sources(engine: &Engine, session: &Session) -> BTreeMap<String, Arc<S
     all.values().filter(sees).map(|source| (names::folded(&source.name, is_taken), source.clone())).collect()
 }
 
+/// A schema that a user has created hides the captured tables of that name.
+fn is_visible(table: &Captured, views: &Views, session: &Session) -> bool {
+    session.caller.sees_topic(&table.topic)
+        && !views.has_schema(&table.name.schema)
+        && !table.name.is_system()
+}
+
 impl Server {
-    /// Finds what the caller sees under these names: a view, or else a source, or else a topic.
+    /// Returns a notice if the rows of a source are not what its reader may expect. `ranges` are those of its topic.
+    pub(in crate::server) async fn notice_about_rows(
+        &self,
+        source: &Source,
+        ranges: &Ranges,
+    ) -> Option<String> {
+        let topic = &source.topic;
+        if source.kind == Kind::Stream {
+            let has_column =
+                |name: &str| source.schema.0.iter().any(|column| column.name.eq_ignore_ascii_case(name));
+            if !source.is_undeclared || !has_column("op") || !has_column("source") {
+                return None;
+            }
+            let table = self.0.captured_tables.of_topic(topic).await.ok()??;
+            return Some(format!(
+                "Each change event of {topic} counts as a row. The current rows are in the table {}.",
+                table.name
+            ));
+        }
+        if source.is_filled_by_query
+            || source.windowing.is_some()
+            || ranges.values().all(|range| range.start == 0)
+        {
+            return None;
+        }
+        let policy = crate::server::topics::config(&self.0.admin, topic, "cleanup.policy").await.ok()?;
+        policy.contains("delete").then(|| {
+            format!(
+                "{} may lack rows, because the oldest records of {topic} were deleted. The topic of a table needs cleanup.policy=compact.",
+                source.name
+            )
+        })
+    }
+
+    /// If two have the same name, the first by its topic counts.
+    async fn captured_listings(&self, views: &Views, session: &Session) -> Vec<Listing> {
+        let found = self.0.captured_tables.find(|table| is_visible(table, views, session)).await;
+        let tables = found
+            .inspect_err(|error| tracing::warn!(error = error.message, "cannot list the captured tables"));
+        let mut listings = BTreeMap::new();
+        for table in tables.unwrap_or_default() {
+            let is_readable = session.caller.allows(Operation::Read, ResourceType::Topic, &table.topic);
+            let description = format!("captured table over the topic {}", table.topic);
+            let leading_key = table.key().filter(|key| key.iter().copied().eq(0..key.len()));
+            listings.entry(table.name.clone()).or_insert(Listing {
+                name: table.name.clone(),
+                columns: if is_readable { table.columns.clone() } else { Vec::new() },
+                key_columns: leading_key.filter(|_| is_readable).map_or(0, |key| key.len()),
+                ..Listing::table("", description, &[], is_readable)
+            });
+        }
+        listings.into_values().collect()
+    }
+
+    /// Finds what the caller sees under these names: a view, or else a captured table, a source or a topic.
     pub(super) async fn resolve_tables(
         &self,
         names: Vec<&Name>,
@@ -61,9 +122,13 @@ impl Server {
                     others.push((name, visible.get(&name.name).map_or(&*name.name, |source| &source.name)))
                 }
                 None => {
-                    return Err(
-                        analytics::Error::undefined_table(&format!("{}.{}", name.schema, name.name)).into()
-                    );
+                    let is_named =
+                        |table: &Captured| table.name == *name && is_visible(table, views, session);
+                    let found = self.0.captured_tables.find(is_named).await?;
+                    let missing =
+                        || analytics::Error::undefined_table(&format!("{}.{}", name.schema, name.name));
+                    let stored = StoredSource::of_captured(found.first().ok_or_else(missing)?);
+                    resolved.push((name.clone(), Input::Source(Box::new(stored))));
                 }
             }
         }
@@ -110,6 +175,7 @@ impl Server {
             if needs.view_status { self.view_statuses(session).await? } else { BTreeMap::new() };
         let name_of = |input: &Input| match input {
             Input::View { id, .. } => views.get(*id).ok().map(|view| view.name.clone()),
+            Input::Source(source) if let Some(table) = &source.captured => Some(table.name.clone()),
             Input::Source(source) => Some(Name::public(&names::folded(&source.name, |name| {
                 engine.catalog.sources.contains_key(name)
             }))),
@@ -171,6 +237,7 @@ impl Server {
         };
         let mut listings: Vec<Listing> = sources.iter().map(listing).collect();
         listings.extend(self.view_listings(needs, views, engine, session).await?);
+        listings.extend(self.captured_listings(views, session).await);
         let mut taken: BTreeSet<String> =
             sources.values().flat_map(|source| [source.name.clone(), source.topic.clone()]).collect();
         taken.extend(

@@ -83,17 +83,32 @@ impl analytics::Table for ViewTable {
         let columns = Vec::from_iter(columns.iter().map(|index| self.view.columns[*index].clone()));
         let reading = self.reading.clone();
         let ranges = self.ranges.clone();
-        let reader: Reader =
-            Arc::new(move |sizes, send| match read(&reading, &scan, ranges.clone(), &columns, sizes, send) {
-                Err(Stop::Failed(error)) => Err(to_analytics(*error)),
-                _ => Ok(()),
-            });
+        let decode: Decode = |topic, record, columns| {
+            let row = json::read_object(record.value, columns);
+            row.map(Some).ok_or_else(|| Error::statement(unreadable_row(topic, record.place.offset)))
+        };
         Ok(analytics::Scan {
-            readers: vec![reader],
+            readers: vec![reader(reading, scan, ranges, columns, decode)],
             rows,
             description: format!("topic={}, {unit}={rows}", self.source.topic),
         })
     }
+}
+
+/// Returns some columns of a record of a topic, or `None` if the record is no row.
+pub(super) type Decode = fn(&str, &RawRecord<'_>, &[TypedColumn]) -> crate::Result<Option<Vec<Value>>>;
+
+pub(super) fn reader(
+    reading: Arc<Reading>,
+    scan: Scan,
+    ranges: Ranges,
+    columns: Vec<TypedColumn>,
+    decode: Decode,
+) -> Reader {
+    Arc::new(move |sizes, send| match read(&reading, &scan, ranges.clone(), &columns, decode, sizes, send) {
+        Err(Stop::Failed(error)) => Err(to_analytics(*error)),
+        _ => Ok(()),
+    })
 }
 
 fn read(
@@ -101,6 +116,7 @@ fn read(
     scan: &Scan,
     ranges: Ranges,
     columns: &[TypedColumn],
+    decode: Decode,
     sizes: &BatchBuilder,
     send: &dyn Fn(Batch) -> bool,
 ) -> Outcome {
@@ -109,10 +125,7 @@ fn read(
     let mut rows = Vec::new();
     let mut bytes = 0;
     let mut visit = |record: RawRecord<'_>| {
-        let row = json::read_object(record.value, columns);
-        rows.push(
-            row.ok_or_else(|| Error::statement(unreadable_row(&scan.source.topic, record.place.offset)))?,
-        );
+        rows.extend(decode(&scan.source.topic, &record, columns)?);
         bytes += record.value.len();
         if !sizes.is_filled_by(rows.len(), bytes) {
             return Ok(());

@@ -348,6 +348,10 @@ impl Execution<'_> {
             let Input::Source(source) = input else { continue };
             let loaded = self.server.load_source(source);
             self.notices.extend(inferred_integers_notice(plan, index, &loaded));
+            let ranges = topics::ranges(&self.server.0.admin, &source.topic).await?;
+            let notice = self.server.notice_about_rows(&loaded, &ranges).await;
+            let names_table = !source.is_table && notice.is_some();
+            self.notices.extend(notice);
             if source.is_table && loaded.windowing.is_some() {
                 return refuse(
                     "0A000",
@@ -358,6 +362,7 @@ impl Execution<'_> {
                 );
             }
             if !source.is_table
+                && !names_table
                 && topics::config(&self.server.0.admin, &source.topic, "cleanup.policy")
                     .await?
                     .contains("compact")

@@ -81,11 +81,15 @@ impl Server {
         views: &Views,
     ) -> Result<watch::Sender<()>> {
         let feed = |input: &Input| match input {
-            Input::Source(source) => Feed { source: Arc::new(self.load_source(source)), view_columns: None },
+            Input::Source(source) => Feed {
+                source: Arc::new(self.load_source(source)),
+                view_columns: None,
+                captured: source.captured.clone(),
+            },
             Input::View { id, .. } => {
                 let input = views.get(*id).expect("the inputs of a view exist");
                 let source = input.as_source().expect("a plan reads no plain view");
-                Feed { source: Arc::new(source), view_columns: Some(input.columns.clone()) }
+                Feed { source: Arc::new(source), view_columns: Some(input.columns.clone()), captured: None }
             }
         };
         let quotas = match &view.owner {
@@ -101,6 +105,7 @@ impl Server {
             directory: self.0.tables.directory().join(format!("{DIRECTORY_PREFIX}{}", view.id)),
             client: self.0.client.clone(),
             admin: self.0.admin.clone(),
+            captured_tables: self.0.captured_tables.clone(),
             quotas,
             batch_bytes_max: self.0.properties.row_budget().bytes(),
             runtime: tokio::runtime::Handle::current(),

@@ -11,11 +11,13 @@ use client::{Admin, Secured};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use super::changed_columns::ColumnWatch;
 use super::changelog::Changelog;
 use super::inputs::Inputs;
 use super::status::{Report, Status, Trouble, shortened};
 use crate::clock_and_random::now;
 use crate::error::{Error, ErrorKind, Result};
+use crate::server::captured_tables::CapturedTables;
 use crate::server::unreachable;
 use crate::throttle::Quotas;
 use crate::views::{Dataflow, Feed, Materialized, View, errors};
@@ -39,6 +41,7 @@ pub(super) struct Task {
     pub(super) directory: PathBuf,
     pub(super) client: Secured,
     pub(super) admin: Admin,
+    pub(super) captured_tables: Arc<CapturedTables>,
     pub(super) quotas: Arc<Quotas>,
     /// The limit of a decompressed batch of its input.
     pub(super) batch_bytes_max: usize,
@@ -126,6 +129,7 @@ impl Task {
             dataflow,
             changelog,
             inputs,
+            columns: ColumnWatch::new(self),
             errors,
             warning,
             uncommitted_records: 0,
@@ -146,6 +150,7 @@ struct Run<'a> {
     dataflow: Dataflow,
     changelog: Changelog<'a>,
     inputs: Inputs<'a>,
+    columns: ColumnWatch<'a>,
     /// As of the last commit.
     errors: i64,
     warning: Option<String>,
@@ -174,6 +179,7 @@ impl Run<'_> {
 
     fn read(&mut self, wait: Duration) -> Result<()> {
         for records in self.inputs.poll(wait)?.chunk_by(|a, b| a.topic == b.topic) {
+            self.columns.check(records)?;
             self.uncommitted_records += records.len() as u64;
             self.dataflow.apply(&mut self.changelog, records, self.inputs.partitions(&records[0].topic))?;
         }

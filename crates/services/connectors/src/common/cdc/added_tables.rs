@@ -8,6 +8,7 @@ use connect::{Config, OffsetMap, Result, SourceTaskContext};
 
 use super::include_exclude::{Choice, SNAPSHOT_ADVICE, Selection};
 use super::offsets::SERVER;
+use super::table_watch::Resnapshot;
 
 /// A change of the lists that choose namespaces and tables, since the connector last streamed.
 pub(crate) struct ListChange {
@@ -58,7 +59,10 @@ impl ListChange {
     pub(crate) fn report(&self, selection: &Selection, namespace: &str, table: &str) {
         let name = format!("{namespace}.{table}");
         let was_captured = self.earlier_namespaces.takes(namespace) && self.earlier_tables.takes(&name);
-        if !was_captured && !selection.is_signal_table(namespace, table) {
+        if !was_captured
+            && selection.resnapshot != Resnapshot::Auto
+            && !selection.is_signal_table(namespace, table)
+        {
             selection.warnings.warn(
                 &name,
                 format_args!(

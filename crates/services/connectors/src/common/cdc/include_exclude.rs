@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use base::sync::Mutex;
 use connect::config::{Config, ConfigKey, Properties, Type};
 use connect::{Error, InputProblem, Result, Warnings};
 use formats::regex::Regex;
@@ -13,17 +14,21 @@ use super::config::key;
 use super::name_adjustment::Adjustment;
 use super::record_layout::topic_name;
 use super::snapshot_scope::{self, SnapshotScope};
+use super::table_shape::Divergence;
+use super::table_watch::{self, Resnapshot, TableWatch};
 use crate::common::config_keys::joined;
 
 pub(crate) const KEYS: &[ConfigKey] = joined!(snapshot_scope::KEYS, RECORD_KEYS);
-const RECORD_KEYS: &[ConfigKey] = &[binary_encoding::KEY,
+const RECORD_KEYS: &[ConfigKey] = &[binary_encoding::KEY, table_watch::KEY,
 key("topic.delimiter", Type::String, "What replaces the dots between the parts of topic names.").default("."),
 key("skip.messages.without.change", Type::Boolean, "Whether an update that changes no captured column is skipped. PostgreSQL needs REPLICA IDENTITY FULL for it.").default("false"),
+key(TABLE_TOPICS, Type::Boolean, "Whether the topic of a table with a primary key is compacted, has whole rows, and is a table in SQL.").default("false"),
 ];
 
+pub(crate) const TABLE_TOPICS: &str = "ottla.table.topics";
+
 /// Ends a warning about rows that copies of a table lack.
-pub(crate) const SNAPSHOT_ADVICE: &str =
-    "To read them, request a snapshot with a signal, or reset the connector's offsets";
+pub(crate) const SNAPSHOT_ADVICE: &str = "To read them, run `ottla connector snapshot`";
 
 /// Returns the key that is invalid in a way that its own validator cannot see, and the reason.
 pub(crate) fn check(
@@ -43,6 +48,14 @@ pub(crate) fn check(
     if !given("signal.data.collection").is_empty() && given("skipped.operations").contains(['c', 'C']) {
         return Err(("skipped.operations", "signal.data.collection needs inserts (c)".to_owned()));
     }
+    let emits_truncations = given("truncate.handling.mode").eq_ignore_ascii_case("include")
+        || properties.get("skipped.operations").is_some_and(|list| !list.contains(['t', 'T']));
+    if has_table_topics(properties) && emits_truncations {
+        return Err((
+            TABLE_TOPICS,
+            "the event of a truncation has no key, so skipped.operations must have t".to_owned(),
+        ));
+    }
     Mask::rules(properties).map_err(|error| ("column.mask.with.*.chars", error.to_string()))?;
     for key in keys.iter().filter(|key| key.name.ends_with("list")) {
         for pattern in properties.get(key.name).into_iter().flat_map(|list| list.split(',')) {
@@ -50,6 +63,10 @@ pub(crate) fn check(
         }
     }
     Ok(())
+}
+
+pub(crate) fn has_table_topics(properties: &Properties) -> bool {
+    properties.get(TABLE_TOPICS).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 fn prefix(config: &Config) -> &str {
@@ -125,6 +142,10 @@ pub(crate) struct Selection {
     pub(crate) tombstones: bool,
     pub(crate) delimiter: String,
     pub(crate) skips_unchanged: bool,
+    pub(crate) has_table_topics: bool,
+    pub(crate) resnapshot: Resnapshot,
+    /// It outlasts a reconnect.
+    pub(crate) watch: Mutex<TableWatch>,
     pub(crate) snapshot: SnapshotScope,
     pub(crate) binary: Option<BinaryEncoding>,
     pub(crate) field_names: Adjustment,
@@ -170,6 +191,9 @@ impl Selection {
             prefix: prefix(config).to_owned(),
             delimiter: config.string("topic.delimiter").to_owned(),
             skips_unchanged: config.boolean("skip.messages.without.change"),
+            has_table_topics: config.boolean(TABLE_TOPICS),
+            resnapshot: Resnapshot::of(config),
+            watch: Mutex::new(TableWatch::new(config, prefix(config))),
             snapshot: SnapshotScope::of(config)?,
             binary: BinaryEncoding::of(config),
             tombstones: config.boolean("tombstones.on.delete"),
@@ -194,9 +218,27 @@ impl Selection {
         self.skipped.iter().any(|skipped| skipped == operation)
     }
 
-    /// Reports a truncation as lossy, unless the user has chosen what it does.
+    pub(crate) fn topic(&self, namespace: &str, table: &str) -> String {
+        topic_name(&[&self.prefix, namespace, table].join(&self.delimiter))
+    }
+
+    /// See [`TableWatch::begin_streaming`].
+    pub(crate) fn begin_streaming(&self, context: &connect::SourceTaskContext) {
+        self.watch
+            .lock()
+            .begin_streaming(|(namespace, table)| context.had_records(&self.topic(namespace, table)));
+    }
+
+    /// Has a truncation repaired, or else reports it, unless the user has chosen what it does.
     pub(crate) fn check_truncation(&self, namespace: &str, table: &str) -> Result<()> {
-        if self.is_skipping_explicit || self.is_signal_table(namespace, table) {
+        let is_chosen = self.is_skipping_explicit && self.resnapshot != Resnapshot::Auto;
+        if is_chosen || self.is_signal_table(namespace, table) {
+            return Ok(());
+        }
+        self.watch
+            .lock()
+            .diverge(&(namespace.to_owned(), table.to_owned()), Divergence::of_rows("was truncated"));
+        if self.resnapshot != Resnapshot::Manual {
             return Ok(());
         }
         self.warnings.lossy(
@@ -209,13 +251,19 @@ impl Selection {
     /// Warns about a column that has values in existing rows, for which the log has no event.
     pub(crate) fn report_new_column(&self, namespace: &str, table: &str, column: &str) {
         let path = format!("{namespace}.{table}.{column}");
-        if self.takes_column(&path) {
+        if self.takes_column(&path) && self.resnapshot == Resnapshot::Manual {
             self.warnings.warn(&path, format_args!("it was renamed or added with a default, so copies lack its values in earlier rows. {SNAPSHOT_ADVICE}"));
         }
     }
 
     /// Counts a gap in the log that the settings accept.
     pub(crate) fn report_gap(&self, reason: impl std::fmt::Display) {
+        if self.resnapshot == Resnapshot::Auto {
+            let mut watch = self.watch.lock();
+            for table in watch.names() {
+                watch.diverge(&table, Divergence::of_rows("has missed changes"));
+            }
+        }
         self.warnings.lost(
             "missed changes",
             format_args!("{reason}. Even after a snapshot, copies keep the rows that were deleted meanwhile"),

@@ -6,6 +6,8 @@ use connect::{Error, OffsetChanges, OffsetMap, Result};
 pub(crate) const SERVER: &str = "server";
 /// The second key of the source partition for the position in a signal topic.
 pub(crate) const SIGNAL_TOPIC: &str = "signal_topic";
+/// The second key of the source partition for a table that `ottla connector snapshot` has named.
+pub(crate) const SNAPSHOT_REQUEST: &str = "ottla.snapshot";
 
 /// Checks the offsets that a user sets: each partition names a server, and `parse` accepts each offset.
 pub(crate) fn check_offsets<T>(
@@ -17,7 +19,8 @@ pub(crate) fn check_offsets<T>(
         if !partition.contains_key(SERVER) {
             return Err(Error::fatal("Partition objects should contain the key 'server'"));
         }
-        offset.as_ref().filter(|_| !partition.contains_key(SIGNAL_TOPIC)).map(&parse).transpose()?;
+        let is_position = !partition.contains_key(SIGNAL_TOPIC) && !partition.contains_key(SNAPSHOT_REQUEST);
+        offset.as_ref().filter(|_| is_position).map(&parse).transpose()?;
     }
     Ok(true)
 }

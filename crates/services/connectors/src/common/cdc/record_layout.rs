@@ -4,7 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use connect::data::Kind;
-use connect::{ConnectRecord, Error, Result, Schema, SchemaAndValue, SchemaRef, Struct, Value};
+use connect::{
+    CapturedTable, ConnectRecord, Error, Result, Schema, SchemaAndValue, SchemaRef, SourceTaskContext,
+    Struct, Sweep, Value,
+};
 
 use super::column_masking::Mask;
 use super::envelope;
@@ -29,6 +32,8 @@ pub(crate) struct Layout {
     pub(crate) has_signals: bool,
     /// Indexes of the key's columns. Column filters do not apply to the key.
     pub(crate) key: Vec<usize>,
+    /// Whether `key` is the primary key, and so identifies a row.
+    has_primary_key: bool,
     /// Indexes of the value's columns, with their masks.
     value: Vec<(usize, Option<Mask>)>,
     key_schema: SchemaRef,
@@ -98,7 +103,7 @@ impl Layout {
             let default = default.clone().filter(|value| *required && mask.is_none() && !value.is_null());
             (&*names[*index], Schema { optional: !required, default, ..(*schema).clone() })
         });
-        let topic = topic_name(&[&selection.prefix, namespace, name].join(&selection.delimiter));
+        let topic = selection.topic(namespace, name);
         let prefix = selection.schema_names.schema(&topic);
         let value_schema: SchemaRef =
             Schema::structure(value_fields).named(format!("{prefix}.Value")).optional().into();
@@ -109,10 +114,33 @@ impl Layout {
             envelope: envelope::schema(&prefix, &value_schema, source).into(),
             topic: topic.into(),
             has_signals,
+            has_primary_key: chosen_key.is_none() && !key.is_empty(),
             key,
             value,
             value_schema,
         })
+    }
+
+    /// Returns the indexes of the key's columns, if they identify a row.
+    pub(crate) fn primary_key(&self) -> Option<&[usize]> {
+        self.has_primary_key.then_some(&self.key)
+    }
+
+    /// Has the worker prepare the topic, if the connector has `ottla.table.topics`.
+    pub(crate) fn declare(&self, selection: &Selection, context: &SourceTaskContext) {
+        if !selection.has_table_topics || self.has_signals {
+            return;
+        }
+        let schema = format!("{}_{}", selection.prefix, self.namespace);
+        let mut table =
+            CapturedTable::new(self.topic.clone(), schema, self.name.clone(), self.value_schema.clone());
+        table.key = self.has_primary_key.then(|| self.key_schema.clone());
+        context.declare_table(table);
+    }
+
+    /// Returns the sweep of an empty table, if keys identify its rows.
+    pub(crate) fn sweep(&self) -> Option<Sweep> {
+        self.has_primary_key.then(|| Sweep::new(self.topic.clone(), self.key_schema.clone(), 0))
     }
 
     /// Builds a row from the columns that it needs. A column for which `is_placeholder` holds is not masked.

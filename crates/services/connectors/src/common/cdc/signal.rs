@@ -15,6 +15,7 @@ use serde_json::Value as Json;
 use super::config::key;
 use super::include_exclude::whole;
 use super::record_layout::Row;
+use super::table_watch::TableName;
 
 pub(crate) const KEYS: &[ConfigKey] = &[key(
     "signal.data.collection",
@@ -32,6 +33,8 @@ pub(crate) struct Request {
     /// SQL conditions, each with the tables that it applies to.
     conditions: Vec<(Regex, String)>,
     pub(crate) is_incremental: bool,
+    /// The exact name of the table, if it is for a repair.
+    repaired: Option<String>,
 }
 
 /// The filter of a blocking snapshot is a whole query.
@@ -45,6 +48,18 @@ fn where_clause(query: &str) -> Result<&str> {
 }
 
 impl Request {
+    /// Returns the request for all rows of one table.
+    pub(crate) fn for_repair((namespace, name): &TableName) -> Self {
+        let repaired = Some(format!("{namespace}.{name}"));
+        Self {
+            id: "repair".to_owned(),
+            tables: Vec::new(),
+            conditions: Vec::new(),
+            is_incremental: false,
+            repaired,
+        }
+    }
+
     /// Returns the request in a new row of the signal table. Other signals are logged.
     pub(crate) fn of(row: &Row) -> Option<Self> {
         let [id, kind, data] =
@@ -98,12 +113,16 @@ impl Request {
             tables: list("data-collections")?.iter().map(pattern).collect::<Result<_>>()?,
             conditions: conditions.chain(older).collect::<Result<_>>()?,
             is_incremental,
+            repaired: None,
         })
     }
 
     /// Keeps the requested ones of the captured tables. `name` returns `namespace.table`.
     pub(crate) fn select<T>(&self, tables: &mut Vec<T>, name: impl Fn(&T) -> String) {
-        tables.retain(|table| self.tables.iter().any(|pattern| pattern.is_match(&name(table))));
+        let is_requested = |name: String| {
+            self.tables.iter().any(|pattern| pattern.is_match(&name)) || self.repaired == Some(name)
+        };
+        tables.retain(|table| is_requested(name(table)));
         if tables.is_empty() {
             tracing::error!(signal = self.id, "the signal's data-collections match no captured table");
         } else {

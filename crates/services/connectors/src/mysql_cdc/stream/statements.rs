@@ -4,6 +4,7 @@ use connect::Result;
 
 use super::{Open, Stream, malformed};
 use crate::common::cdc::envelope;
+use crate::common::cdc::table_shape::Divergence;
 use crate::mysql_cdc::binlog::Event;
 use crate::mysql_cdc::query_event::QueryEvent;
 use crate::mysql_cdc::statement::{Name, Statement};
@@ -74,9 +75,24 @@ impl Stream {
             && is_captured(name)
         {
             settings.selection.check_truncation(&name.database, &name.table)?;
+            self.repairs.note_ddl();
         }
         self.may_have_other_tables |= change.is_some() || matches!(statement, Statement::Ddl(_));
         if let Some(change) = &change {
+            self.repairs.note_ddl();
+            let mut watch = settings.selection.watch.lock();
+            // The catalog does not show these changes if a later statement restores the shape.
+            for table in watch.names() {
+                if change.removes(&table) {
+                    watch.diverge(&table, Divergence::of_rows("was dropped or replaced"));
+                }
+                for column in change.dropped_columns(&table) {
+                    if settings.selection.takes_column(&format!("{}.{}.{column}", table.0, table.1)) {
+                        watch.diverge(&table, Divergence::of_column(column, "dropped or renamed"));
+                    }
+                }
+            }
+            drop(watch);
             for ((database, table), column) in change.filled_columns() {
                 if settings.takes_table(database, table) {
                     settings.selection.report_new_column(database, table, column);

@@ -135,6 +135,7 @@ impl Stream {
         }
         let mut table = Table::new(map.database, map.name, columns, &self.settings)?;
         table.code_pages = code_pages;
+        table.layout.declare(&self.settings.selection, &self.context);
         Ok(Some(Mapped { table, encodings }))
     }
 

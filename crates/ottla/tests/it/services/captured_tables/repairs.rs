@@ -1,0 +1,207 @@
+//! A repair makes every copy equal to the table, and never deletes a live row.
+
+use serde_json::json;
+use testkit::eventually;
+use testkit::servers::PASSWORD;
+
+use super::{Flavor, Shop};
+use crate::connect::databases::capture_of;
+
+const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)";
+const TOPIC: &str = "shop.public.t";
+
+impl Shop {
+    /// Creates a connector with Debezium's defaults, and waits for its snapshot.
+    async fn capture_with_defaults(&self, name: &str, settings: serde_json::Value) {
+        let mut config = json!({"connector.class": "PostgresConnector", "database.dbname": "shop", "topic.prefix": "shop", "slot.name": name});
+        for more in [capture_of(&self.server), settings] {
+            config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        }
+        self.platform.connector(name, config).await;
+        eventually(
+            "the snapshot is stored",
+            || self.platform.try_tool(&format!("connector offsets {name}")).1,
+            |text| text.contains("lsn"),
+        );
+    }
+
+    fn deleted_keys(&self) -> Vec<String> {
+        self.records(TOPIC).lines().filter_map(|line| line.strip_suffix("=null")).map(str::to_owned).collect()
+    }
+}
+
+#[tokio::test]
+async fn a_divergence_is_a_finding_until_the_command_has_repaired_every_copy() {
+    testkit::long_test!(Connect);
+    let Some(mut shop) = Shop::start(Flavor::Postgres, &["num.partitions=3"]).await else { return };
+    shop.source(TABLE);
+    shop.source("CREATE SCHEMA copies");
+    shop.capture_with_defaults(
+        "shop",
+        json!({"schema.include.list": "public", "publication.autocreate.mode": "filtered"}),
+    )
+    .await;
+    let sink = json!({
+        "connector.class": "io.debezium.connector.jdbc.JdbcSinkConnector", "topics": TOPIC, "table.name.format": "copies.t",
+        "connection.url": format!("jdbc:postgresql://127.0.0.1:{}/shop", shop.server.port), "connection.username": "tester",
+        "connection.password": PASSWORD, "insert.mode": "upsert", "delete.enabled": true, "primary.key.mode": "record_key",
+        "schema.evolution": "basic",
+    });
+    shop.platform.connector("copy", sink).await;
+    // Keys move to other partitions.
+    shop.platform.tool(&format!("kafka-topics --alter --topic {TOPIC} --partitions 5"), "").unwrap();
+    shop.source("TRUNCATE t; INSERT INTO t VALUES (2, 20), (4, 40)");
+    shop.await_finding("table_diverged public.t was truncated, so its copies differ from it. Run `ottla connector snapshot shop public.t`");
+    // A change while the node is down counts too.
+    shop.platform.kill();
+    shop.source("ALTER TABLE t ADD active bool NOT NULL DEFAULT true");
+    shop.platform.restart(&[]).await;
+    shop.await_finding("table_diverged");
+    shop.platform.tool("connector snapshot shop t missing", "").unwrap();
+    shop.await_finding("the snapshot of missing: it was not taken");
+    shop.await_no_finding("table_diverged");
+    let rows = |table: &str| {
+        shop.client("shop", &format!("SELECT id, v, active FROM {table} ORDER BY id"))
+            .output()
+            .unwrap()
+            .stdout
+    };
+    eventually("the copy is equal", || (rows("copies.t"), shop.findings()), |(copy, _)| *copy == rows("t"));
+    let mut deleted = shop.deleted_keys();
+    deleted.sort();
+    assert_eq!(deleted, [r#"{"id":1}"#, r#"{"id":3}"#]);
+
+    shop.source("ALTER TABLE t DROP active");
+    shop.await_finding("its column active was dropped or renamed");
+    shop.source("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (v)");
+    shop.await_finding("the key of public.t has changed from (id integer) to (v integer)");
+}
+
+#[tokio::test]
+async fn row_security_cancels_the_sweep() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    shop.source(&format!(
+        "{TABLE}; CREATE ROLE app LOGIN REPLICATION PASSWORD 'secret'; GRANT SELECT ON t TO app; CREATE PUBLICATION dbz_publication FOR TABLE t"
+    ));
+    shop.capture_with_defaults("shop", json!({"database.user": "app", "database.password": "secret"})).await;
+    shop.source("ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY few ON t USING (id = 1)");
+    shop.platform.tool("connector snapshot shop t", "").unwrap();
+    shop.await_finding("row-level security");
+    shop.source("INSERT INTO t VALUES (4, 4)");
+    eventually("capture continues", || shop.records(TOPIC), |records| records.contains(r#"{"id":4}"#));
+    assert_eq!(shop.deleted_keys(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_transform_or_another_writer_cancels_the_sweep() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    shop.source(TABLE);
+    let transform =
+        json!({"transforms": "key", "transforms.key.type": "ExtractField$Key", "transforms.key.field": "id"});
+    shop.capture_with_defaults("first", transform).await;
+    shop.platform.tool("connector snapshot first t", "").unwrap();
+    shop.await_finding("it has deleted no row, because a transform");
+    shop.capture_with_defaults("second", json!({})).await;
+    shop.platform.tool("connector snapshot second t", "").unwrap();
+    shop.await_finding("because the connector first writes its topic too");
+    // The keys that the transform has made belong to live rows.
+    shop.platform.tool("connector delete first --yes", "").unwrap();
+    shop.platform.tool("connector snapshot second t", "").unwrap();
+    shop.await_finding("another kind of key");
+    assert_eq!(shop.deleted_keys(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_rejected_row_cancels_the_sweep() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    shop.source("CREATE TABLE t (id int PRIMARY KEY, n numeric NOT NULL, note text); INSERT INTO t VALUES (1, 1, ''), (2, 2, '')");
+    shop.capture_with_defaults("shop", json!({"errors.tolerance": "all"})).await;
+    for (change, reason) in [
+        ("n = 'NaN'", "some of its rows were rejected"),
+        ("n = 1, note = repeat('x', 3000000)", "has 1 new records for 2 rows"),
+    ] {
+        shop.source(&format!("UPDATE t SET {change} WHERE id = 1"));
+        shop.platform.tool("connector snapshot shop t", "").unwrap();
+        shop.await_finding(reason);
+    }
+    assert_eq!(shop.deleted_keys(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_repair_waits_for_a_transaction_that_a_synchronous_standby_keeps_invisible() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    shop.source(&format!("{TABLE}; CREATE TABLE u (id int PRIMARY KEY); INSERT INTO u VALUES (1); ALTER ROLE tester SET synchronous_commit = local"));
+    shop.capture("");
+    shop.await_same("SELECT count(*) FROM @t").await;
+    let set_standby = |name: &str| {
+        shop.source(&format!("ALTER SYSTEM SET synchronous_standby_names = '{name}'"));
+        shop.source("SELECT pg_reload_conf()");
+    };
+    set_standby("absent");
+    // The checkpointer publishes the setting, and serves this request only afterwards.
+    eventually(
+        "the setting applies",
+        || shop.source("CHECKPOINT; SHOW synchronous_standby_names"),
+        |rows| rows == &["absent"],
+    );
+    let mut insert =
+        shop.client("shop", "SET synchronous_commit = on; INSERT INTO t VALUES (4, 4)").spawn().unwrap();
+    eventually("the insert is streamed", || shop.records(TOPIC), |records| records.contains(r#"{"id":4}"#));
+    assert_eq!(shop.source("SELECT count(*) FROM t"), ["3"]);
+    shop.platform.tool("connector snapshot shop t u", "").unwrap();
+    // The other table is repaired meanwhile, twice so that `t` has certainly had its turn.
+    eventually("u is sent again", || shop.records("shop.public.u").lines().count(), |count| *count >= 2);
+    shop.source("TRUNCATE u");
+    eventually("u is swept", || shop.records("shop.public.u"), |records| records.contains("=null"));
+    assert_eq!(shop.records(TOPIC).lines().count(), 4);
+    set_standby("");
+    assert!(insert.wait().unwrap().success());
+    eventually("t is sent again", || shop.records(TOPIC).lines().count(), |count| *count >= 8);
+    shop.await_same("SELECT * FROM @t ORDER BY id").await;
+    assert_eq!(shop.deleted_keys(), [""; 0]);
+}
+
+#[tokio::test]
+async fn rows_that_were_deleted_while_the_slot_was_gone_vanish_after_a_reset() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    shop.source(TABLE);
+    shop.capture("");
+    shop.await_same("SELECT * FROM @t ORDER BY id").await;
+    shop.platform.tool("connector stop shop", "").unwrap();
+    eventually("the reset", || shop.platform.tool("connector reset shop --yes", ""), Result::is_ok).unwrap();
+    let drop_slot = || shop.client("shop", "SELECT pg_drop_replication_slot('ottla_shop')").output().unwrap();
+    eventually("the slot is dropped", drop_slot, |output| output.status.success());
+    shop.source("DELETE FROM t WHERE id = 2");
+    shop.platform.tool("connector resume shop", "").unwrap();
+    shop.await_same("SELECT * FROM @t ORDER BY id").await;
+}
+
+#[tokio::test]
+async fn the_last_changes_of_a_dropped_table_have_their_key() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    let create = |name: &str| {
+        format!("CREATE TABLE {name} (a int, b int, PRIMARY KEY (b, a)); INSERT INTO {name} VALUES (1, 2)")
+    };
+    shop.source(&format!("{}; {}; ALTER TABLE u REPLICA IDENTITY FULL", create("t"), create("u")));
+    shop.capture("");
+    shop.await_same("SELECT * FROM @u").await;
+    shop.source(&format!(
+        "INSERT INTO t VALUES (3, 4); INSERT INTO u VALUES (3, 4); DROP TABLE t, u; {}; {}",
+        create("t"),
+        create("u")
+    ));
+    for table in ["t", "u"] {
+        eventually(
+            "the row is swept",
+            || shop.records(&format!("shop.public.{table}")),
+            |records| records.contains(r#"{"b":4,"a":3}=null"#),
+        );
+        shop.await_same(&format!("SELECT * FROM @{table}")).await;
+    }
+}

@@ -1,0 +1,132 @@
+//! What identifies a table and its columns in the catalog, and which changes of that leave earlier records wrong. Pure.
+
+use serde::{Deserialize, Serialize};
+
+/// It is stored among the offsets, so the names of the fields are a stored format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shape {
+    /// PostgreSQL's OIDs of the table and its partitions. A new partition changes no row.
+    pub(crate) ids: Vec<u32>,
+    /// Those that are captured or part of the key.
+    pub(crate) columns: Vec<Column>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Column {
+    pub(crate) name: String,
+    /// PostgreSQL's number of the column, which a new one of the same name does not get.
+    pub(crate) number: i16,
+    /// Its type, without a limit on the length of text.
+    pub(crate) kind: String,
+    /// Its position in the primary key.
+    pub(crate) key: Option<i32>,
+    /// Whether adding it has given the existing rows a value other than null.
+    pub(crate) fills_rows: bool,
+}
+
+/// Why a topic no longer has its table's rows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Divergence {
+    /// It follows the table's name.
+    pub(crate) cause: String,
+    /// Whether the topic may have rows that the table lacks. Otherwise sending all rows repairs it.
+    pub(crate) needs_sweep: bool,
+}
+
+impl Divergence {
+    pub(crate) fn of_rows(cause: &str) -> Self {
+        Self { cause: cause.to_owned(), needs_sweep: true }
+    }
+
+    pub(crate) fn of_column(column: &str, change: &str) -> Self {
+        Self { cause: format!("has changed: its column {column} was {change}"), needs_sweep: false }
+    }
+}
+
+impl Shape {
+    pub(crate) fn key_columns(&self) -> Vec<&Column> {
+        let mut columns = Vec::from_iter(self.columns.iter().filter(|column| column.key.is_some()));
+        columns.sort_by_key(|column| column.key);
+        columns
+    }
+
+    /// Describes the primary key. Integers of all sizes give a record the same key.
+    pub(crate) fn key(&self) -> String {
+        let part = |column: &Column| {
+            let is_integer = column
+                .kind
+                .split(['(', ' '])
+                .next()
+                .is_some_and(|word| word == "integer" || word.ends_with("int"));
+            format!("{} {}", column.name, if is_integer { "integer" } else { &column.kind })
+        };
+        Vec::from_iter(self.key_columns().into_iter().map(part)).join(", ")
+    }
+
+    pub(crate) fn divergence_from(&self, earlier: &Self) -> Option<Divergence> {
+        if earlier.ids.iter().any(|id| !self.ids.contains(id)) {
+            let is_same_table = self.ids.first() == earlier.ids.first();
+            return Some(Divergence::of_rows(if is_same_table {
+                "has lost a partition"
+            } else {
+                "was created again"
+            }));
+        }
+        let find = |shape: &'_ Self, column: &Column| {
+            shape.columns.iter().position(|own| own.name == column.name && own.number == column.number)
+        };
+        for column in &earlier.columns {
+            match find(self, column) {
+                None => return Some(Divergence::of_column(&column.name, "dropped or renamed")),
+                Some(index) if self.columns[index].kind != column.kind => {
+                    return Some(Divergence::of_column(&column.name, "given another type"));
+                }
+                Some(_) => {}
+            }
+        }
+        let added =
+            self.columns.iter().find(|column| column.fills_rows && find(earlier, column).is_none())?;
+        Some(Divergence::of_column(&added.name, "added with a default"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A column is `name:number:type`, and ends with `!` if it fills the rows.
+    fn shape(ids: &[u32], columns: &str) -> Shape {
+        let column = |text: &str| {
+            let parts = Vec::from_iter(text.trim_end_matches('!').split(':'));
+            let (name, kind) = (parts[0].to_owned(), parts[2].to_owned());
+            Column {
+                name,
+                number: parts[1].parse().unwrap(),
+                kind,
+                key: None,
+                fills_rows: text.ends_with('!'),
+            }
+        };
+        Shape { ids: ids.to_vec(), columns: columns.split(' ').map(column).collect() }
+    }
+
+    #[test]
+    fn only_a_change_that_affects_existing_rows_is_a_divergence() {
+        for (ids, columns, expected) in [
+            (&[1, 2, 3][..], "a:1:int! b:2:text c:3:int", ""),
+            (&[1], "a:1:int b:2:text", "has lost a partition"),
+            (&[4, 5], "a:1:int b:2:text", "was created again"),
+            (&[1, 2], "a:1:int c:2:text", "b was dropped or renamed"),
+            (&[1, 2], "a:1:int b:3:text", "b was dropped or renamed"),
+            (&[1, 2], "a:1:text b:2:text", "a was given another type"),
+            (&[1, 2], "a:1:int b:2:text c:3:int!", "c was added with a default"),
+        ] {
+            let found = shape(ids, columns).divergence_from(&shape(&[1, 2], "a:1:int b:2:text"));
+            let cause = found.map(|divergence| divergence.cause).unwrap_or_default();
+            assert!(
+                cause.ends_with(expected) && cause.is_empty() == expected.is_empty(),
+                "{columns}: {cause}"
+            );
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Compares the catalog with what the topics were written from, after DDL in the binlog, and begins the repairs that are due.
+//!
+//! Invariant: the snapshot of a repair sees every transaction that has been streamed, and no change that precedes its cause is
+//! streamed after it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use connect::{Result, SourceRecord, SourceTaskContext};
+
+use super::binlog::Coordinates;
+use super::config::Settings;
+use super::connection::{Connection, text};
+use super::position::Position;
+use super::snapshot::{Snapshot, captured_tables, declare};
+use crate::common::cdc::repair::{Repair, abandoned};
+use crate::common::cdc::table_shape::{Column, Shape};
+use crate::common::cdc::table_watch::TableName;
+
+/// A migration has many statements, and one check serves them all.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct Repairs {
+    /// Whether the catalog was checked after the last DDL.
+    is_current: bool,
+    checked_at: Option<Instant>,
+    /// What the stream must reach before a repair begins: the end of the binlog at the last check.
+    catch_up_to: Coordinates,
+    due: Vec<TableName>,
+    running: Option<Box<Repair<Snapshot>>>,
+}
+
+impl Repairs {
+    /// Whether it has records before the next transaction. `end` is what has been read of the binlog.
+    pub(super) fn has_work(&self, end: &Coordinates) -> bool {
+        self.running.is_some() || self.is_check_due() || self.may_begin(end)
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    fn is_check_due(&self) -> bool {
+        !self.is_current && self.checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL)
+    }
+
+    fn may_begin(&self, end: &Coordinates) -> bool {
+        self.is_current && !self.due.is_empty() && *end >= self.catch_up_to
+    }
+
+    pub(super) fn note_ddl(&mut self) {
+        self.is_current = false;
+    }
+
+    /// Takes one step between two transactions, of which the last has ended at `committed`.
+    pub(super) async fn next(
+        &mut self,
+        committed: &Position,
+        settings: &Arc<Settings>,
+        context: &SourceTaskContext,
+    ) -> Result<Vec<SourceRecord>> {
+        let watch = &settings.selection.watch;
+        if let Some(repair) = &mut self.running {
+            let records = repair.next(&settings.selection, context).await?;
+            if records.is_none() {
+                self.running = None;
+            }
+            return Ok(records.unwrap_or_default());
+        }
+        if self.is_check_due() {
+            if watch.lock().is_active() {
+                let mut connection = Connection::open(settings).await?;
+                observe(&mut connection, settings, context).await?;
+                self.catch_up_to = Position::newest(&mut connection).await?;
+                connection.close().await;
+            }
+            (self.is_current, self.checked_at) = (true, Some(Instant::now()));
+            self.due = watch.lock().due();
+        } else if let Some(table) = self.due.pop() {
+            let begun =
+                Snapshot::for_repair(&table, committed.clone(), settings.clone(), context.clone()).await;
+            let mut watch = watch.lock();
+            watch.set_waiting(matches!(begun, Ok(None)));
+            match begun {
+                Ok(Some(snapshot)) => self.running = Some(Box::new(Repair::new(table, snapshot))),
+                Ok(None) => self.is_current = false,
+                Err(error) => watch.repaired(&table, abandoned(error)?, false),
+            }
+        }
+        Ok(Vec::new())
+    }
+}
+
+/// Tells the table watch what the catalog has now.
+pub(super) async fn observe(
+    connection: &mut Connection,
+    settings: &Settings,
+    context: &SourceTaskContext,
+) -> Result<()> {
+    let selection = &settings.selection;
+    let mut shapes = BTreeMap::new();
+    for table in captured_tables(connection, settings).await? {
+        if !selection.is_signal_table(&table.database, &table.name) {
+            shapes.insert((table.database, table.name), Shape::default());
+        }
+    }
+    let sql = "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, COLUMN_KEY = 'PRI', \
+               IS_NULLABLE = 'NO' OR COALESCE(COLUMN_DEFAULT, 'NULL') <> 'NULL' OR EXTRA <> '' FROM information_schema.COLUMNS \
+               WHERE TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') ORDER BY COLUMN_NAME";
+    for row in connection.query(sql).await? {
+        let Some(shape) = shapes.get_mut(&(text(&row, 0).to_owned(), text(&row, 1).to_owned())) else {
+            continue;
+        };
+        let kind = match text(&row, 3) {
+            "varchar" | "tinytext" | "mediumtext" | "longtext" | "enum" | "set" => "text",
+            // Only some servers show the width of an integer.
+            integer if integer.ends_with("int") => integer,
+            _ => text(&row, 4),
+        };
+        let column = Column {
+            name: text(&row, 2).to_owned(),
+            number: 0,
+            kind: kind.to_owned(),
+            key: (text(&row, 5) == "1").then_some(0),
+            fills_rows: text(&row, 6) == "1",
+        };
+        if column.key.is_some() || selection.takes_column(&[0, 1, 2].map(|index| text(&row, index)).join("."))
+        {
+            shape.columns.push(column);
+        }
+    }
+    // It was dropped between the two queries.
+    shapes.retain(|_, shape| !shape.columns.is_empty());
+    let changed = selection.watch.lock().observe(shapes);
+    for (database, name) in changed.iter().filter(|_| selection.has_table_topics) {
+        declare(connection, database, name, settings, context).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,45 @@
+//! Finds the settings and privileges that a server lacks for capture.
+
+use connect::{Config, Result};
+
+use super::catalog::literal;
+use super::config::Settings;
+use super::connection::{Connection, has_code, text};
+use super::position::{self, Position};
+
+/// The error code for a missing global privilege.
+const ACCESS_DENIED: &[u16] = &[1227];
+
+/// Returns the statements that add the privileges. A wrong setting of the server is an error.
+pub(super) async fn missing_statements(config: Config) -> Result<Vec<String>> {
+    let settings = Settings::of(&config, "mysql")?;
+    let mut connection = Connection::open(&settings).await?;
+    position::check_server(&mut connection).await?;
+    let rows = connection.query("SHOW GRANTS").await?;
+    let grants = Vec::from_iter(rows.iter().map(|row| text(row, 0)));
+    // The privileges of a role are not all listed, so only a probe can tell that one is missing.
+    let has_roles = grants.iter().any(|grant| grant.starts_with("GRANT") && !grant.contains(" ON "));
+    let has = |privilege: &str| {
+        has_roles
+            || grants.iter().any(|grant| grant.contains(privilege) || grant.contains("ALL PRIVILEGES ON *.*"))
+    };
+    let mut missing = Vec::new();
+    if !has("SELECT") && !has("ALL PRIVILEGES") {
+        missing.push("SELECT");
+    }
+    if !connection.is_mariadb && settings.lock_timeout.is_some() && !has("RELOAD") && !has("LOCK TABLES") {
+        missing.push("RELOAD");
+    }
+    if !has("REPLICATION SLAVE") {
+        missing.push("REPLICATION SLAVE");
+    }
+    match Position::newest(&mut connection).await {
+        Err(error) if has_code(&error, ACCESS_DENIED) => missing.push("REPLICATION CLIENT"),
+        position => drop(position?),
+    }
+    let rows = connection.query("SELECT CURRENT_USER()").await?;
+    connection.close().await;
+    let (user, host) = rows.first().and_then(|row| text(row, 0).rsplit_once('@')).unwrap_or_default();
+    let grant = format!("GRANT {} ON *.* TO {}@{};", missing.join(", "), literal(user), literal(host));
+    Ok(Vec::from_iter((!missing.is_empty()).then_some(grant)))
+}

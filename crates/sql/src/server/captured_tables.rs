@@ -1,0 +1,106 @@
+//! The tables that Connect captures, read from the descriptions in its schema topics.
+//!
+//! Invariant: a description counts only while its topic has the id that it names.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::internal_topics::CONNECT_SCHEMAS_PREFIX;
+use client::{Admin, AutoOffsetReset, Offset, Secured, TopicPartition};
+use formats::captured::TableDescription;
+
+use super::{topics, unreachable};
+use crate::error::{Error, Result};
+use crate::views::Captured;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct CapturedTables {
+    client: Secured,
+    admin: Admin,
+    known: tokio::sync::Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// The next offset of each partition, with the id of its topic.
+    positions: BTreeMap<(String, TopicPartition), i64>,
+    by_topic_id: BTreeMap<String, Arc<Captured>>,
+}
+
+impl CapturedTables {
+    pub(super) fn new(client: Secured, admin: Admin) -> Self {
+        Self { client, admin, known: Default::default() }
+    }
+
+    /// Returns the current descriptions of the wanted tables, in the order of their topics.
+    pub(super) async fn find(&self, is_wanted: impl Fn(&Captured) -> bool) -> Result<Vec<Arc<Captured>>> {
+        let all = tokio::time::timeout(READ_TIMEOUT, self.refresh()).await;
+        let mut tables =
+            all.map_err(|_| Error::server("The descriptions of captured tables cannot be read."))??;
+        tables.retain(|table| is_wanted(table));
+        if !tables.is_empty() {
+            let names = Vec::from_iter(tables.iter().map(|table| table.topic.clone()));
+            let ids = topics::ids(&self.admin, names.into_iter()).await?;
+            tables.retain(|table| ids.get(&table.topic) == Some(&table.topic_id));
+        }
+        tables.sort_by(|a, b| a.topic.cmp(&b.topic));
+        Ok(tables)
+    }
+
+    pub(super) async fn of_topic(&self, topic: &str) -> Result<Option<Arc<Captured>>> {
+        Ok(self.find(|table| table.topic == topic).await?.pop())
+    }
+
+    async fn refresh(&self) -> Result<Vec<Arc<Captured>>> {
+        let mut known = self.known.lock().await;
+        let mut names = self.admin.list_topics(true).await.map_err(unreachable)?;
+        // A user may create a topic that only contains this name.
+        names.retain(|topic| topic.starts_with(CONNECT_SCHEMAS_PREFIX));
+        if !names.is_empty() {
+            let names = Vec::from_iter(names.iter().map(ToString::to_string));
+            for (topic, id) in topics::ids(&self.admin, names.into_iter()).await? {
+                for (partition, range) in topics::ranges(&self.admin, &topic).await? {
+                    let key = (id.clone(), partition);
+                    let next = known.positions.get(&key).copied().unwrap_or(range.start);
+                    if next < range.end {
+                        self.read(&key.1, next..range.end, &mut known).await.map_err(unreachable)?;
+                        known.positions.insert(key, range.end);
+                    }
+                }
+            }
+        }
+        Ok(known.by_topic_id.values().cloned().collect())
+    }
+
+    async fn read(
+        &self,
+        partition: &TopicPartition,
+        range: Range<i64>,
+        known: &mut Known,
+    ) -> client::error::Result<()> {
+        let mut options = self.client.consumer();
+        options.auto_offset_reset = AutoOffsetReset::Earliest;
+        let mut consumer = options.build().await?;
+        consumer.assign([partition.clone()])?;
+        consumer.seek(partition, Offset(range.start))?;
+        while consumer.position(partition).await?.0 < range.end {
+            for record in consumer.poll(POLL_INTERVAL).await? {
+                let is_table =
+                    record.key.is_some_and(|key| key.starts_with(TableDescription::KEY_PREFIX.as_bytes()));
+                let value = record.value.filter(|_| is_table);
+                let description =
+                    value.and_then(|value| serde_json::from_slice::<TableDescription>(&value).ok());
+                if let Some(description) = description.filter(|one| one.format == TableDescription::FORMAT) {
+                    known
+                        .by_topic_id
+                        .insert(description.topic_id.clone(), Arc::new(Captured::of(description)));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,56 @@
+//! Stops a view when a column that it reads from a captured table is dropped, renamed or given another type.
+//!
+//! Invariant: it stops before the first record with the new columns. Connect stores their description before it sends that record.
+
+use std::collections::{BTreeMap, HashSet};
+
+use analytics::views::{Step, TypedColumn};
+use client::ConsumerRecord;
+use formats::captured::{SCHEMA_HEADER, SchemaEntry};
+use formats::schema_id::Part;
+
+use super::task::Task;
+use crate::error::{Error, Result};
+
+pub(super) struct ColumnWatch<'a> {
+    task: &'a Task,
+    /// By the topics of the captured tables.
+    used: BTreeMap<&'a str, Vec<&'a TypedColumn>>,
+    /// The hashes of the schemas that have been met.
+    checked: HashSet<String>,
+}
+
+impl<'a> ColumnWatch<'a> {
+    pub(super) fn new(task: &'a Task) -> Self {
+        let mut used = BTreeMap::<_, Vec<_>>::new();
+        for operator in &task.body.plan.operators {
+            if let Step::Scan { input, columns } = &operator.step
+                && let Some(table) = &task.feeds[*input].captured
+            {
+                let scanned = table.columns.iter().filter(|column| columns.contains(&column.name));
+                used.entry(table.topic.as_str()).or_default().extend(scanned);
+            }
+        }
+        Self { task, used, checked: HashSet::new() }
+    }
+
+    /// The records are of one topic.
+    pub(super) fn check(&mut self, records: &[ConsumerRecord]) -> Result<()> {
+        let Some((topic, used)) = records.first().and_then(|first| self.used.get_key_value(&*first.topic))
+        else {
+            return Ok(());
+        };
+        let mut has_new_schema = false;
+        for header in records.iter().filter_map(|record| record.headers.last(SCHEMA_HEADER)?) {
+            let entry = SchemaEntry::find(&header, Part::Value);
+            if let Some(entry) = entry.filter(|entry| !self.checked.contains(entry.hash)) {
+                self.checked.insert(entry.hash.to_owned());
+                has_new_schema = true;
+            }
+        }
+        if has_new_schema && let Some(table) = self.task.wait(self.task.captured_tables.of_topic(topic))? {
+            table.check_columns(used.iter().copied()).map_err(Error::statement)?;
+        }
+        Ok(())
+    }
+}
