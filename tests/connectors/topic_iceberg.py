@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """Reads with DuckDB what `ottla topic iceberg` makes of plain, compacted, Avro and captured topics, and checks SQL's Parquet export.
 
-    [OTTLA=PROGRAM] tests/connectors/run topic_iceberg [tables] [export]
+    [OTTLA=PROGRAM] tests/connectors/run topic_iceberg [tables] [captured] [export]
 
 Needs PostgreSQL and `weed`.
 """
 import io
 import json
+import shutil
 import subprocess
 from datetime import date
 from decimal import Decimal
@@ -15,6 +16,7 @@ import duckdb
 import pyarrow.parquet as pq
 from duckdb_extensions import import_extension
 from harness import (
+    HOME,
     OTTLA,
     consume,
     http,
@@ -90,6 +92,35 @@ def tables():
     return "DuckDB returns the rows of all five topics"
 
 
+def captured():
+    seaweed()
+    aws("s3tables").create_table_bucket(name="warehouse")
+    # An earlier check may have left its database.
+    shutil.rmtree(HOME / "pg", ignore_errors=True)
+    sql = postgres()
+    ottla()
+    sql("CREATE TABLE shop.t (id int PRIMARY KEY, p numeric(10,2), zip int, mail text, ssn text)")
+    run(OTTLA, "connector", "capture", "postgres://root@127.0.0.1/postgres", "--name", "db")
+    run(OTTLA, "sql", "--execute", "CREATE MATERIALIZED VIEW total AS SELECT id % 2 AS odd, count(*) AS n FROM db_shop.t GROUP BY 1")
+    settings = [f"--config=iceberg.catalog.{name}={value}" for name, value in ACCESS.items() if name.startswith("s3.")]
+    for topic in ("db.shop.t", "view.public.total"):
+        print(run(OTTLA, "topic", "iceberg", topic, "--catalog", CATALOG, "--config=iceberg.control.commit.interval-ms=1000", *settings), end="")
+    database = attach()
+    for change, columns in [
+        ("INSERT INTO shop.t SELECT n, 1.25, 501, 'm', 's' FROM generate_series(1, 3) n", "p, zip, mail, ssn"),
+        ("ALTER TABLE shop.t ALTER p TYPE numeric(12,4), ALTER zip TYPE text; UPDATE shop.t SET p = 1.2345, zip = '00501' WHERE id = 1", "p, zip"),
+        ("ALTER TABLE shop.t ADD n int NOT NULL DEFAULT 7, DROP ssn; ALTER TABLE shop.t RENAME mail TO email", "p, n, email"),
+        ("TRUNCATE shop.t; INSERT INTO shop.t VALUES (4, 1, 'z', 'e')", "p, zip, email"),
+        ("DROP TABLE shop.t; CREATE TABLE shop.t (id int PRIMARY KEY, zip text); INSERT INTO shop.t VALUES (5, 'a'), (7, 'b')", "zip"),
+    ]:
+        sql(change)
+        row = f"SELECT concat_ws(' ', id, {columns})"
+        await_rows(database, f"{row} FROM lake.kafka.db_shop_t ORDER BY id", [(line,) for line in sql(f"{row} FROM shop.t ORDER BY id").splitlines()])
+    await_rows(database, "SELECT count(ssn) FROM lake.kafka.db_shop_t", [(0,)])
+    await_rows(database, "SELECT odd, n FROM lake.kafka.view_public_total", [(1, 2)])
+    return "the table and the view follow each change of the source"
+
+
 def export():
     ottla()
     query = "SELECT ARRAY[1, NULL] AS list, CAST(n AS DECIMAL(38, 2)) AS price FROM (VALUES (327.67), (327.68)) AS t(n)"
@@ -101,4 +132,4 @@ def export():
     return "the statistics are right"
 
 
-main(tables, export)
+main(tables, captured, export)

@@ -113,6 +113,13 @@ async fn one_command_appends_or_upserts_a_topic() {
         until(expected, async || tables.lock().get(table).and_then(summary).unwrap_or_default()).await;
     }
     assert_eq!(crate::first_light::read_topic(&platform.kafka, "dlq.iceberg.Web-Sales", 1).await, ["oops"]);
+    platform.write(
+        "delete.json",
+        r#"{"version": 1, "partitions": [{"topic": "d.t", "partition": 0, "offset": 1}]}"#,
+    );
+    platform.tool("kafka-delete-records --offset-json-file delete.json", "").unwrap();
+    let (_, plan) = platform.try_tool(&format!("topic iceberg d.t --catalog {catalog} --dry-run"));
+    assert!(plan.contains("the table may lack rows") && plan.contains("errors.tolerance=none"), "{plan}");
     assert!(iceberg("users", &catalog).unwrap_err().contains("add --replace"));
     assert!(iceberg("missing", &catalog).unwrap_err().contains("missing"));
     let error = iceberg("users -c name=wrong", &format!("{catalog}/wrong")).unwrap_err();

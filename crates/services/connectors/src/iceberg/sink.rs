@@ -110,6 +110,12 @@ const OWN_KEYS: &[ConfigKey] = &[
     )
     .default("false"),
     key(
+        "iceberg.tables.replace-changed-columns",
+        Type::Boolean,
+        "Whether a column that cannot take its field's new type is renamed to NAME_old, and a new column takes its name.",
+    )
+    .default("false"),
+    key(
         "iceberg.tables.schema-force-optional",
         Type::Boolean,
         "Whether all columns of created tables are optional.",

@@ -1,5 +1,6 @@
 //! One table: its waiting changes, and their commits.
 
+mod changed_columns;
 mod schema_changes;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -59,6 +60,9 @@ pub(super) struct Table {
     connector: String,
     context: SinkTaskContext,
     evolves: bool,
+    replaces_columns: bool,
+    /// The last schema of a record that was compared with the columns.
+    compared: Option<connect::SchemaRef>,
     is_cdc: bool,
     has_global_deletes: bool,
     partition_index: PartitionIndex,
@@ -105,6 +109,8 @@ impl Table {
             has_global_deletes: config.boolean("iceberg.tables.global-deletes-enabled"),
             partition_index: PartitionIndex::default(),
             evolves: config.boolean("iceberg.tables.evolve-schema-enabled"),
+            replaces_columns: config.boolean("iceberg.tables.replace-changed-columns"),
+            compared: None,
             ignores_case: config.boolean("iceberg.tables.schema-case-insensitive"),
             release: config.created_by(),
             id_names: id_names.split_terminator(',').map(|name| name.trim().to_owned()).collect(),
@@ -329,6 +335,9 @@ impl Table {
         let row = if operation == Operation::Delete {
             None
         } else {
+            if self.replaces_columns && self.may_have_changed_column(&record.value) {
+                Box::pin(self.replace_changed_columns(record, operation, catalog)).await?;
+            }
             Some(self.row(&record.value, later, catalog).await?)
         };
         if operation != Operation::Append && self.id_columns.is_none() {

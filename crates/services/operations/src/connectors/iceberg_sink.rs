@@ -61,12 +61,17 @@ impl IcebergSink {
         let sample = sample(session, topic).await?;
         let configs = topics::configs(session, topic).await?;
         let policy = configs.iter().find(|config| config.name == "cleanup.policy");
-        let is_compacted = policy
-            .and_then(|policy| policy.value.as_deref())
-            .is_some_and(|policy| policy.contains("compact"));
+        let policy = policy.and_then(|policy| policy.value.as_deref()).unwrap_or_default();
+        let is_compacted = policy.contains("compact");
         let mut sink = Self::appending(topic, catalog, table);
         if sample.iter().any(Sampled::is_change_event) {
-            sink.apply_change_events(&sample);
+            sink.apply_change_events(sample.iter().any(|record| record.key_format.is_some()));
+            sink.check_history(session, topic, policy).await?;
+            return Ok(sink);
+        }
+        if sample.is_empty() && has_table_topic(session, topic).await? {
+            // Only the topic of a table with a key is compacted.
+            sink.apply_change_events(is_compacted);
             return Ok(sink);
         }
         if sample.is_empty() {
@@ -82,13 +87,34 @@ impl IcebergSink {
             .find(|name| sample.iter().all(|record| record.value.get(name).is_some()));
         if has_row_keys && let Some(field) = operation_field {
             sink.set("iceberg.tables.cdc-field", field);
-        } else if has_row_keys && is_captured(session, topic).await? {
+        } else if has_row_keys && capture_of(session, topic).await?.is_some() {
             sink.set("iceberg.tables.upsert-mode-enabled", "true");
         } else if is_compacted {
             sink.upsert_by_key(&sample);
         }
         sink.cast_mixed_numbers(&sample);
+        sink.check_history(session, topic, policy).await?;
         Ok(sink)
+    }
+
+    /// Warns if a table of current rows would lack those that retention has deleted.
+    async fn check_history(&mut self, session: &Session, topic: &str, policy: &str) -> Result<()> {
+        if !self.upserts() || !policy.contains("delete") {
+            return Ok(());
+        }
+        let partitions = topics::describe(session, topic).await?.partition_details;
+        if partitions.iter().any(|partition| partition.state.start > Some(0)) {
+            self.warnings.push(format!(
+                "The oldest records of {topic} were deleted, so the table may lack rows. If it is captured, `ottla connector snapshot` \
+                 sends them again."
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether a bad record becomes a dead letter. Otherwise it stops the sink.
+    pub fn skips_bad_records(&self) -> bool {
+        self.config.get("errors.tolerance").is_some_and(|value| value.eq_ignore_ascii_case("all"))
     }
 
     /// Whether a record replaces the row with its key.
@@ -109,6 +135,7 @@ impl IcebergSink {
             ("iceberg.tables", table.unwrap_or(&default_table)),
             ("iceberg.tables.auto-create-enabled", "true"),
             ("iceberg.tables.evolve-schema-enabled", "true"),
+            ("iceberg.tables.replace-changed-columns", "true"),
             // Most engines cannot read a table with the columns `id` and `ID`.
             ("iceberg.tables.schema-case-insensitive", "true"),
             ("iceberg.control.commit.interval-ms", "10000"),
@@ -125,11 +152,13 @@ impl IcebergSink {
         self.config.insert(name.to_owned(), value.to_owned());
     }
 
-    fn apply_change_events(&mut self, sample: &[Sampled]) {
+    fn apply_change_events(&mut self, has_key: bool) {
         self.set("transforms", "row");
         self.set("transforms.row.type", "org.apache.iceberg.connect.transforms.DebeziumTransform");
-        if sample.iter().any(|record| record.key_format.is_some()) {
+        if has_key {
             self.set("iceberg.tables.cdc-field", "_cdc.op");
+            // A skipped change would leave its row wrong for good.
+            self.set("errors.tolerance", "none");
         } else {
             self.warnings.push(
                 "The captured table has no key, so each change is a new row. Its _cdc.op is I, U or D."
@@ -217,8 +246,15 @@ fn without_envelope(mut json: Json) -> Json {
     if is_envelope(&json) { json["payload"].take() } else { json }
 }
 
-/// Whether a CDC connector writes the topic. Its rows may look like any others.
-async fn is_captured(session: &Session, topic: &str) -> Result<bool> {
+/// Whether a CDC connector has created the topic for its change events, before the first.
+async fn has_table_topic(session: &Session, topic: &str) -> Result<bool> {
+    let Some(name) = capture_of(session, topic).await? else { return Ok(false) };
+    let config = super::describe(session, &name).await?.config;
+    Ok(config["ottla.table.topics"].as_str().is_some_and(|value| value.eq_ignore_ascii_case("true")))
+}
+
+/// Returns the CDC connector that writes the topic. Its rows may look like any others.
+async fn capture_of(session: &Session, topic: &str) -> Result<Option<String>> {
     for connector in super::list(session).await? {
         let class = connector.class.as_str().unwrap_or_default();
         let captures = connector.kind == "source"
@@ -227,8 +263,8 @@ async fn is_captured(session: &Session, topic: &str) -> Result<bool> {
         if captures
             && super::topics(session, &connector.name).await.unwrap_or_default().contains(&topic.into())
         {
-            return Ok(true);
+            return Ok(Some(connector.name));
         }
     }
-    Ok(false)
+    Ok(None)
 }

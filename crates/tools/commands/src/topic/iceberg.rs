@@ -68,9 +68,14 @@ pub(super) async fn run(flags: Flags, session: &Session, output: &Output) -> Res
     let table = &sink.config["iceberg.tables"];
     let dead_letters = &sink.config["errors.deadletterqueue.topic.name"];
     let rows = if sink.upserts() { "keeps the last record of each key in" } else { "appends each record to" };
+    let bad_records = if sink.skips_bad_records() {
+        format!("Bad records go to {dead_letters}")
+    } else {
+        "A change that the table cannot take stops it".to_owned()
+    };
     output.done(
         json!({"name": name, "table": table, "upserts": sink.upserts(), "dead_letter_topic": dead_letters}),
-        &format!("Connector {name} {rows} the table {table}. Bad records go to {dead_letters}."),
+        &format!("Connector {name} {rows} the table {table}. {bad_records}."),
     )
 }
 

@@ -1,6 +1,7 @@
 //! Against a catalog in memory that can fail. `tests/connectors/lake.py` uses a real one, and independent readers.
 
 mod catalogs;
+mod changed_columns;
 mod conversions;
 mod files;
 mod offsets;

@@ -89,13 +89,22 @@ impl Table {
         catalog: &mut Catalog,
     ) -> Result<()> {
         let release = catalog.config.created_by();
-        if self.extended(data, later, release)?.is_none() {
+        self.change_schema(catalog, |table| table.extended(data, later, release)).await
+    }
+
+    /// `change` returns the new schema with its highest field id, or `None` if the current one will do.
+    pub(super) async fn change_schema(
+        &mut self,
+        catalog: &mut Catalog,
+        change: impl Fn(&Self) -> Result<Option<(Json, i64)>>,
+    ) -> Result<()> {
+        if change(self)?.is_none() {
             return Ok(());
         }
         self.commit(catalog).await?;
         for attempt in 0..CONFLICTS_MAX {
             self.reload(catalog).await?;
-            let Some((mut definition, last_id)) = self.extended(data, later, release)? else { return Ok(()) };
+            let Some((mut definition, last_id)) = change(self)? else { return Ok(()) };
             let metadata = &self.loaded.metadata;
             definition["schema-id"] = next_id(&metadata["schemas"], "schema-id").into();
             let requirements = json!([
