@@ -8,8 +8,23 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from cluster import BROKERS, Cluster, Node, Wrong, free_port, node_settings, program, until
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from cluster import (
+    BROKERS,
+    Cluster,
+    Node,
+    Wrong,
+    free_port,
+    node_settings,
+    program,
+    until,
+)
+from confluent_kafka import (
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
 from confluent_kafka.admin import AdminClient
 from volume import Volume
 
