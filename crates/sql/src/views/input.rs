@@ -32,9 +32,9 @@ pub(crate) struct Feed {
 
 enum Rows {
     /// With the slot of each column.
-    OfSource(Box<Decoder>, Vec<usize>),
-    OfView(Vec<TypedColumn>),
-    OfCapture(Vec<TypedColumn>),
+    Source(Box<Decoder>, Vec<usize>),
+    View(Vec<TypedColumn>),
+    Capture(Vec<TypedColumn>),
 }
 
 pub(super) struct Reader {
@@ -70,8 +70,8 @@ impl Reader {
             used.collect::<Option<Vec<_>>>().ok_or_else(missing)
         };
         let rows = match (view_columns, captured) {
-            (Some(columns), _) => Rows::OfView(used(columns)?),
-            (None, Some(table)) => Rows::OfCapture(used(&table.columns)?),
+            (Some(columns), _) => Rows::View(used(columns)?),
+            (None, Some(table)) => Rows::Capture(used(&table.columns)?),
             (None, None) => {
                 let (columns, all_slots) =
                     standard_names::columns(source, &analytics::Statement::SYSTEM_COLUMNS);
@@ -81,7 +81,7 @@ impl Reader {
                 let slots: Vec<usize> = slots.collect::<Option<_>>().ok_or_else(missing)?;
                 let mut scan = Scan::of_slots(source.clone(), &slots);
                 scan.source = Arc::new(source.tolerating_unused(&scan.used));
-                Rows::OfSource(Box::new(Decoder::for_standard_sql(&scan)?), slots)
+                Rows::Source(Box::new(Decoder::for_standard_sql(&scan)?), slots)
             }
         };
         let keys = (source.kind == Kind::Table).then(|| key_serde(source, None)).transpose()?;
@@ -90,7 +90,7 @@ impl Reader {
 
     /// Emits the [initial row](Source::initial_row), as a version that any record replaces.
     pub(super) fn initialize(&self, context: &mut Context<'_>) -> Result<()> {
-        if let (Rows::OfSource(decoder, slots), Some((key, _))) = (&self.rows, &self.source.initial_row)
+        if let (Rows::Source(decoder, slots), Some((key, _))) = (&self.rows, &self.source.initial_row)
             && let Some(row) = decoder.initial_row().and_then(|row| import(context, &row, slots))
         {
             let version = Version {
@@ -107,14 +107,14 @@ impl Reader {
     fn decode(&mut self, context: &Context<'_>, record: &ConsumerRecord) -> Content {
         let Some(value) = &record.value else { return Content::Tombstone { read_at: context.clock } };
         let (decoder, slots) = match &mut self.rows {
-            Rows::OfSource(decoder, slots) => (decoder, slots),
-            Rows::OfView(columns) => {
+            Rows::Source(decoder, slots) => (decoder, slots),
+            Rows::View(columns) => {
                 return json::read_object(value, columns).map_or_else(
                     || Content::Error(unreadable_row(&self.topic, record.offset.0)),
                     Content::Row,
                 );
             }
-            Rows::OfCapture(columns) => {
+            Rows::Capture(columns) => {
                 return match read_event(value, columns) {
                     Ok(Some(row)) => Content::Row(row),
                     Ok(None) => Content::Tombstone { read_at: context.clock },

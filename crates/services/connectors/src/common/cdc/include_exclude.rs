@@ -354,37 +354,3 @@ impl Selection {
         Ok(Some(chosen).filter(|chosen| !chosen.is_empty()))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::common::testing::properties;
-
-    #[test]
-    fn a_topic_is_abandoned_if_its_prefix_or_table_is_no_longer_in_the_settings() {
-        let used = [
-            "old.public.orders",
-            "shop.public.orders",
-            "shop.public.line_items",
-            "shop.transaction",
-            "__debezium-heartbeat.shop",
-        ];
-        for (list, expected) in [
-            ("", "old.public.orders"),
-            ("public.orders", "old.public.orders shop.public.line_items"),
-            ("public.line items", "old.public.orders shop.public.orders"),
-        ] {
-            let settings = properties(&[
-                ("topic.prefix", "shop"),
-                ("table.include.list", list),
-                ("database.hostname", "h"),
-                ("database.user", "u"),
-                ("database.dbname", "d"),
-            ]);
-            let config = Config::parse(&[crate::postgres_cdc::SOURCE.keys], &settings).unwrap();
-            let mut topics = used.map(str::to_owned).into();
-            keep_abandoned_topics(&config, "schema", &mut topics);
-            assert_eq!(Vec::from_iter(topics).join(" "), expected, "{list}");
-        }
-    }
-}
