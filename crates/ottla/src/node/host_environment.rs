@@ -1,6 +1,6 @@
 //! The node's real environment: threads, sockets, clocks, disk and randomness.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::Waker;
 
 use base::config::BrokerConfig;
@@ -123,11 +123,8 @@ impl Host for Machine {
     }
 
     fn disk_clock(&self) -> fn() -> MonoTime {
-        // `Instant` takes three times as many instructions, twice for each append.
-        || {
-            let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-            MonoTime(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
-        }
+        static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::start);
+        || CLOCK.mono()
     }
 
     fn background(&self) -> Background {

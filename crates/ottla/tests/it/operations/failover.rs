@@ -67,7 +67,7 @@ fn a_copy_of_a_running_broker_cannot_end_its_session() {
     );
     rig.set(3, "node.id=1");
     rig.spawn(3);
-    rig.await_log(3, "another process is registered with this node.id");
+    rig.await_log(3, "waiting for the previous session of this node.id to end");
     assert_eq!(rig.partitions("t")[0].leader_epoch, 0);
 }
 
