@@ -130,6 +130,7 @@ impl Plan {
         for finding in &report.findings {
             let remedy = match finding.severity {
                 Severity::Left => Remedy::Wait,
+                Severity::Wrong if finding.is_gap() => Remedy::Wait,
                 Severity::Wrong => remedy(disk, dir, finding, report, known)?,
             };
             steps.push((finding.clone(), remedy));
@@ -165,9 +166,6 @@ fn remedy(
         Fault::Identity => identity::restored(disk, dir, known)?,
         Fault::Checkpoint | Fault::CheckpointEntry(_) => Remedy::Checkpoint,
         Fault::ForeignDir => Remedy::SetAside,
-        Fault::NoSegment if finding.position.is_some() => Remedy::Ask(
-            "put the missing segment back, or let the broker fetch it from another replica".into(),
-        ),
         Fault::NoSegment => Remedy::Recover,
         Fault::Batch { base, end } => Remedy::Cut { base: *base, position, end: *end },
         Fault::BatchEpoch { epoch } => Remedy::SetEpoch { position, epoch: *epoch },

@@ -110,6 +110,13 @@ pub struct Finding {
     pub severity: Severity,
 }
 
+impl Finding {
+    /// Returns whether a segment is missing between two others. Only a broker can fetch it again, so no repair covers it.
+    pub fn is_gap(&self) -> bool {
+        self.fault == Fault::NoSegment && self.position.is_some()
+    }
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.path.display())?;

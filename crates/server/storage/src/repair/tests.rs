@@ -62,20 +62,16 @@ fn every_planted_corruption_is_repaired() {
         let damaged = read_file(&disk, &planted).unwrap();
         let what = format!("{at:?} {action:?}");
         let plan = planned(&disk, &known());
-        let wrong = report(&disk).wrong().count();
-        // Only the operator can bring a segment back.
-        let gaps = |disk| report(disk).wrong().filter(|one| one.what.starts_with("follows a gap")).count();
-        let is_segment_gone = is_gone && planted.extension().is_some_and(|extension| extension == "log");
-        let asked = gaps(&disk);
-        assert!(asked <= usize::from(is_segment_gone), "{what}: {plan:?}");
-        assert_eq!((plan.to_ask(), plan.to_repair()), (asked, wrong - asked), "{what}: {plan:?}");
+        let wrong = report(&disk).wrong().filter(|finding| !finding.is_gap()).count();
+        assert_eq!((plan.to_ask(), plan.to_repair()), (0, wrong), "{what}: {plan:?}");
         if wrong == 0 {
             // Without the clean shutdown marker, this damage counts as normal crash residue.
             continue;
         }
         let done = repaired(&disk, &plan);
-        let left: Vec<String> = report(&disk).wrong().map(ToString::to_string).collect();
-        assert_eq!((left.len(), gaps(&disk)), (asked, asked), "{what}: {left:?} after {plan:?}");
+        let left: Vec<String> =
+            report(&disk).wrong().filter(|finding| !finding.is_gap()).map(ToString::to_string).collect();
+        assert_eq!(left, Vec::<String>::new(), "{what}: {plan:?}");
         for (name, before) in &before {
             let after = content(&disk, name);
             let is_cut = done.lost.iter().any(|lost| lost.contains(name));

@@ -121,10 +121,11 @@ fn one(
         console.line(format_args!("LOST   {lost}"));
     }
     let after = verify(&OsDisk, dir).map_err(as_failure)?;
-    for finding in after.wrong() {
+    let wrong = Vec::from_iter(after.wrong().filter(|finding| !finding.is_gap()));
+    for finding in &wrong {
         console.line(format_args!("WRONG  {finding}"));
     }
-    let left = after.wrong().count();
+    let left = wrong.len();
     console.line(format_args!("{shown}: {} repaired, {left} left", plan.to_repair()));
     Ok(left)
 }
