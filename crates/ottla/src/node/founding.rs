@@ -3,11 +3,13 @@
 //! An unformatted controller with one bootstrap server formats itself. Its configuration does not show whether it is the first
 //! node of a new cluster, or a voter of an existing one.
 
+use std::collections::BTreeSet;
 use std::net::{ToSocketAddrs, UdpSocket};
 use std::path::Path;
 
 use base::config::NodeConfig;
 use base::config::listener::HostPort;
+use base::sync::Mutex;
 use net::peer::{Call, Peer, Route};
 use node::Host;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -21,6 +23,9 @@ const PROBE_TIMEOUT_MS: i64 = 5000;
 /// DescribeCluster's endpoint type for controllers (KIP-919).
 const CONTROLLER_ENDPOINTS: i8 = 2;
 
+/// The metadata directories in which this process has founded a cluster. The environment formats them before a node starts.
+static FOUNDED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
 /// If this node is about to found a cluster, fails if its bootstrap server belongs to one, and warns otherwise.
 /// Returns a note for the status, if it has warned.
 pub(super) async fn check(config: &NodeConfig, machine: &Machine) -> Result<Option<String>, StartError> {
@@ -29,7 +34,7 @@ pub(super) async fn check(config: &NodeConfig, machine: &Machine) -> Result<Opti
     let controllers =
         if config.voters.is_empty() { config.bootstrap_servers.len() } else { config.voters.len() };
     if is_formatted || !config.roles.controller || controllers > 1 {
-        return Ok(None);
+        return Ok(note(config));
     }
     if let [HostPort { host, port }] = &config.bootstrap_servers[..]
         && config.voters.is_empty()
@@ -41,14 +46,19 @@ pub(super) async fn check(config: &NodeConfig, machine: &Machine) -> Result<Opti
         }
     }
     warn(config);
-    Ok(Some(format!(
-        "{} was empty at the start, so this is a new cluster. If you expected data, stop the node and mount its volume",
-        config.metadata_log_dir
-    )))
+    Ok(note(config))
+}
+
+fn note(config: &NodeConfig) -> Option<String> {
+    let dir = FOUNDED.lock().take(&config.metadata_log_dir)?;
+    Some(format!(
+        "{dir} was empty at the start, so this is a new cluster. If you expected data, stop the node and mount its volume"
+    ))
 }
 
 /// Says that this node founds a cluster without proof that there is none.
 pub fn warn(config: &NodeConfig) {
+    FOUNDED.lock().insert(config.metadata_log_dir.clone());
     tracing::warn!(
         "{} is not formatted, so this node founds a new cluster. If it belongs to an existing one, stop it and mount its \
          volume, or empty the directory and run ottla storage format with that cluster's id and --no-initial-controllers",
