@@ -30,6 +30,33 @@ struct Response {
 
 /// Fills in the metadata, and the findings that brokers report.
 pub(super) async fn gather(admin: &Admin, status: &mut Status) -> Result<()> {
+    let gathered = gather_through(admin, status).await;
+    let Some(address) = replacement(status) else { return gathered };
+    let mut options = admin.cluster().secured_options().clone();
+    options.options.bootstrap_servers = vec![address];
+    let mut fresh = Status::default();
+    let again = async { gather_through(&Admin::of(options.connect().await?), &mut fresh).await };
+    if !matches!(timeout(RESPONSE_TIMEOUT, again).await, Ok(Ok(()))) {
+        return gathered;
+    }
+    status.cluster = fresh.cluster;
+    status.report.findings = fresh.report.findings;
+    status.notes = fresh.notes;
+    Ok(())
+}
+
+/// Returns another broker to ask, if one with a hung disk is listed as alive: its own metadata may have stopped.
+fn replacement(status: &Status) -> Option<String> {
+    let stuck = status.report.findings.iter().filter(|finding| finding.code == Code::DiskStuck);
+    let stuck = Vec::from_iter(stuck.map(|finding| &finding.subject));
+    let is_stuck =
+        |broker: &&client::cluster::Broker| stuck.contains(&&Subject::new(Kind::Broker, broker.id));
+    let brokers = &status.cluster.brokers;
+    brokers.iter().find(is_stuck)?;
+    brokers.iter().find(|broker| !is_stuck(broker)).map(|broker| broker.address())
+}
+
+async fn gather_through(admin: &Admin, status: &mut Status) -> Result<()> {
     let cluster = &mut status.cluster;
     let names = admin.list_topics(true).await?;
     cluster.topics = admin.describe_topics(&names).await?.into_iter().flatten().collect();
