@@ -136,6 +136,27 @@ def read(servers: str, topic: str, partitions: int = 1) -> set[int]:
     return numbers
 
 
+class Follow:
+    """A consumer that is connected to each partition's leader."""
+
+    def __init__(self, servers: str, topic: str, partitions: int) -> None:
+        self.partitions = partitions
+        self.consumer = Consumer({"bootstrap.servers": servers, "log_level": 0, "group.id": "follow", "enable.auto.commit": False})
+        self.consumer.assign([TopicPartition(topic, index, -2) for index in range(partitions)])
+        self.await_all_partitions(-1)
+
+    def await_all_partitions(self, number: int) -> None:
+        """Waits until each partition has delivered a record above this number."""
+        delivered: set[int | None] = set()
+
+        def has_all() -> bool:
+            messages = self.consumer.consume(10_000, 0.2)
+            delivered.update(one.partition() for one in messages if max(numbers_in(one.value() or b""), default=-1) > number)
+            return len(delivered) == self.partitions
+
+        until("a record of each partition", has_all, 60)
+
+
 class Load(threading.Thread):
     """Writes a numbered record every 2 ms to each partition in turn, for at most ten minutes."""
 

@@ -349,7 +349,12 @@ impl PartitionShared {
 
     /// Returns whether a transaction on a durable topic depends on one of these batches.
     pub(crate) fn is_of_durable_transaction(&self, batches: &bytes::Bytes) -> bool {
-        self.durable_topics.get().is_some_and(|topics| topics.require_sync(&self.topic, batches))
+        self.durable_topics.get().is_some_and(|topics| topics.require_sync(&self.topic, self.index, batches))
+    }
+
+    /// Returns whether the offsets that this producer commits here must be marked as needing no sync.
+    pub(crate) fn are_offsets_unsynced(&self, producer: base::ids::ProducerId) -> bool {
+        self.durable_topics.get().is_some_and(|topics| topics.are_offsets_unsynced(self.index, producer))
     }
 
     pub(crate) fn set_waiting_since(&self, since: Option<MonoTime>) {

@@ -11,7 +11,7 @@ use net::session::Close;
 use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use protocol::messages::add_partitions_to_txn_response::{
+use protocol::messages::current::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult,
 };
@@ -64,12 +64,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         let (id, version) =
             (transaction.transactional_id.clone(), if is_batch { EPOCH_A_TRANSACTION } else { 0 });
         let operation = operation_of(&transaction, partitions, version);
+        let durable_topics = call.broker.durable_topics.clone();
         let on_reply = Box::new(move |reply| {
-            part.complete(match reply {
+            let mut result = match reply {
                 Ok(Reply::Added(code)) | Err(code) => result(&transaction, |_| downgrade(code)),
                 Ok(Reply::Verified(codes)) => result(&transaction, |position| codes[position]),
                 Ok(_) => result(&transaction, |_| ErrorCode::UNKNOWN_SERVER_ERROR),
-            });
+            };
+            result.writes_ordinary_topics = durable_topics.is_ordinary(ProducerId(transaction.producer_id));
+            part.complete(result);
         });
         call.broker.transactions().submit(&image, &id, operation, on_reply);
     }
@@ -152,6 +155,7 @@ fn result(
     AddPartitionsToTxnResult {
         topic_results: topics.collect(),
         transactional_id: transaction.transactional_id.clone(),
+        writes_ordinary_topics: false,
     }
 }
 

@@ -2,6 +2,7 @@
 //! split across batches.
 
 use std::iter::Peekable;
+use std::sync::Arc;
 use std::vec::IntoIter;
 
 use base::ids::{Offset, Sequence};
@@ -13,9 +14,12 @@ use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 use wire::control::{EndTxnMarker, end_txn_batch};
 use wire::output::Output;
+use wire::record::RecordHeader;
 
 use super::{Logged, RecordOf};
+use crate::partition::PartitionShared;
 use crate::shard::origin_of;
+use crate::transactions::durable_topics::UNSYNCED_HEADER;
 
 /// No further operation is added to a batch of this size. A single operation may be as large as
 /// `max.message.bytes`.
@@ -42,6 +46,7 @@ pub(super) struct EncodedBatch {
 /// An iterator that encodes consecutive operations as batches.
 pub(super) struct Batches<M: Logged> {
     staged: Peekable<IntoIter<StagedWrite<M>>>,
+    partition: Arc<PartitionShared>,
     compression: Compression,
     now: WallTime,
     /// The scratch buffer for one record.
@@ -49,23 +54,29 @@ pub(super) struct Batches<M: Logged> {
 }
 
 impl<M: Logged> Batches<M> {
-    pub(super) fn new(staged: Vec<StagedWrite<M>>, compression: Compression, now: WallTime) -> Self {
+    pub(super) fn new(
+        staged: Vec<StagedWrite<M>>,
+        partition: Arc<PartitionShared>,
+        compression: Compression,
+        now: WallTime,
+    ) -> Self {
         Self {
             staged: staged.into_iter().peekable(),
+            partition,
             compression,
             now,
             record: Output::with_capacity(RECORD_BYTES),
         }
     }
 
-    fn put(&mut self, staged: &StagedWrite<M>, builder: &mut BatchBuilder) {
+    fn put(&mut self, staged: &StagedWrite<M>, headers: &[RecordHeader], builder: &mut BatchBuilder) {
         for record in &staged.records {
             self.record.clear();
             let value =
                 M::encode(record, &mut self.record).expect("a coordinator writes only valid record versions");
             let bytes = self.record.memory();
             let key = &bytes[..value.unwrap_or(bytes.len())];
-            builder.append(self.now.0, Some(key), value.map(|begin| &bytes[begin..]), &[]);
+            builder.append(self.now.0, Some(key), value.map(|begin| &bytes[begin..]), headers);
         }
     }
 }
@@ -82,16 +93,21 @@ impl<M: Logged> Iterator for Batches<M> {
         }
         let capacity = first.records.len() * RECORD_BYTES;
         let mut builder = BatchBuilder::with_capacity(self.compression, capacity);
+        let mut header = None;
         if let InTransaction::Of(producer) = first.in_transaction {
             builder = builder.producer(producer.id, producer.epoch, Sequence::NONE).transactional(true);
+            header = self
+                .partition
+                .are_offsets_unsynced(producer.id)
+                .then(|| RecordHeader::new(UNSYNCED_HEADER, ""));
         }
-        self.put(&first, &mut builder);
+        self.put(&first, header.as_slice(), &mut builder);
         let mut end = first.base.plus(first.records.len() as i64);
         while builder.uncompressed_size() < BATCH_BYTES
             && let Some(next) =
                 self.staged.next_if(|next| next.base == end && next.in_transaction == first.in_transaction)
         {
-            self.put(&next, &mut builder);
+            self.put(&next, &[], &mut builder);
             end = next.base.plus(next.records.len() as i64);
         }
         Some(EncodedBatch { base, batch: builder.finish(), origin })

@@ -171,7 +171,7 @@ impl<M: Logged> CoordinatorPartition<M> {
             return;
         }
         let staged = std::mem::take(&mut active.staged);
-        let batches = Batches::new(staged, compression, now.wall);
+        let batches = Batches::new(staged, self.handle.shared.clone(), compression, now.wall);
         let slot = self.handle.slot;
         let mut ops = batches.map(|EncodedBatch { base, batch, origin }| {
             let appender = Appender::Coordinator(self.part(queue, Some(base), origin));

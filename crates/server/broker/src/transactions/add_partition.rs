@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use base::error_code::ErrorCode;
-use base::ids::NodeId;
+use base::ids::{NodeId, PartitionIndex};
+use groups::OFFSETS_TOPIC;
 use machine::Producer;
 use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -44,10 +45,13 @@ impl AddPartitionRequest {
         if coordinator == NodeId::NONE {
             return on_response(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
+        let note_writes = self.note_writes(broker);
         if coordinator != broker.node() {
             let request = Request::AddPartitionsToTxn(self.request());
-            let on_response =
-                Box::new(|response: Result<Response, _>| on_response(error_code_of(response.ok())));
+            let on_response = Box::new(|response: Result<Response, _>| {
+                note_writes(response.as_ref().is_ok_and(writes_ordinary_topics));
+                on_response(error_code_of(response.ok()));
+            });
             return broker.inter_broker_requests().submit_one(InterBrokerRequest {
                 node: coordinator,
                 request,
@@ -67,7 +71,9 @@ impl AddPartitionRequest {
                 TransactionRequest::VerifyPartitions { id: id.clone(), producer, partitions: vec![partition] }
             }
         };
-        let on_reply = Box::new(|reply| {
+        let durable_topics = broker.durable_topics.clone();
+        let on_reply = Box::new(move |reply| {
+            note_writes(durable_topics.is_ordinary(producer.id));
             on_response(match reply {
                 Ok(Reply::Added(code)) => code,
                 Ok(Reply::Verified(codes)) => codes.first().copied().unwrap_or(ErrorCode::NONE),
@@ -76,6 +82,19 @@ impl AddPartitionRequest {
             });
         });
         broker.transactions().submit(&image, &id, operation, on_reply);
+    }
+
+    /// Returns a function that notes whether the producer writes only ordinary topics, if it is about to commit offsets.
+    fn note_writes(&self, broker: &Broker) -> impl FnOnce(bool) + Send + use<> {
+        let (topic, index) = &self.partition;
+        let offsets =
+            (**topic == *OFFSETS_TOPIC).then(|| (broker.durable_topics.clone(), PartitionIndex(*index)));
+        let producer = self.producer.id;
+        move |is_ordinary| {
+            if let Some((durable_topics, index)) = offsets {
+                durable_topics.note_offsets(index, producer, is_ordinary);
+            }
+        }
     }
 
     fn request(&self) -> AddPartitionsToTxnRequest {
@@ -89,6 +108,11 @@ impl AddPartitionRequest {
         };
         AddPartitionsToTxnRequest { transactions: vec![transaction], ..AddPartitionsToTxnRequest::default() }
     }
+}
+
+fn writes_ordinary_topics(response: &Response) -> bool {
+    let Response::AddPartitionsToTxn(response) = response else { return false };
+    response.results_by_transaction.iter().any(|transaction| transaction.writes_ordinary_topics)
 }
 
 /// Returns the error code for the single partition of an AddPartitionsToTxn request.

@@ -4,25 +4,28 @@
 //! only if its coordinator's records and its offsets are synced too, by the leader and by each follower.
 //!
 //! A durable partition may join a transaction after its offsets, so those are synced unless the producer is known to write only
-//! ordinary topics. For such a producer, offsets that outlive its output would make it skip input.
+//! ordinary topics. For such a producer, offsets that outlive its output would make it skip input. Its transaction coordinator
+//! tells the group's coordinator, which tells its followers with [`UNSYNCED_HEADER`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::ids::ProducerId;
+use base::ids::{PartitionIndex, ProducerId};
 use base::sync::{Mutex, RwLock};
 use bytes::Bytes;
 use groups::OFFSETS_TOPIC;
 use metadata::delta::Delta;
 use metadata::image::{Image, ResourceType};
 use transactions::{Record, State, TRANSACTIONS_TOPIC};
-use wire::batch::Batches;
+use wire::batch::{Batch, Batches};
 use wire::compress::Decompressors;
 use wire::record::Records;
 
 /// A batch of the coordinator that is larger than this when decompressed is synced unread.
 const BATCH_LIMIT: usize = 16 << 20;
 const PRODUCERS_MAX: usize = 100_000;
+/// Marks the records of `__consumer_offsets` whose transaction needs no sync. Other versions, and Apache Kafka, ignore it.
+pub(crate) const UNSYNCED_HEADER: &str = "ottla.unsynced";
 
 /// The topics that set `flush.messages=1`. As a broker's default, that applies to the internal topics by itself.
 #[derive(Debug, Default)]
@@ -30,6 +33,8 @@ pub(crate) struct DurableTopics {
     names: RwLock<BTreeSet<Arc<str>>>,
     /// The producers whose coordinator's log has a replica here.
     producers: Mutex<BTreeMap<ProducerId, Writes>>,
+    /// The producers whose latest offsets in a partition of `__consumer_offsets` need no sync.
+    unsynced_offsets: Mutex<BTreeSet<(PartitionIndex, ProducerId)>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +74,7 @@ impl DurableTopics {
     }
 
     /// Returns whether any of these batches of an internal topic must be synced.
-    pub(crate) fn require_sync(&self, topic: &str, batches: &Bytes) -> bool {
+    pub(crate) fn require_sync(&self, topic: &str, index: PartitionIndex, batches: &Bytes) -> bool {
         if self.is_empty() {
             return false;
         }
@@ -78,16 +83,48 @@ impl DurableTopics {
         for batch in Batches::new(batches).map_while(Result::ok) {
             let start = position;
             position += batch.size();
+            let bytes = batches.slice(start..position);
             must_sync |= match topic {
-                TRANSACTIONS_TOPIC => self.note_transactions(&batches.slice(start..position)),
-                _ => batch.attributes().is_transactional() && !self.is_ordinary(batch.producer_id()),
+                TRANSACTIONS_TOPIC => self.note_transactions(&bytes),
+                _ => {
+                    batch.attributes().is_transactional() && self.offsets_require_sync(index, &batch, &bytes)
+                }
             };
         }
         must_sync
     }
 
-    fn is_ordinary(&self, producer: ProducerId) -> bool {
+    /// Returns whether the coordinator's log shows that this producer writes no durable topic.
+    pub(crate) fn is_ordinary(&self, producer: ProducerId) -> bool {
         self.producers.lock().get(&producer) == Some(&Writes::OrdinaryTopics)
+    }
+
+    pub(crate) fn note_offsets(&self, index: PartitionIndex, producer: ProducerId, are_unsynced: bool) {
+        let mut unsynced = self.unsynced_offsets.lock();
+        if unsynced.len() >= PRODUCERS_MAX {
+            unsynced.clear();
+        }
+        if are_unsynced {
+            unsynced.insert((index, producer));
+        } else {
+            unsynced.remove(&(index, producer));
+        }
+    }
+
+    pub(crate) fn are_offsets_unsynced(&self, index: PartitionIndex, producer: ProducerId) -> bool {
+        self.unsynced_offsets.lock().contains(&(index, producer))
+    }
+
+    fn offsets_require_sync(&self, index: PartitionIndex, batch: &Batch<'_>, bytes: &Bytes) -> bool {
+        let producer = batch.producer_id();
+        if batch.attributes().is_control() {
+            return !self.are_offsets_unsynced(index, producer) && !self.is_ordinary(producer);
+        }
+        let records = Records::new(bytes, &mut Decompressors::default(), BATCH_LIMIT);
+        let first = records.ok().and_then(|mut records| records.next()?.ok());
+        let are_unsynced = first.is_some_and(|record| record.headers.last(UNSYNCED_HEADER).is_some());
+        self.note_offsets(index, producer, are_unsynced);
+        !are_unsynced
     }
 
     /// Returns whether a transaction in this batch of the coordinator has a durable partition.
