@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 # What may stand before and behind the part of a line that differs.
-BEFORE = re.compile(r"(=> | = |: |\| |\bif |\breturn |^)")
+BEFORE = re.compile(r"(=> | = |: |\| |\bif |\breturn )")
 BEHIND = (" else { return };", " else { return true };", " => {", " =>", " {", ";", ",", "")
 
 
@@ -56,7 +56,7 @@ def switched(breakage: Breakage) -> str:
     common = 0
     while common < min(len(line), len(instead)) and line[common] == instead[common]:
         common += 1
-    places = [match.end() for match in BEFORE.finditer(line) if match.end() <= common]
+    places = [0, *(match.end() for match in BEFORE.finditer(line) if match.end() <= common)]
     begin = max(place for place in places if is_whole(line[place:]) and is_whole(instead[place:]))
     right, wrong = line[begin:], instead[begin:]
     on = (
