@@ -194,6 +194,15 @@ run({
     await user.sees("Nothing matches");
   },
 
+  async "a quota for a busy client"(user) {
+    await user.open("/clients");
+    await user.sees("127.0.0.1");
+    await user.audit("clients");
+    await user.submit("Quota", { client_id: "busy", value: "1000000" }, "Save");
+    await user.open("/access?tab=quotas");
+    await user.sees("1,000,000");
+  },
+
   async "brokers, moves and tiering"(user) {
     await user.open("/broker?name=1&search=log.cleaner.backoff.ms");
     await user.submit("Edit", { value: "20s" }, "Save");

@@ -3,7 +3,7 @@
 const { run } = require("./browser.js");
 
 const LISTS = { brokers: "broker", topics: "topic", groups: "group", schemas: "schema", connectors: "connector" };
-const PAGES = ["", "transactions", "connector-form", "sql", "queries", "lineage", "access"];
+const PAGES = ["", "clients", "transactions", "connector-form", "sql", "queries", "lineage", "access"];
 
 /** Audits a page and each of its tabs. @param {any} user @param {string} path @param {string} name */
 async function visit(user, path, name) {

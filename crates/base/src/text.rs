@@ -54,8 +54,32 @@ pub fn nearest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Opti
     (distance <= (word.chars().count() / 4).clamp(1, 3)).then_some(name)
 }
 
+/// Removes the user and password from each URL in a message.
+pub fn without_logins(mut message: String) -> String {
+    let mut from = 0;
+    while let Some(position) = message[from..].find("://") {
+        let is_http = ["http", "https"].iter().any(|scheme| message[..from + position].ends_with(scheme));
+        from += position + "://".len();
+        let ends_authority = |letter: char| letter.is_whitespace() || matches!(letter, '/' | '?' | '#' | '"');
+        let authority = message[from..].split(ends_authority).next().unwrap_or_default();
+        // Other schemes put the name of a container there.
+        if let Some(at) = authority.rfind('@').filter(|at| is_http || authority[..*at].contains(':')) {
+            message.replace_range(from..=from + at, "");
+        }
+    }
+    message
+}
+
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn urls_lose_their_logins() {
+        let message = "PUT http://ann:p@ss@host:1/a@b, https://token@x and mysql://u:p@db, not abfss://c@account or http://h ann@x";
+        let expected =
+            "PUT http://host:1/a@b, https://x and mysql://db, not abfss://c@account or http://h ann@x";
+        assert_eq!(super::without_logins(message.to_owned()), expected);
+    }
+
     use super::*;
 
     #[test]

@@ -124,3 +124,7 @@ calls! {
 impl Call for current::streams_group_describe_request::StreamsGroupDescribeRequest {
     type Response = current::streams_group_describe_response::StreamsGroupDescribeResponse;
 }
+
+impl Call for current::describe_cluster_request::DescribeClusterRequest {
+    type Response = current::describe_cluster_response::DescribeClusterResponse;
+}

@@ -1,6 +1,7 @@
 //! Connector errors, classified by how the worker handles them.
 
 use base::error_code::ErrorCode;
+use base::text::without_logins;
 
 /// How the worker handles an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +35,8 @@ pub type Result<T> = std::result::Result<T, Error>;
 impl Error {
     /// Creates an error of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), code: None, depends_on_external_state: false, remedy: None }
+        let message = without_logins(message.into());
+        Self { kind, message, code: None, depends_on_external_state: false, remedy: None }
     }
 
     /// Creates a retriable error.
@@ -99,7 +101,7 @@ impl Error {
 
     /// Prefixes the message with context: `what: message`.
     pub fn within(self, what: impl std::fmt::Display) -> Self {
-        Self { message: format!("{what}: {}", self.message), ..self }
+        Self { message: without_logins(format!("{what}: {}", self.message)), ..self }
     }
 
     /// Returns the matching Kafka Connect exception class, which scripts look for in traces and dead letter

@@ -12,6 +12,8 @@ pub mod codec;
 pub mod data;
 mod error;
 #[doc(hidden)]
+pub mod interruption;
+#[doc(hidden)]
 pub mod plain;
 pub mod regex;
 mod schema_serde;

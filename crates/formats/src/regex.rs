@@ -1,8 +1,11 @@
 //! Regular expressions with the syntax and semantics of `java.util.regex`, and a limit on backtracking.
 
 mod translate;
+mod watched_text;
 
 use std::ops::Range;
+
+use watched_text::WatchedText;
 
 /// Backtracking steps allowed for one search. Patterns without look-around or backreferences run in linear time.
 const STEPS_MAX: usize = 2_000_000;
@@ -50,21 +53,32 @@ impl Regex {
         self.terminated.as_ref().filter(|_| text.ends_with(['\n', '\r'])).unwrap_or(&self.plain)
     }
 
-    /// Whether the pattern occurs in a name. A search that exceeds the step limit is logged and counts as no match.
+    /// Whether the pattern occurs in a name. A search that exceeds the step limit counts as no match, and is logged without the
+    /// text.
     pub fn is_match(&self, name: &str) -> bool {
-        self.engine(name).is_match(name).unwrap_or_else(|error| {
-tracing::error!(pattern = self.plain.as_str(), name, %error, "cannot evaluate a regular expression");
-false
-})
+        self.try_match(name).unwrap_or_else(|error| {
+            tracing::error!(pattern = self.plain.as_str(), %error, "cannot evaluate a regular expression");
+            false
+        })
+    }
+
+    /// Whether the pattern occurs in a text.
+    ///
+    /// # Errors
+    /// The search has exceeded the step limit.
+    pub fn try_match(&self, text: &str) -> Result<bool, RegexError> {
+        self.engine(text).is_match(&WatchedText(text)).map_err(error)
     }
 
     /// Successive matches, as `Matcher.find` returns them: an empty match may directly follow a non-empty one.
     pub fn matches<'a>(&'a self, text: &'a str) -> impl Iterator<Item = Result<Groups, RegexError>> + 'a {
         let mut next = Some(0);
         std::iter::from_fn(move || {
-            let found = self.engine(text).captures_from_pos(text, next.take()?).transpose()?;
+            let watched = WatchedText(text);
+            let found = self.engine(text).captures_from_pos(&watched, next.take()?).transpose()?;
             Some(found.map_err(error).map(|found| {
-                let groups: Groups = found.iter().map(|group| group.map(|group| group.range())).collect();
+                let groups: Groups =
+                    (0..found.len()).map(|index| found.get(index).map(|group| group.range())).collect();
                 let whole = groups[0].clone().unwrap_or_default();
                 next = if whole.is_empty() {
                     text[whole.end..].chars().next().map(|skipped| whole.end + skipped.len_utf8())

@@ -205,6 +205,7 @@ impl<S: Session> Connection<S> {
         self.session.advance(now)?;
         self.dispatch_frames(now)?;
         self.session.end_of_input(now);
+        let is_late = !self.send_queue.is_empty();
         while let Some(output) = self.session.next_output() {
             match output {
                 Ok(output) => self.send_queue.push(output)?,
@@ -214,7 +215,11 @@ impl<S: Session> Connection<S> {
             }
         }
         self.session.after_output(&|| self.clock.mono());
-        self.write(cx, now)
+        let remaining = self.write(cx, now)?;
+        if is_late && self.send_queue.is_empty() {
+            self.session.on_sent_late(now);
+        }
+        Ok(remaining)
     }
 
     /// Applies the frame limit of the session's state.

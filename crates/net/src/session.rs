@@ -56,6 +56,9 @@ pub trait Session: Send {
     /// Called after the outputs of a turn were taken. `clock` is read only if needed.
     fn after_output(&mut self, _clock: &dyn Fn() -> MonoTime) {}
 
+    /// Called when all outputs have been sent, if that took more than one attempt.
+    fn on_sent_late(&mut self, _now: Now) {}
+
     /// Returns the latest time at which [`Session::advance`] must be called.
     fn next_timeout(&self) -> Option<MonoTime>;
 

@@ -54,6 +54,7 @@ pub const USAGE: &str = concat!(
                "  ottla mirror create | status | promote | failover | reverse ...\n",
                "                                         copy another cluster with its offsets; see --help\n",
                "  ottla status                           show a cluster's health; --bootstrap-server HOST:PORT\n",
+               "  ottla top                              show the busiest clients or topics; see --help\n",
     by_feature!("  ottla sql                              open the SQL prompt; see ottla sql --help\n"),
     by_feature!("  ottla connect validate FILE ...        validate connector configurations\n"),
     by_feature!("  ottla connect preview FILE             show the first records that a connector would produce\n"),

@@ -120,7 +120,11 @@ fn serve(arguments: &ServerArguments, parent: Option<Parent>) -> Result<(), Comm
 pub fn start_with_services(mut settings: Settings) -> Result<(Node, Services), CommandError> {
     let plan = std::mem::take(&mut settings.services);
     settings.registry.expects_default |= plan.has_registry();
+    let open_host = open_host(&settings.config);
     let node = Node::start(settings)?;
+    if let Some(host) = open_host {
+        plan.warn_of_open_broker(&host, &node.context());
+    }
     match Services::start(plan, node.context()) {
         Ok(services) => {
             node.service_urls().publish(services.urls());
@@ -134,6 +138,15 @@ pub fn start_with_services(mut settings: Settings) -> Result<(Node, Services), C
             Err(error.into())
         }
     }
+}
+
+/// Returns the host of a broker listener that other machines can reach.
+fn open_host(config: &NodeConfig) -> Option<String> {
+    let is_loopback = |host: &str| {
+        host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
+    };
+    let mut hosts = config.broker_listeners().map(|listener| listener.host.as_deref().unwrap_or("0.0.0.0"));
+    hosts.find(|host| !is_loopback(host)).map(str::to_owned)
 }
 
 impl Settings {

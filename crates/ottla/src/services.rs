@@ -154,6 +154,17 @@ impl Plan {
         self.services.iter().any(|(kind, _)| kind.name == "registry")
     }
 
+    /// Warns if clients of the broker at this address can create connectors, by writing to the topic of their configs.
+    pub(crate) fn warn_of_open_broker(&self, host: &str, context: &Context) {
+        let has_connect = self.services.iter().any(|(kind, _)| kind.name == "connect");
+        // With `--services-host`, the services warn of themselves.
+        if has_connect && context.users.is_none() && self.addresses.host.is_none() {
+            tracing::warn!(
+                "the broker listens on {host}: without a login, any client can start a connector that reads and writes this node's files"
+            );
+        }
+    }
+
     /// Enables Connect with these additional settings.
     #[cfg(feature = "services")]
     pub fn add_connect(&mut self, properties: Properties) {

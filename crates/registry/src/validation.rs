@@ -5,6 +5,7 @@
 mod avro;
 mod binary;
 mod compiled_schema;
+mod permits;
 mod protobuf;
 mod subjects;
 
@@ -14,10 +15,11 @@ use std::time::{Duration, Instant};
 
 use base::config::schema_validation::SubjectNameStrategy;
 use bytes::Bytes;
+use formats::interruption::interruptible;
 use serde::Serialize;
 use service::blocking::off_workers;
 use service::http::Caller;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use wire::compress::{DecompressError, Decompressors};
 use wire::record::{Record, Records, RecordsError};
 use wire::schema_id::{Frame, FrameError, Part, SchemaId};
@@ -25,6 +27,7 @@ use wire::schema_id::{Frame, FrameError, Part, SchemaId};
 use crate::error::{Error, Result};
 use crate::schemas_topic::SchemaRegistry;
 pub(crate) use compiled_schema::CompiledSchema;
+use permits::TimeLimit;
 use subjects::{Expected, SubjectRule};
 
 /// The most bytes of a batch, also after decompression.
@@ -32,11 +35,10 @@ pub(crate) const BATCH_BYTES_MAX: usize = 64 << 20;
 const LIGHT_BATCH_BYTES_MAX: usize = 256 << 10;
 const BAD_RECORDS_MAX: usize = 1000;
 const REASON_BYTES_MAX: usize = 400;
-/// By then the broker has stopped waiting.
-const DURATION_MAX: Duration = Duration::from_secs(5);
-
-/// Bounds the threads and the memory of heavy checks.
-static HEAVY_CHECKS: Semaphore = Semaphore::const_new(4);
+/// The broker waits a little longer.
+const DURATION_MAX: Duration = Duration::from_secs(4);
+/// A record that has taken this long when the time is up is refused. Otherwise the batch may be sent again.
+const RECORD_DURATION_MAX: Duration = Duration::from_secs(3);
 
 thread_local! {
     static DECOMPRESSORS: RefCell<Decompressors> = RefCell::default();
@@ -87,9 +89,22 @@ enum Effort {
     Heavy,
 }
 
+/// How a [`Scan`] has ended.
+enum Scanned {
+    Verdict(Verdict),
+    /// It needs more [`Effort`] than it had.
+    TooHeavy,
+    /// The deadline has passed, after so long in the record with this index.
+    OutOfTime {
+        index: usize,
+        in_record: Duration,
+    },
+}
+
 /// Why a record was not accepted.
 enum Objection {
     Invalid(Fault, String),
+    OutOfTime,
     /// It needs [`Effort::Heavy`].
     TooHeavy,
     NoVerdict(Error),
@@ -106,7 +121,7 @@ impl BatchCheck<'_> {
     pub(crate) async fn run(&self) -> Result<Verdict> {
         let deadline = Instant::now() + DURATION_MAX;
         let verdict = self.on_current_state(deadline).await?;
-        if !matches!(verdict, Verdict::Invalid { .. }) {
+        if !matches!(verdict, Verdict::Invalid { .. }) || deadline <= Instant::now() {
             return Ok(verdict);
         }
         self.registry.catch_up().await?;
@@ -114,29 +129,59 @@ impl BatchCheck<'_> {
     }
 
     async fn on_current_state(&self, deadline: Instant) -> Result<Verdict> {
-        let scan = |effort| Scan { check: self, effort, deadline, known: BTreeMap::new() }.run();
+        let scan =
+            |effort, time_limit| Scan { check: self, effort, time_limit, known: BTreeMap::new() }.run();
         if self.batch.len() <= LIGHT_BATCH_BYTES_MAX
-            && let Some(verdict) = scan(Effort::Light)?
+            && let Scanned::Verdict(verdict) = scan(Effort::Light, TimeLimit::until(deadline))?
         {
             return Ok(verdict);
         }
-        let _permit = HEAVY_CHECKS.acquire().await;
-        Ok(off_workers(|| scan(Effort::Heavy))?.unwrap_or(Verdict::TooLarge))
+        let of_topic = permits::of_topic(self.topic);
+        let _of_topic = acquire(&of_topic, deadline).await?;
+        let quick = acquire(&permits::QUICK_LANE, deadline).await?;
+        let mut scanned = off_workers(|| scan(Effort::Heavy, TimeLimit::quick(deadline)))?;
+        drop(quick);
+        if matches!(scanned, Scanned::OutOfTime { .. }) {
+            let _slow = acquire(&permits::SLOW_LANE, deadline).await?;
+            scanned = off_workers(|| scan(Effort::Heavy, TimeLimit::until(deadline)))?;
+        }
+        match scanned {
+            Scanned::Verdict(verdict) => Ok(verdict),
+            Scanned::TooHeavy => Ok(Verdict::TooLarge),
+            Scanned::OutOfTime { index, in_record } if in_record >= RECORD_DURATION_MAX => {
+                let seconds = RECORD_DURATION_MAX.as_secs();
+                let reason = format!("checking it against its schema takes more than {seconds} s");
+                Ok(Verdict::Invalid {
+                    bad_records: vec![BadRecord { index, fault: Fault::InvalidBody, reason }],
+                    omitted: 0,
+                })
+            }
+            Scanned::OutOfTime { .. } => Err(too_long()),
+        }
     }
+}
+
+/// It has a code of its own, because it is no failure of the registry.
+fn too_long() -> Error {
+    Error::new(50090, "Checking the batch takes too long.")
+}
+
+async fn acquire(permits: &Semaphore, deadline: Instant) -> Result<SemaphorePermit<'_>> {
+    let permit = tokio::time::timeout_at(deadline.into(), permits.acquire()).await.map_err(|_| too_long())?;
+    Ok(permit.expect("it is never closed"))
 }
 
 /// One pass over a batch.
 struct Scan<'a> {
     check: &'a BatchCheck<'a>,
     effort: Effort,
-    deadline: Instant,
+    time_limit: TimeLimit,
     /// The schema that was last accepted for each id. Plain JSON has no id.
     known: BTreeMap<(Part, Option<SchemaId>), Expected>,
 }
 
 impl Scan<'_> {
-    /// Returns `None` if the batch needs more effort.
-    fn run(mut self) -> Result<Option<Verdict>> {
+    fn run(mut self) -> Result<Scanned> {
         let limit = match self.effort {
             Effort::Light => LIGHT_BATCH_BYTES_MAX,
             Effort::Heavy => BATCH_BYTES_MAX,
@@ -144,15 +189,16 @@ impl Scan<'_> {
         let records =
             match DECOMPRESSORS.with_borrow_mut(|codecs| Records::new(self.check.batch, codecs, limit)) {
                 Ok(records) => records,
-                Err(RecordsError::Decompress(DecompressError::TooLarge(_))) => return Ok(None),
-                Err(_) => return Ok(Some(Verdict::Unreadable)),
+                Err(RecordsError::Decompress(DecompressError::TooLarge(_))) => return Ok(Scanned::TooHeavy),
+                Err(_) => return Ok(Scanned::Verdict(Verdict::Unreadable)),
             };
         let mut bad_records = Vec::new();
         let mut omitted = 0;
         for (index, record) in records.enumerate() {
-            let Ok(record) = record else { return Ok(Some(Verdict::Unreadable)) };
-            if Instant::now() > self.deadline {
-                return Err(Error::new(50002, "Checking the batch takes too long."));
+            let Ok(record) = record else { return Ok(Scanned::Verdict(Verdict::Unreadable)) };
+            let began = Instant::now();
+            if self.time_limit.is_exceeded(began) {
+                return Ok(Scanned::OutOfTime { index, in_record: Duration::ZERO });
             }
             match self.part(&record, Part::Key).and_then(|()| self.part(&record, Part::Value)) {
                 Ok(()) => {}
@@ -161,11 +207,14 @@ impl Scan<'_> {
                     let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
                     bad_records.push(BadRecord { index, fault, reason });
                 }
-                Err(Objection::TooHeavy) => return Ok(None),
+                Err(Objection::OutOfTime) => {
+                    return Ok(Scanned::OutOfTime { index, in_record: began.elapsed() });
+                }
+                Err(Objection::TooHeavy) => return Ok(Scanned::TooHeavy),
                 Err(Objection::NoVerdict(error)) => return Err(error),
             }
         }
-        Ok(Some(if bad_records.is_empty() {
+        Ok(Scanned::Verdict(if bad_records.is_empty() {
             Verdict::Valid
         } else {
             Verdict::Invalid { bad_records, omitted }
@@ -197,7 +246,10 @@ impl Scan<'_> {
         if schema.is_json() && self.effort == Effort::Light {
             return Err(Objection::TooHeavy);
         }
-        schema.check(data, frame).map_err(|problem| {
+        let time_limit = self.time_limit;
+        let checked =
+            interruptible(move || time_limit.is_exceeded(Instant::now()), || schema.check(data, frame));
+        checked.map_err(|_| Objection::OutOfTime)?.map_err(|problem| {
             let reason = format!("the {part} does not match schema {id} of the subject {subject}: {problem}");
             Objection::Invalid(Fault::InvalidBody, reason)
         })

@@ -206,7 +206,22 @@ pub fn charge(bytes: usize) -> Result<(), Exceeded> {
 pub(crate) fn spend(steps: usize) -> Result<(), Exceeded> {
     let steps = STEPS.get().saturating_add(steps);
     STEPS.set(steps);
-    if steps < STEPS_PER_CHECK { Ok(()) } else { read_clock(steps) }
+    if steps < STEPS_PER_CHECK {
+        return Ok(());
+    }
+    ::formats::interruption::poll();
+    read_clock(steps)
+}
+
+/// Runs work that cannot [`spend`] its steps, and ends it once the row has run out of time.
+pub(crate) fn in_time<T>(work: impl FnOnce() -> T) -> Option<T> {
+    let is_out_of_time = || {
+        let steps = STEPS.get();
+        let is_out = read_clock(0).is_err();
+        STEPS.set(steps);
+        is_out
+    };
+    ::formats::interruption::interruptible(is_out_of_time, work).ok()
 }
 
 #[cold]

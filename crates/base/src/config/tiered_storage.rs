@@ -64,6 +64,18 @@ pub enum Backend {
     Azure(Box<Azure>),
 }
 
+impl Backend {
+    /// Selects another bucket, container or directory of the same store.
+    pub fn set_bucket(&mut self, name: &str) {
+        name.clone_into(match self {
+            Self::Directory(root) => root,
+            Self::S3(s3) => &mut s3.bucket,
+            Self::Gcs(gcs) => &mut gcs.bucket,
+            Self::Azure(azure) => &mut azure.container,
+        });
+    }
+}
+
 /// The connection settings of a bucket. Fields that are `None` come from the `AWS_*` variables or the
 /// instance's role.
 #[derive(Clone, Debug, PartialEq)]

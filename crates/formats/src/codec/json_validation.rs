@@ -3,12 +3,14 @@
 //! A `$ref` resolves only within the schema and its references in the schema registry: no file or URL is
 //! read. `format`, `contentEncoding` and `contentMediaType` are annotations in every draft.
 
+mod checkpoints;
 mod cost;
 mod documents;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::paths::Location;
@@ -17,10 +19,54 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::regex::Regex;
 
+thread_local! {
+    /// A `pattern` of the current validation has exceeded its limit, so that the verdict means nothing.
+    static HAS_PATTERN_FAILED: Cell<bool> = const { Cell::new(false) };
+}
+
 /// A compiled schema.
 pub struct Validator {
     compiled: jsonschema::Validator,
     graph: cost::SchemaGraph,
+    interruptible: Option<Interruptible>,
+}
+
+/// Gives the same verdicts. Its errors would quote the checkpoints.
+struct Interruptible {
+    compiled: jsonschema::Validator,
+    name_patterns: Vec<Regex>,
+}
+
+type CompileError = Box<dyn std::error::Error>;
+
+fn build(registry: &Registry<'_>) -> Result<jsonschema::Validator, CompileError> {
+    let options = jsonschema::options()
+        .offline()
+        .with_registry(registry)
+        .should_validate_formats(false)
+        .with_keyword("pattern", JavaPattern::compile)
+        .with_keyword(checkpoints::KEYWORD, checkpoints::Checkpoint::compile);
+    Ok(options.build(&json!({"$ref": documents::ROOT})).map_err(|error| error.to_string())?)
+}
+
+impl Interruptible {
+    fn compile(root: &Json, named: &BTreeMap<String, Json>) -> Result<Self, CompileError> {
+        let mut documents = documents::normalize(root, named);
+        let mut name_patterns = BTreeSet::new();
+        documents.iter_mut().for_each(|(_, document)| checkpoints::insert(document, &mut name_patterns));
+        let compiled = build(&Registry::new().extend(documents)?.prepare()?)?;
+        Ok(Self {
+            compiled,
+            name_patterns: name_patterns.iter().filter_map(|text| Regex::new(text).ok()).collect(),
+        })
+    }
+
+    fn is_valid(&self, value: &Json) -> bool {
+        if !self.name_patterns.is_empty() {
+            checkpoints::rehearse_name_patterns(&self.name_patterns, value);
+        }
+        self.compiled.is_valid(value)
+    }
 }
 
 impl Validator {
@@ -29,21 +75,21 @@ impl Validator {
         Self::compile(root, named).map_err(|why| format!("the schema cannot be checked: {why}"))
     }
 
-    fn compile(root: &Json, named: &BTreeMap<String, Json>) -> Result<Self, Box<dyn std::error::Error>> {
+    /// Like [`Self::new`], for validations that [`crate::interruption`] can end at any point.
+    pub fn interruptible(root: &Json, named: &BTreeMap<String, Json>) -> Result<Self, String> {
+        let plain = Self::new(root, named)?;
+        // It fails only for a `$ref` that takes a map of schemas for a schema.
+        Ok(Self { interruptible: Interruptible::compile(root, named).ok(), ..plain })
+    }
+
+    fn compile(root: &Json, named: &BTreeMap<String, Json>) -> Result<Self, CompileError> {
         let documents = documents::normalize(root, named);
         for (_, document) in &documents {
             jsonschema::meta::validate(document).map_err(|error| describe(&error, excerpt))?;
         }
         let registry = Registry::new().extend(documents)?.prepare()?;
         let graph = cost::SchemaGraph::new(&registry, documents::ROOT)?;
-        let compiled = jsonschema::options()
-            .offline()
-            .with_registry(&registry)
-            .should_validate_formats(false)
-            .with_keyword("pattern", JavaPattern::compile)
-            .build(&json!({"$ref": documents::ROOT}))
-            .map_err(|error| error.to_string())?;
-        Ok(Self { compiled, graph })
+        Ok(Self { compiled: build(&registry)?, graph, interruptible: None })
     }
 
     /// Returns the first violation, prefixed with the JSON pointer of the failing value.
@@ -60,7 +106,15 @@ impl Validator {
         if !self.graph.fits_stack(value) {
             return Err(format!("the schema cannot be checked: {}", cost::TOO_DEEP));
         }
-        if self.compiled.is_valid(value) {
+        HAS_PATTERN_FAILED.set(false);
+        let is_valid = match &self.interruptible {
+            Some(interruptible) => interruptible.is_valid(value),
+            None => self.compiled.is_valid(value),
+        };
+        if HAS_PATTERN_FAILED.get() {
+            return Err("#: a pattern could not be evaluated, because it backtracks too often".to_owned());
+        }
+        if is_valid {
             return Ok(());
         }
         if !self.graph.can_explain(value) {
@@ -111,6 +165,10 @@ impl<'i> Keyword<'i> for JavaPattern {
     }
 
     fn is_valid(&self, value: &'i Json) -> bool {
-        value.as_str().is_none_or(|text| self.regex.is_match(text))
+        let Some(text) = value.as_str().filter(|_| !HAS_PATTERN_FAILED.get()) else { return true };
+        self.regex.try_match(text).unwrap_or_else(|_| {
+            HAS_PATTERN_FAILED.set(true);
+            false
+        })
     }
 }

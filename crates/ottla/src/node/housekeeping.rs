@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker::broker::Broker;
+use net::clock::SystemClock;
 use rustix::process::{Resource, getrlimit};
 use tokio::task::spawn_blocking;
 
@@ -16,13 +17,14 @@ const PARTITIONS_STEP: usize = 200;
 const DESCRIPTORS: u64 = 16_384;
 
 /// Runs until the runtime shuts down.
-pub async fn run(broker: Arc<Broker>) {
+pub async fn run(broker: Arc<Broker>, clock: SystemClock) {
     tokio::time::sleep(INTERVAL).await;
     spawn_blocking(grow_descriptor_table);
     let (mut released_at, mut previous) = (0, broker.partition_count());
     let mut trimmer = Trimmer::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
+        broker.keep_accounts(clock.mono());
         trimmer.tick(|| drop(spawn_blocking(release_free_memory)));
         let count = broker.partition_count();
         // Loading, creating or deleting many partitions frees much memory between allocations that stay.

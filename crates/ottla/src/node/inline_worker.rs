@@ -64,7 +64,7 @@ pub trait Worker: Send + Sized + 'static {
     /// Processes and removes all of `items`, and fires expired timers.
     fn run(&mut self, entrance: &Arc<Self::Entrance>, items: &mut Vec<Self::Item>, now: Now);
 
-    /// Returns the deadline by which `run` must be called, even with no items.
+    /// Returns the deadline by which `run` must be called, even with no items. Zero means that it has put work off.
     fn next_timeout(&self) -> Option<MonoTime>;
 }
 
@@ -156,10 +156,11 @@ impl<W: Worker> Runner<W> {
                 running.asleep_until = next;
             }
             drop(running);
-            if earlier {
+            if earlier || next == Some(MonoTime(0)) {
                 self.parking.wake();
             }
-            if self.queue().is_empty() {
+            // A worker that has put work off belongs on its own thread.
+            if self.queue().is_empty() || next == Some(MonoTime(0)) {
                 return;
             }
         }

@@ -23,8 +23,8 @@ use tokio::time::{Instant, timeout_at};
 use endpoint::{Endpoint, Failure};
 pub use settings::RegistrySettings;
 
-/// Less than the broker holds a request, so that the producer learns the cause.
-const TIMEOUT: Duration = Duration::from_secs(4);
+/// More than the registry works on a batch, and less than the broker holds a request, so that the producer learns the cause.
+const TIMEOUT: Duration = Duration::from_millis(4_700);
 const MESSAGE_BYTES_MAX: usize = 400;
 
 static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {

@@ -208,7 +208,7 @@ impl Node {
         };
         broker.health().set_services(for_services.monitor.clone());
         runtime.spawn(super::health_sampler::run(broker.clone(), clock));
-        runtime.spawn(super::housekeeping::run(broker.clone()));
+        runtime.spawn(super::housekeeping::run(broker.clone(), clock));
         service.observe(runtime, settings.http, &for_services, cleaned)?;
         service.listen(&network, clients);
         let start_mirrors = || {

@@ -40,6 +40,18 @@ pub fn batch(size: usize, sequence: Option<i32>) -> Bytes {
     batch.finish()
 }
 
+/// A request that writes a batch to each of these partitions, with `acks=all`.
+pub fn produce_request(
+    topic: &str,
+    partitions: impl IntoIterator<Item = i32>,
+    batch: &Bytes,
+) -> ProduceRequest {
+    let data = |index| PartitionProduceData { index, records: Some(Piece::Memory(batch.clone())) };
+    let partition_data = partitions.into_iter().map(data).collect();
+    let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
+    ProduceRequest { acks: -1, timeout_ms: 600_000, topic_data, transactional_id: None }
+}
+
 impl Rig {
     pub fn new(controllers: i32, brokers: i32, settings: &str) -> Self {
         Self(Cluster::new(controllers, brokers, settings))

@@ -518,6 +518,25 @@ async fn an_s3_sink_uses_its_own_endpoint_and_keys_or_those_of_the_profile() {
 }
 
 #[tokio::test]
+async fn the_error_of_a_sink_has_its_url_without_the_login() {
+    let store = axum::Router::new().fallback(async || axum::http::StatusCode::FORBIDDEN);
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(axum::serve(listener, store).into_future());
+    let node = Node::start("");
+    node.sh("ottla topic create t @admin; ottla produce t 1 @admin");
+    let config = json!({
+        "connector.class": "io.confluent.connect.s3.S3SinkConnector", "topics": "t", "s3.bucket.name": "lake", "flush.size": 1,
+        "store.url": format!("http://ann:in-the-url@{address}"), "aws.access.key.id": "own", "aws.secret.access.key": "secret",
+    });
+    assert_eq!(node.connect("PUT /connectors/s/config", config).await.0, 201);
+    let status = async || node.connect("GET /connectors/s/status", Value::Null).await.1.to_string();
+    let status = eventually_async("the task fails", status, |status| status.contains("FAILED")).await;
+    assert!(status.contains(&format!("http://{address}")) && !status.contains("in-the-url"), "{status}");
+    assert!(!node.log(1).contains("in-the-url"), "{}", node.log(1));
+}
+
+#[tokio::test]
 async fn connectors_of_a_secured_node_cannot_use_its_keys_configuration_or_data() {
     testkit::long_test!(Security);
     let node = Node::start("");

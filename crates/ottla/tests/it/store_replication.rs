@@ -1,11 +1,14 @@
 //! Replication through the store on real processes.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::error_code::ErrorCode;
+use base::sync::Mutex;
 use bytes::Bytes;
 use protocol::Message;
 use protocol::api::ApiKey;
@@ -102,6 +105,94 @@ fn a_topic_changes_its_mode_and_outlives_its_store() {
     rig.tool("kafka-configs --alter --topic t --delete-config ottla.replication.mode");
     await_ways(&rig, [0, 0]);
     assert_identical(&rig);
+}
+
+/// Starts a mock of S3 whose bucket `versioned` returns version ids, and on which one upload and one download in five hang.
+/// Returns its URL, and its objects by their paths.
+fn unsteady_store() -> (String, Arc<Mutex<BTreeMap<String, Bytes>>>) {
+    use axum::http::{Method, StatusCode, request::Parts};
+    use axum::response::IntoResponse;
+    let objects = Arc::new(Mutex::new(BTreeMap::<String, Bytes>::new()));
+    let counts = Arc::new(Mutex::new(BTreeMap::<String, u32>::new()));
+    let stored = objects.clone();
+    let respond = async move |request: Parts, body: Bytes| {
+        let path = request.uri.path().to_owned();
+        if path.contains("ottla-relay/") {
+            let count =
+                *counts.lock().entry(request.method.to_string()).and_modify(|count| *count += 1).or_insert(1);
+            if count % 5 == 2 {
+                std::future::pending::<()>().await;
+            }
+        }
+        let version = if path.starts_with("/versioned") { "v1" } else { "null" };
+        let headers = [
+            ("etag", "\"1\""),
+            ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT"),
+            ("x-amz-version-id", version),
+        ];
+        if request.method != Method::GET {
+            stored.lock().insert(path, body);
+            return headers.into_response();
+        }
+        let range = request
+            .headers
+            .get("range")
+            .and_then(|range| range.to_str().ok()?.strip_prefix("bytes=")?.split_once('-'));
+        match (stored.lock().get(&path), range) {
+            (Some(object), Some((first, last))) => {
+                let part = object.slice(first.parse::<usize>().unwrap()..=last.parse().unwrap());
+                let range = [("content-range", format!("bytes {first}-{last}/{}", object.len()))];
+                (StatusCode::PARTIAL_CONTENT, headers, range, part).into_response()
+            }
+            _ if request.uri.query().is_some() => "<ListBucketResult></ListBucketResult>".into_response(),
+            (Some(object), None) => (headers, object.clone()).into_response(),
+            (None, _) => StatusCode::NOT_FOUND.into_response(),
+        }
+    };
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let router = axum::Router::new().fallback(move |request: Parts, body: Bytes| {
+        let respond = respond.clone();
+        async move { respond(request, body).await }
+    });
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async { axum::serve(tokio::net::TcpListener::from_std(listener)?, router).await })
+    });
+    (url, objects)
+}
+
+#[test]
+fn slow_requests_are_repeated_and_a_bucket_with_versions_is_reported_until_the_relay_has_its_own() {
+    let (url, objects) = unsteady_store();
+    let store = format!(
+        "remote.log.storage.system.enable=true rsm.config.storage.s3.bucket.name=versioned rsm.config.storage.s3.region=r \
+         rsm.config.storage.s3.endpoint.url={url} rsm.config.storage.aws.access.key.id=id rsm.config.storage.aws.secret.access.key=key"
+    );
+    let mut rig = Rig::new(1, 3, &format!("{store} {STORE} ottla.backup.interval.ms=0")).started();
+    rig.create("t", "1:2:3,1:3:2");
+    (0..3).for_each(|_| await_ways(&rig, [4, 0]));
+    for id in 1..=3 {
+        assert_eq!(rig.metric(id, "ottla_relay_bypasses_total"), Some(0.0), "{}", rig.log(id));
+    }
+    assert!(
+        rig.metric(1, "ottla_relay_errors_total{operation=\"put\"}") >= Some(1.0),
+        "an upload was given up"
+    );
+    rig.await_status(true, "keeps versions");
+
+    for id in 1..=3 {
+        rig.end(id, "-TERM");
+        rig.set(id, "ottla.relay.bucket=own");
+    }
+    rig.start(&[1, 2, 3]);
+    rig.await_isr(&[1, 2, 3]);
+    rig.try_tool("kafka-leader-election --election-type preferred --all-topic-partitions");
+    eventually("broker 1 leads", || rig.partitions("t"), |all| all.iter().all(|one| one.leader_id == 1));
+    await_ways(&rig, [4, 0]);
+    assert!(objects.lock().keys().any(|path| path.starts_with("/own/ottla-relay/")));
+    assert!(!rig.try_tool("status").1.contains("keeps versions"));
 }
 
 #[test]

@@ -377,6 +377,11 @@ fn retention_and_disabling_delete_objects_and_invalid_configs_are_refused() {
     assert!(configure(&rig, "remote.storage.enable=false,remote.log.delete.on.disable=true").0);
     eventually("all objects are deleted", || files(store.path(), "/t-"), Vec::is_empty);
     assert_eq!(rig.tool("kafka-get-offsets --topic t --time earliest").trim(), format!("t:0:{local_start}"));
+    rig.await_log(
+        1,
+        &format!(r#"cause="remote.storage.enable=false" offsets="t-0: {start} to {}""#, local_start - 1),
+    );
+    rig.await_log(1, r#"deleted records cause="retention."#);
 }
 
 #[test]

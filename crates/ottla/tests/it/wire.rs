@@ -26,8 +26,24 @@ impl Connection {
         api_version: i16,
         request: &Q,
     ) -> Option<A> {
+        self.ask_as(None, api_key, api_version, request)
+    }
+
+    /// Like [`Self::ask`], with a client id.
+    pub fn ask_as<Q: Message, A: Message>(
+        &mut self,
+        client_id: Option<&str>,
+        api_key: ApiKey,
+        api_version: i16,
+        request: &Q,
+    ) -> Option<A> {
         let mut out = Output::new();
-        let header = RequestHeader { api_key, api_version, correlation_id: 7, client_id: None };
+        let header = RequestHeader {
+            api_key,
+            api_version,
+            correlation_id: 7,
+            client_id: client_id.map(str::to_owned),
+        };
         header.encode(&mut out).unwrap();
         request.encode(api_version, &mut out).unwrap();
         let mut answer = Reader::new(self.exchange(&out.to_bytes().unwrap())?);

@@ -36,7 +36,10 @@ impl CompiledSchema {
                 Self { format: Format::Protobuf(protobuf::Layout::new(file)), name: None }
             }
             Schema::Json(root, referenced) => Self {
-                format: Format::Json(AssertUnwindSafe(Box::new(Validator::new(&root, &referenced)?))),
+                format: Format::Json(AssertUnwindSafe(Box::new(Validator::interruptible(
+                    &root,
+                    &referenced,
+                )?))),
                 name: root["title"].as_str().map(str::to_owned),
             },
         })

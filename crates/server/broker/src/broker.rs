@@ -34,6 +34,7 @@ use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::produce_request::TopicProduceData;
 
 use crate::access::AccessControl;
+use crate::activity::Activity;
 use crate::auto_topic_creation::{self, AutoCreation};
 use crate::controller_channel::ControllerHandle;
 use crate::delayed_metadata_response::Failover;
@@ -101,6 +102,7 @@ pub struct Broker {
     transactions: TransactionCoordinators,
     pub(crate) durable_topics: Arc<DurableTopics>,
     lost_markers: LostMarkers,
+    activity: Activity,
     shares: Option<Shares>,
     tiers: Option<Arc<TieredStorage>>,
     relay: Option<Arc<Relay>>,
@@ -123,6 +125,19 @@ pub struct Broker {
 pub(crate) struct MetadataWriter(());
 
 impl Broker {
+    /// Returns what its clients have done lately.
+    pub fn activity(&self) -> &Activity {
+        &self.activity
+    }
+
+    /// Updates the rates of [`Self::activity`], and logs the records that were lost. It must be called about once a second.
+    pub fn keep_accounts(&self, now: base::time::MonoTime) {
+        self.activity.tick(self.metrics(), now);
+        for dir in self.log_dirs() {
+            dir.losses.flush();
+        }
+    }
+
     pub(crate) fn lost_markers(&self) -> &LostMarkers {
         &self.lost_markers
     }
@@ -171,6 +186,7 @@ impl Broker {
             transactions: TransactionCoordinators::new(coordinators.transactions),
             durable_topics: Arc::default(),
             lost_markers: LostMarkers::default(),
+            activity: Activity::default(),
             shares: None,
             tiers: None,
             relay: None,

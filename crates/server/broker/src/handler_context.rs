@@ -25,6 +25,7 @@ use wire::reader::Reader;
 
 use crate::access::sasl_login::LoginState;
 use crate::access::{Caller, ControllerAccess, Rights};
+use crate::activity::ConnectionActivity;
 use crate::broker::Broker;
 use crate::controller_channel::{ControllerResponse, Submission};
 use crate::fetch::{Fetch, FetchTable};
@@ -33,6 +34,9 @@ use crate::quotas::Throttle;
 use crate::request_context::{ConnectionContext, RequestContext};
 use crate::response_queue::{Replies, Reply, Ticket, Tickets};
 use crate::shard::{Op, ShardOps, ShardQueue};
+
+/// The log has no more of a client id.
+const CLIENT_ID_BYTES_MAX: usize = 128;
 
 /// One request, with everything that its handler needs.
 pub struct Call<'a> {
@@ -61,6 +65,7 @@ pub struct Call<'a> {
 pub struct ConnectionState {
     pub(crate) ops: ShardOps,
     pub(crate) caller: Arc<Caller>,
+    pub(crate) activity: ConnectionActivity,
     /// Present on a SASL listener.
     pub(crate) login: Option<Box<LoginState>>,
     /// Present while the cluster has client quotas.
@@ -79,6 +84,8 @@ pub struct ConnectionState {
     pub(crate) held: Option<Box<HeldProduce>>,
     /// Whether it has written to a partition that replicates through the store.
     pub(crate) has_relayed_produces: bool,
+    /// When it last committed offsets without being a member of their group.
+    pub(crate) committed_from_outside_at: Option<MonoTime>,
     /// Wakes the connection.
     pub waker: Waker,
 }
@@ -102,11 +109,13 @@ impl ConnectionState {
             &connection.listener.name,
             !login.by_delegation_token,
         );
+        self.activity.invalidate();
         broker.access().audit_login(&self.caller, mechanism, Ok(()));
     }
 
     /// Exempts the current request from quotas, because it comes from another node.
     pub(crate) fn exempt_from_quotas(&mut self) {
+        self.activity.exclude();
         if let Some(throttle) = &mut self.throttle {
             throttle.exempt();
         }
@@ -120,6 +129,13 @@ impl ConnectionState {
 impl Call<'_> {
     pub(crate) fn caller(&self) -> &Arc<Caller> {
         &self.connection_state.caller
+    }
+
+    /// Names the sender for the log.
+    pub(crate) fn sender(&self) -> String {
+        let client_id = self.context.header.client_id.as_deref().unwrap_or_default();
+        let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
+        format!("{} at {} with the client id '{client_id}'", self.caller().principal, self.caller().address)
     }
 
     /// Returns the caller's rights for this request.

@@ -433,6 +433,9 @@ fn warnings(broker: &Broker, now: Now) -> Vec<(Code, String)> {
     of_backup.truncate(EXAMPLES);
     add(Code::BackupIncomplete, of_backup);
     add(Code::StoreReplication, Vec::from_iter(broker.relay().and_then(|relay| relay.cleanup_notice())));
+    let is_relaying = || broker.partitions().iter().any(|handle| handle.shared.is_relayed());
+    let versioning = broker.relay().and_then(|relay| relay.versioning_notice());
+    add(Code::StoreReplication, Vec::from_iter(versioning.filter(|_| is_relaying())));
     add(Code::StoreReplication, Vec::from_iter(unrelayed_partitions(broker)));
     let lost = "every replica has lost files, and the partition continues without their records";
     let lost = finding(&broker.partitions(), lost, |one| one.serves_incomplete_log.load(Ordering::Relaxed));

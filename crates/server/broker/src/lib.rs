@@ -13,6 +13,7 @@
 //! - A *ticket* is a request's position in its connection's response order; see [`response_queue`].
 
 pub mod access;
+pub mod activity;
 pub mod alter_partition_sender;
 pub mod apis;
 mod auto_topic_creation;
@@ -37,6 +38,7 @@ pub mod lifecycle;
 pub mod log_dir_moves;
 pub mod log_dirs;
 pub mod loggers;
+mod loss_log;
 pub mod metrics;
 pub mod mirrors;
 pub mod mpsc_queue;
@@ -52,6 +54,8 @@ mod repair_state;
 pub mod replica_manager;
 pub mod replication_throttle;
 pub mod request_context;
+mod request_log;
+mod request_timing;
 pub mod response_queue;
 pub mod schema_check;
 pub mod scrubber;

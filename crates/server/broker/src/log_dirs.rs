@@ -395,6 +395,13 @@ fn open_dir(
             DirKind::Stray => {}
         }
     }
+    if !current.is_empty() {
+        let (path, logs) = (dir.path().display(), current.len());
+        match dir.clean_shutdown() {
+            Some(_) => tracing::info!(dir = %path, logs, "opening the logs, which were closed cleanly"),
+            None => tracing::info!(dir = %path, logs, "recovering the logs after an unclean shutdown"),
+        }
+    }
     let locked = &*dir;
     // The shards free these boxes. Allocated together, they leave whole pages to return to the kernel.
     let boxed = current.into_iter().map(|partition| (partition, Box::new_uninit())).collect();

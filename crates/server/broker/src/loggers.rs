@@ -9,6 +9,8 @@ use std::sync::LazyLock;
 
 use base::sync::{Mutex, MutexGuard};
 
+use crate::request_log::REQUEST_LOGGER;
+
 /// The BROKER_LOGGER resource type, which is never stored in the metadata.
 pub(crate) const BROKER_LOGGER: i8 = 8;
 
@@ -29,7 +31,6 @@ const COMPONENTS: [(&str, &[&str]); 11] = [
             "kafka.cluster.Replica",
             "kafka.coordinator.transaction.TransactionMarkerChannelManager",
             "kafka.log.LogManager",
-            "kafka.request.logger",
             "kafka.server.BrokerServer",
             "kafka.server.ConfigAdminManager",
             "kafka.server.KafkaApis",
@@ -112,7 +113,12 @@ static LOGGERS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
         .lines()
         .filter_map(|line| line.split_once(' '))
         .map(|(component, name)| (name, component));
-    COMPONENTS.into_iter().flat_map(of_component).chain(others).collect()
+    COMPONENTS
+        .into_iter()
+        .flat_map(of_component)
+        .chain(others)
+        .chain([(REQUEST_LOGGER, REQUEST_LOGGER)])
+        .collect()
 });
 
 /// Kafka's levels, least verbose first. FATAL behaves like ERROR.
@@ -219,6 +225,8 @@ impl LoggerState {
                 components.insert(component, level);
             }
         }
+        let of_requests = self.level(REQUEST_LOGGER);
+        components.extend((of_requests != self.levels[ROOT]).then_some((REQUEST_LOGGER, of_requests)));
         components
     }
 }
@@ -287,6 +295,7 @@ mod tests {
             &[("kafka.coordinator.transaction.TransactionCoordinator", Some("DEBUG"))],
             "root=INFO transactions=DEBUG",
         );
+        check(&[(REQUEST_LOGGER, Some("DEBUG"))], "kafka.request.logger=DEBUG root=INFO");
         check(&[("kafka", Some("TRACE")), ("kafka", None)], "root=INFO");
     }
 

@@ -13,6 +13,7 @@ use metadata::image::Image;
 use protocol::api::ApiKey;
 
 use crate::partition::PartitionShared;
+use crate::request_log::PhaseTimes;
 
 /// API keys below this number are counted.
 const KEYS: usize = 100;
@@ -30,7 +31,22 @@ pub struct Metrics {
 struct ApiCounters {
     requests: AtomicU64,
     latency: Histogram,
+    /// By [`Phase`].
+    phase_nanoseconds: [AtomicU64; PHASES.len()],
 }
+
+/// A part of the time that a request takes; see [`crate::request_timing`].
+#[derive(Clone, Copy)]
+pub(crate) enum Phase {
+    RequestQueue,
+    Local,
+    Remote,
+    ResponseSend,
+    Throttle,
+}
+
+/// The name of each [`Phase`].
+const PHASES: [&str; 5] = ["request_queue", "local", "remote", "response_send", "throttle"];
 
 /// The traffic of one topic on this broker.
 #[derive(Debug, Default)]
@@ -92,10 +108,27 @@ impl Metrics {
     }
 
     /// Records the latency of a response.
-    pub(crate) fn count_response(&self, key: ApiKey, nanoseconds: u64) {
+    pub(crate) fn count_response(&self, key: ApiKey, times: &PhaseTimes) {
         if let Some(api) = self.api(key) {
-            api.latency.record(nanoseconds);
+            api.latency.record(times.local + times.remote);
         }
+        self.count_phase(key, Phase::RequestQueue, times.request_queue);
+        self.count_phase(key, Phase::Local, times.local);
+        self.count_phase(key, Phase::Remote, times.remote);
+        self.count_phase(key, Phase::Throttle, times.throttle);
+    }
+
+    #[inline]
+    pub(crate) fn count_phase(&self, key: ApiKey, phase: Phase, nanoseconds: u64) {
+        if let Some(api) = self.api(key).filter(|_| nanoseconds > 0) {
+            api.phase_nanoseconds[phase as usize].fetch_add(nanoseconds, Relaxed);
+        }
+    }
+
+    /// Returns the seconds that the requests of an API have spent in each phase.
+    pub fn phase_seconds(&self, key: ApiKey) -> impl Iterator<Item = (&'static str, f64)> {
+        let sums = self.api(key).into_iter().flat_map(|api| &api.phase_nanoseconds);
+        PHASES.into_iter().zip(sums.map(|sum| sum.load(Relaxed) as f64 / 1e9))
     }
 
     #[cold]
@@ -163,7 +196,10 @@ mod tests {
         for nanoseconds in [0, 65_535, 65_536, 1_000_000, 3_000_000_000, u64::MAX] {
             let metrics = Metrics::default();
             metrics.count_request(ApiKey::FETCH);
-            metrics.count_response(ApiKey::FETCH, nanoseconds);
+            metrics.count_response(
+                ApiKey::FETCH,
+                &PhaseTimes { request_queue: 0, local: 0, remote: nanoseconds, throttle: 0 },
+            );
             let (_, latency) = metrics.latencies().next().unwrap();
             let counted = latency.buckets.iter().position(|(_, count)| *count == 1);
             assert_eq!(

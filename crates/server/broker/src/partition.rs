@@ -191,6 +191,8 @@ pub struct PartitionShared {
     waiting_since: AtomicU64,
     /// Its inventory entry, and its last known high watermark when it was adopted.
     pub(crate) inventory: OnceLock<(Arc<Entry>, Offset)>,
+    /// How many producer ids its log remembers.
+    pub(crate) producer_count: AtomicU64,
     /// The counters of its topic.
     pub(crate) traffic: OnceLock<Arc<crate::metrics::Traffic>>,
     /// The broker's tiered storage, if it has any.
@@ -226,6 +228,7 @@ impl PartitionShared {
             store_check: Mutex::default(),
             elected_at: AtomicI64::new(i64::MAX),
             is_move_paused: AtomicBool::new(false),
+            producer_count: AtomicU64::new(0),
             traffic: OnceLock::new(),
             tiers: OnceLock::new(),
             relay: OnceLock::new(),
@@ -340,6 +343,16 @@ impl PartitionShared {
     pub(crate) fn note_unknown_abort(&self, producer: machine::Producer, now: MonoTime) {
         tracing::error!(partition = %self.name(), producer = %producer.id, epoch = producer.epoch.0, "aborted a transaction whose outcome was lost");
         *self.unknown_abort_at.lock() = Some(now);
+    }
+
+    /// Returns how many producer ids its log remembers.
+    pub fn producer_count(&self) -> u64 {
+        self.producer_count.load(Ordering::Relaxed)
+    }
+
+    /// Logs that the records from `start` up to the log start offset were deleted, if there are any.
+    pub(crate) fn note_deletion_from(&self, start: Offset, cause: impl FnOnce() -> String) {
+        self.log_dir().losses.note_deletion(self, start..self.reader.ends().log_start, cause);
     }
 
     /// Returns whether transactions on durable topics may depend on this partition.

@@ -193,6 +193,8 @@ pub(crate) struct Throttle {
     /// The throttle time for the response to the last request.
     pending_ms: i32,
     pub(crate) muted_until: Option<MonoTime>,
+    /// By how much the muting was extended since [`Throttle::take_muted_ms`].
+    muted_ms: u32,
     now: MonoTime,
 }
 
@@ -225,6 +227,11 @@ impl Throttle {
 
     pub(crate) fn exempt(&mut self) {
         (self.is_exempt, self.pending_ms, self.muted_until) = (true, 0, None);
+        self.muted_ms = 0;
+    }
+
+    pub(crate) fn take_muted_ms(&mut self) -> u32 {
+        std::mem::take(&mut self.muted_ms)
     }
 
     /// Puts the throttle time into the response to the last request, and mutes the connection for any that
@@ -251,7 +258,10 @@ impl Throttle {
 
     fn mute(&mut self, ms: i32) {
         if ms > 0 {
-            self.muted_until = self.muted_until.max(Some(self.now.plus_ms(ms.into())));
+            let before = self.muted_until.unwrap_or(self.now).max(self.now);
+            let until = before.max(self.now.plus_ms(ms.into()));
+            self.muted_ms = self.muted_ms.saturating_add(until.since(before).as_millis() as u32);
+            self.muted_until = Some(until);
         }
     }
 }

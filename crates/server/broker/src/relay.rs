@@ -10,7 +10,7 @@
 //!
 //! Invariants, which the simulator checks with `--world relay` and `--mode relay`:
 //! - An extent is served only in the leader epoch in which its records were appended.
-//! - A key is never reused.
+//! - A key never has two contents.
 //! - Every append is released within the interval and [`TIMEOUT_MS`].
 //! - Other topics never wait for the store, because they have their own replica fetchers.
 
@@ -18,6 +18,7 @@ mod cleanup;
 mod download;
 mod extent;
 mod relayed_log;
+mod repetition;
 mod upload;
 mod worker;
 
@@ -223,6 +224,12 @@ impl Relay {
     pub(crate) fn cleanup_notice(&self) -> Option<String> {
         let failure = self.delete_failure.lock();
         failure.as_ref().map(|error| format!("replication leaves objects in the store: {error}"))
+    }
+
+    pub(crate) fn versioning_notice(&self) -> Option<String> {
+        let notice = "the bucket for replication keeps versions, so deleted objects are still stored and billed. Set ottla.relay.bucket to \
+                      one without versioning";
+        self.store.keeps_versions().then(|| notice.to_owned())
     }
 
     fn bypass(&self, failure: Failure) {

@@ -28,6 +28,7 @@ use wire::reader::Reader;
 use crate::access::SaslListener;
 use crate::access::audit::AuditedRequest;
 use crate::access::sasl_login::LoginState;
+use crate::activity::{ConnectionActivity, Measure};
 use crate::apis::api_versions::last_version;
 use crate::apis::{delegation_tokens, error_response};
 use crate::broker::Broker;
@@ -36,6 +37,8 @@ use crate::dispatch::{self, Permission};
 use crate::handler_context::Call;
 pub use crate::handler_context::ConnectionState;
 use crate::request_context::{ConnectionContext, RequestContext};
+use crate::request_log::LoggedRequest;
+use crate::request_timing::RequestTiming;
 use crate::response_queue::{Replies, Reply, Tickets};
 use crate::shard::ShardOps;
 
@@ -57,15 +60,20 @@ pub struct BrokerSession {
     must_poll: bool,
     connection_state: ConnectionState,
     /// A barrier request that waits for the earlier ones to complete.
-    deferred: Option<(RequestHeader, Reader, Frame)>,
+    deferred: Option<Arrived>,
     /// The request in flight is a barrier.
     is_barrier: bool,
     /// The request in flight, if it is audited.
     audited: Option<Box<AuditedRequest>>,
-    /// The API and start of each request whose latency is not counted yet, oldest first.
-    started: VecDeque<(ApiKey, MonoTime)>,
-    /// How many of those have been responded to.
-    responded: usize,
+    timing: RequestTiming,
+}
+
+/// A request that has not started yet.
+struct Arrived {
+    header: RequestHeader,
+    body: Reader,
+    frame: Frame,
+    at: MonoTime,
 }
 
 impl BrokerSession {
@@ -73,6 +81,10 @@ impl BrokerSession {
     pub fn new(broker: Arc<Broker>, connection: ConnectionContext, waker: Waker) -> Self {
         let caller =
             broker.access().caller(Principal::anonymous(), connection.peer, &connection.listener.name, false);
+        let mut activity = ConnectionActivity::new(broker.activity(), &caller);
+        if connection.listener.is_controller {
+            activity.exclude();
+        }
         Self {
             broker,
             connection: Arc::new(connection),
@@ -87,8 +99,10 @@ impl BrokerSession {
                 fetch_table: None,
                 held: None,
                 has_relayed_produces: false,
+                committed_from_outside_at: None,
                 waker,
                 caller,
+                activity,
                 login: None,
                 throttle: None,
                 software: None,
@@ -97,8 +111,7 @@ impl BrokerSession {
             deferred: None,
             is_barrier: false,
             audited: None,
-            started: VecDeque::new(),
-            responded: 0,
+            timing: RequestTiming::default(),
         }
     }
 
@@ -162,6 +175,40 @@ impl BrokerSession {
         }
     }
 
+    fn count_request(&mut self, header: &RequestHeader, size: usize) {
+        self.broker.metrics().count_request(header.api_key);
+        let state = &mut self.connection_state;
+        let client_id = header.client_id.as_deref();
+        if state.activity.has_changed(client_id) && state.is_logged_in() {
+            state.activity.identify(
+                self.broker.activity(),
+                &state.caller,
+                client_id,
+                state.software.as_deref(),
+            );
+        }
+        state.activity.add(Measure::Requests, 1);
+        state.activity.add(Measure::BytesIn, size as u64);
+    }
+
+    fn count_response(&mut self, response: Option<&Output>) {
+        let ConnectionState { activity, throttle, .. } = &mut self.connection_state;
+        let throttle_ms = throttle.as_mut().map_or(0, |throttle| throttle.take_muted_ms());
+        if throttle_ms > 0 {
+            activity.add(Measure::ThrottleMs, throttle_ms.into());
+        }
+        let Some((api, response)) = self.timing.on_response(response, throttle_ms).zip(response) else {
+            return;
+        };
+        activity.add(Measure::BytesOut, response.len() as u64);
+        if response.first_error() != 0 {
+            self.broker.metrics().count_error(api, response.first_error());
+            activity.add(Measure::Errors, 1);
+        } else if api == ApiKey::INIT_PRODUCER_ID {
+            activity.add(Measure::ProducerIds, 1);
+        }
+    }
+
     fn muted_until(&self) -> Option<MonoTime> {
         self.connection_state.throttle.as_ref()?.muted_until
     }
@@ -180,7 +227,9 @@ impl BrokerSession {
         }
     }
 
-    fn start(&mut self, header: RequestHeader, body: Reader, frame: Frame, now: Now) -> Result<(), Close> {
+    fn start(&mut self, request: Arrived, now: Now) -> Result<(), Close> {
+        let Arrived { header, body, frame, at: arrived_at } = request;
+        let size = frame.bytes.len();
         let &(_, permission, handler) = {
             let is_controller = self.connection.listener.is_controller;
             // An unstable version has the same handler as the last stable one.
@@ -200,10 +249,9 @@ impl BrokerSession {
                 "a log directory does not respond, and other brokers have taken over".to_owned(),
             ));
         }
-        self.count_against_quotas(&header, permission, frame.bytes.len(), now);
+        self.count_against_quotas(&header, permission, size, now);
         self.is_barrier = header.api_key != ApiKey::PRODUCE;
-        self.broker.metrics().count_request(header.api_key);
-        self.started.push_back((header.api_key, now.mono));
+        self.count_request(&header, size);
         self.stay_awake();
         let call = Call {
             broker: &self.broker,
@@ -216,6 +264,12 @@ impl BrokerSession {
             connection_state: &mut self.connection_state,
             now,
         };
+        self.timing.on_start(
+            call.context.header.api_key,
+            arrived_at,
+            now.mono,
+            LoggedRequest::of(&call, size),
+        );
         if self.is_barrier && permission.is_administrative() && self.broker.access().is_auditing() {
             self.audited = Some(AuditedRequest::of(&call));
         }
@@ -276,7 +330,7 @@ impl Session for BrokerSession {
                 correlation_id: 0,
                 client_id: None,
             };
-            return self.start(header, body, frame, now);
+            return self.start(Arrived { header, body, frame, at: now.mono }, now);
         }
         let header = RequestHeader::decode(&mut body)
             .map_err(|error| Close(format!("unreadable request header: {error}")))?;
@@ -287,11 +341,12 @@ impl Session for BrokerSession {
         {
             return Err(Close(format!("a request other than Produce may have at most {limit} bytes")));
         }
-        if header.api_key != ApiKey::PRODUCE && self.tickets.outstanding() > 0 {
-            self.deferred = Some((header, body, frame));
+        let request = Arrived { header, body, frame, at: now.mono };
+        if request.header.api_key != ApiKey::PRODUCE && self.tickets.outstanding() > 0 {
+            self.deferred = Some(request);
             return Ok(());
         }
-        self.start(header, body, frame, now)
+        self.start(request, now)
     }
 
     fn end_of_input(&mut self, _now: Now) {
@@ -319,9 +374,9 @@ impl Session for BrokerSession {
         }
         self.poll_replies();
         if self.tickets.outstanding() == 0
-            && let Some((header, body, frame)) = self.deferred.take()
+            && let Some(request) = self.deferred.take()
         {
-            self.start(header, body, frame, now)?;
+            self.start(request, now)?;
         }
         Ok(())
     }
@@ -330,19 +385,17 @@ impl Session for BrokerSession {
         loop {
             match self.ready.pop_front() {
                 Some(Reply::Send(mut output)) => {
-                    if output.first_error() != 0
-                        && let Some((key, _)) = self.started.get(self.responded)
-                    {
-                        self.broker.metrics().count_error(*key, output.first_error());
-                    }
-                    self.responded += 1;
                     if self.ready.is_empty() && self.tickets.outstanding() == 0 {
                         self.finish_last(&mut output);
                     }
+                    self.count_response(Some(&output));
                     return Some(Ok(output));
                 }
-                Some(Reply::Silent) => self.responded += 1,
-                Some(Reply::Close(reason)) => return Some(Err(Close(reason))),
+                Some(Reply::Silent) => self.count_response(None),
+                Some(Reply::Close(reason)) => {
+                    self.connection_state.activity.add(Measure::Errors, 1);
+                    return Some(Err(Close(reason)));
+                }
                 None if self.must_poll => self.poll_replies(),
                 None => break,
             }
@@ -356,14 +409,11 @@ impl Session for BrokerSession {
     }
 
     fn after_output(&mut self, clock: &dyn Fn() -> MonoTime) {
-        if self.responded == 0 {
-            return;
-        }
-        let now = clock();
-        for _ in 0..std::mem::take(&mut self.responded) {
-            let Some((key, start)) = self.started.pop_front() else { break };
-            self.broker.metrics().count_response(key, now.0.saturating_sub(start.0));
-        }
+        self.timing.end_turn(self.broker.metrics(), clock);
+    }
+
+    fn on_sent_late(&mut self, now: Now) {
+        self.timing.on_sent_late(self.broker.metrics(), now.mono);
     }
 
     fn next_timeout(&self) -> Option<MonoTime> {

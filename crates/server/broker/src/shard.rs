@@ -14,6 +14,7 @@
 //! that job: a truncation or a log directory swap, for example, fsyncs in a [`FileJob`].
 
 mod appender;
+mod codec_budget;
 mod parking;
 mod queue;
 mod replica;
@@ -47,6 +48,7 @@ pub(crate) use appender::origin_of;
 pub use appender::{
     AppendListener, Appender, CoordinatorPart, MISPLACED, MarkerPart, OnWritten, Outcome, Woken,
 };
+use codec_budget::{CodecBudget, Sender};
 use parking::Deferred;
 pub use parking::{FileJob, Resumed};
 pub use queue::{ShardOps, ShardQueue};
@@ -273,6 +275,7 @@ pub struct Shard {
     /// The slots to settle at the end of this run.
     touched: Vec<Slot>,
     verifications: Verifications,
+    codec_budget: CodecBudget,
     /// The earliest [`HostedReplica::next_timeout`] of any partition.
     next_timeout: Option<MonoTime>,
     /// The latest writes of all its logs.
@@ -289,6 +292,7 @@ impl Shard {
             parked: HashMap::new(),
             touched: Vec::new(),
             verifications: Verifications::default(),
+            codec_budget: CodecBudget::default(),
             next_timeout: None,
             cache: Arc::new(BatchCache::new(cache_bytes)),
             cache_expiry: None,
@@ -300,6 +304,7 @@ impl Shard {
         for op in ops.drain(..) {
             self.handle(op, now, effects);
         }
+        self.resume_within_budget(now, effects);
         if self.next_timeout.is_some_and(|at| at <= now.mono) {
             self.on_timeout(now, effects);
         }
@@ -320,7 +325,11 @@ impl Shard {
 
     /// Returns when [`Shard::run`] must be called next, even without operations.
     pub fn next_timeout(&self) -> Option<MonoTime> {
-        earliest(self.next_timeout, self.cache_expiry)
+        if self.codec_budget.has_waiting() {
+            Some(MonoTime(0))
+        } else {
+            earliest(self.next_timeout, self.cache_expiry)
+        }
     }
 
     fn expire_cache(&mut self, now: Now) {
@@ -435,8 +444,15 @@ impl Shard {
 
     fn stage(&mut self, append: Append, now: Now, effects: &mut Effects) {
         let slot = append.slot;
+        let sender = Sender::of(&append);
+        let spent = sender.filter(|sender| self.codec_budget.is_spent(*sender));
         let Some(replica) = self.get(slot) else { return append.appender.reject_not_leader(effects) };
-        match replica.stage_in_place(append, now, effects) {
+        if let Some(sender) = spent {
+            return self.await_budget(sender, append, now, effects);
+        }
+        let staging = replica.stage_in_place(append, now, effects);
+        self.codec_budget.charge(sender);
+        match staging {
             Staging::Staged => self.touch(slot),
             Staging::Refused => {}
             Staging::NeedsFiles(append) => {

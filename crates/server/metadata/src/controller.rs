@@ -16,6 +16,7 @@ pub mod delegation_tokens;
 pub mod elect_leaders;
 mod joint_fencing;
 mod log_comparison;
+mod loss_log;
 mod mirrors;
 mod partition_leader_election;
 mod producer_ids;
@@ -364,6 +365,7 @@ impl LeaderState for Controller {
                     api_version: request.api_version,
                 };
                 let (records, response) = decider.decide(body);
+                loss_log::log_request(image, &records, request.client.as_ref());
                 Decision::write(records, ControllerReply::DeleteTopics(response))
             }
             ControllerRequestBody::CreatePartitions(body) => {
@@ -377,6 +379,7 @@ impl LeaderState for Controller {
             }
             ControllerRequestBody::AlterConfigs(body) => {
                 let (records, response) = self.configs(&view, request.access.as_ref()).replace(body);
+                loss_log::log_request(image, &records, request.client.as_ref());
                 Self::write_configs(records, ControllerReply::AlterConfigs(response), now)
             }
             ControllerRequestBody::IncrementalAlterConfigs(body) => {
@@ -387,11 +390,13 @@ impl LeaderState for Controller {
                     local: self.local,
                 };
                 let (records, response) = configs.incremental(body, self.random.as_mut(), now.wall);
+                loss_log::log_request(image, &records, request.client.as_ref());
                 Self::write_configs(records, ControllerReply::IncrementalAlterConfigs(response), now)
             }
             ControllerRequestBody::ElectLeaders(body) => {
                 let (records, response) =
                     elect_leaders::elect_leaders(view.replicated.image(), body, self.defaults);
+                loss_log::log_request(image, &records, request.client.as_ref());
                 Decision::write(records, ControllerReply::ElectLeaders(response))
             }
             ControllerRequestBody::AlterReassignments(body) => {

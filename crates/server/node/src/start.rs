@@ -45,10 +45,13 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let mut tiers = None;
     let mut relay = None;
     if config.roles.broker && config.broker.remote_log_storage_system_enable {
-        let store = RemoteSettings::parse(&config.broker, &config.layers.static_broker)
+        let mut store = RemoteSettings::parse(&config.broker, &config.layers.static_broker)
             .map_err(|error| error.to_string())?;
         let relay_settings = RelaySettings::new(&config.broker, &store.key_prefix);
         tiers = Some(host.open_tiered_storage(store.clone())?);
+        if let Some(bucket) = config.broker.ottla_relay_bucket.as_deref().filter(|name| !name.is_empty()) {
+            store.backend.set_bucket(bucket);
+        }
         relay = host.open_relay(store, relay_settings)?;
     } else if config.roles.broker && config.broker.ottla_replication_mode == ReplicationMode::Store {
         return Err(NEEDS_STORE.to_owned());

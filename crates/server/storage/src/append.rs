@@ -19,6 +19,8 @@ mod in_place;
 mod marker;
 mod stage;
 mod validate;
+
+pub use validate::take_codec_bytes;
 mod write;
 
 pub(crate) use self::marker::marker_of;

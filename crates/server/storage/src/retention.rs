@@ -23,6 +23,8 @@ use crate::file_names::{FileKind, METADATA_TOPIC, suffix, with_suffix};
 use crate::log::Log;
 use crate::segment::{SEGMENT_FILES, Segment};
 
+const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+
 /// A `.deleted` file that is scheduled for removal.
 pub(crate) struct PendingDeletion {
     due: MonoTime,
@@ -60,6 +62,21 @@ impl Log {
         }
         // Each rule selects a prefix of the segments. The size rule excludes those below the log start offset.
         Ok(count.max(self.count_beyond_size(count)).max(self.count_beyond_age(now)?))
+    }
+
+    /// Returns the config for which [`Log::delete_old_segments`] would delete the most, with its value.
+    ///
+    /// # Errors
+    /// An I/O operation failed.
+    pub fn exceeded_retention_limit(&self, now: Now) -> Result<String, Error> {
+        let expired = self.count_beyond_age(now)?;
+        if expired < self.count_beyond_size(self.count_below_log_start()) {
+            return Ok(format!("retention.bytes={}", self.config.retention_bytes));
+        }
+        let is_from_1970 = expired > 0 && self.largest_timestamp(&self.segments()[expired - 1])? < YEAR_MS;
+        let hint =
+            if is_from_1970 { ", and their timestamps are in 1970, as if they were seconds" } else { "" };
+        Ok(format!("retention.ms={}{hint}", self.config.retention_ms))
     }
 
     /// Deletes the segments that only a full disk must give up: see [`Log::count_segments_to_give_up`].

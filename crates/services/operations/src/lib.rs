@@ -5,6 +5,7 @@
 //!
 //! Invariant: an operation uses only the [`Session`] that it is given, so the cluster's ACLs for that session's principal apply to it.
 
+pub mod activity;
 pub mod balance;
 pub mod cluster;
 pub mod configs;

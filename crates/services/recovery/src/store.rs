@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use base::config::ConfigError;
@@ -41,6 +42,8 @@ pub struct ObjectStorage {
     attributes: Attributes,
     /// A directory's path, and its inode at the start.
     root: Option<(Arc<str>, u64)>,
+    /// `None` for Google's store, whose responses have a generation in any case.
+    keeps_versions: Option<Arc<AtomicBool>>,
 }
 
 /// Who finds an object that was damaged on its way to the store.
@@ -113,6 +116,7 @@ impl ObjectStorage {
             timeout: Duration::from_millis(settings.call_timeout_ms),
             attributes,
             root,
+            keeps_versions: (!matches!(settings.backend, Backend::Gcs(_))).then(Arc::default),
         })
     }
 
@@ -222,7 +226,7 @@ fn cause(error: &object_store::Error) -> String {
     while let Some(source) = cause.source() {
         cause = source;
     }
-    let text = cause.to_string();
+    let text = base::text::without_logins(cause.to_string());
     let text = without_xml(&text).unwrap_or(text);
     text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(400).collect()
 }
@@ -245,12 +249,20 @@ impl RemoteStore for ObjectStorage {
         self.spawn(key, |own, key| async move {
             let write = async {
                 let secret = own.protect_backups(&key).await?;
-                own.store.put_opts(&key, bytes.into(), options).await?;
+                let stored = own.store.put_opts(&key, bytes.into(), options).await?;
+                if let Some(keeps_versions) = &own.keeps_versions {
+                    // S3 gives this id while versioning is suspended.
+                    keeps_versions.store(stored.version.is_some_and(|id| id != "null"), Relaxed);
+                }
                 let Some(path) = secret else { return Ok(()) };
                 on_files(|| std::fs::set_permissions(path, Permissions::from_mode(0o600))).await
             };
             own.timed("write", &key, write).await
         })
+    }
+
+    fn keeps_versions(&self) -> bool {
+        self.keeps_versions.as_ref().is_some_and(|keeps_versions| keeps_versions.load(Relaxed))
     }
 
     fn put_if_absent(&self, key: &str, bytes: Bytes) -> Call<bool> {

@@ -5,6 +5,7 @@ import { badge, card, empty, fill, go, h, heading, leaveView, notice, params } f
 import { button, field, form } from "./lib/forms.js";
 import { access, user } from "./pages/access.js";
 import { broker, brokers } from "./pages/brokers.js";
+import { clients } from "./pages/clients.js";
 import { connectorForm } from "./pages/connector-form.js";
 import { connector, connectors } from "./pages/connectors.js";
 import { group, groups, transactions } from "./pages/groups.js";
@@ -20,6 +21,7 @@ import { topic, topics } from "./pages/topics.js";
 const SECTIONS = {
   Overview: { "/": overview },
   Brokers: { "/brokers": brokers, "/broker": broker },
+  Clients: { "/clients": clients },
   Topics: { "/topics": topics, "/topic": topic },
   Groups: { "/groups": groups, "/group": group },
   Transactions: { "/transactions": transactions },

@@ -15,8 +15,8 @@ use client::{Offset, TopicPartition};
 use operations::balance::{Goal, Plan};
 use operations::records::{Destination, parse_partitions};
 use operations::{
-    Error, ErrorKind, Position, Result, Service, Session, access, cluster, configs, connectors, groups,
-    lineage, queries, schema_validation, schemas, status, topics,
+    Error, ErrorKind, Position, Result, Service, Session, access, activity, cluster, configs, connectors,
+    groups, lineage, queries, schema_validation, schemas, status, topics,
 };
 use serde::Serialize;
 use serde_json::{Value as Json, json};
@@ -183,6 +183,7 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
     };
     Ok(Some(match operation {
         "cluster.overview" => json!(cluster::overview(session).await?),
+        "cluster.activity" => json!(activity::measure(session).await?),
         "cluster.disks" => json!(cluster::disks(session).await?),
         "history" => user.history.samples().chart(params.optional("topic"), params.optional("group")),
         "lineage" => {

@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = embed![
     "lib/table.js",
     "pages/access.js",
     "pages/brokers.js",
+    "pages/clients.js",
     "pages/configs.js",
     "pages/connector-classes.js",
     "pages/connector-form.js",

@@ -54,9 +54,14 @@ impl Session {
 
     /// A view that it does not see is refused like one that does not exist.
     pub(super) fn sees_view(&self, view: &Arc<View>, views: &Views) -> bool {
-        !self.caller.is_restricted()
-            || self.owns_view(view)
-            || views.read_topics(view).iter().all(|topic| self.caller.sees_topic(topic))
+        if !self.caller.is_restricted() || self.owns_view(view) {
+            return true;
+        }
+        let topics = views.read_topics(view);
+        if topics.is_empty() {
+            return self.caller.sees_topic(&view.topic());
+        }
+        topics.iter().all(|topic| self.caller.sees_topic(topic))
     }
 }
 

@@ -204,6 +204,8 @@ impl<'a> Context<'a> {
     }
 
     fn pass_on(&mut self) -> Result<()> {
+        // One record can yield any number of rows.
+        ::formats::interruption::poll();
         let deltas = std::mem::take(&mut self.emitted);
         self.emitted_bytes = 0;
         if deltas.is_empty() {

@@ -2,6 +2,7 @@
 
 mod failover;
 mod oracle;
+mod tenants;
 
 use std::time::Duration;
 

@@ -46,7 +46,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 /// Each search can scan the rest of the text. The matches end early if the row runs out of time, which fails it.
 fn matches<'a>(regex: &'a Regex, text: &'a str) -> impl Iterator<Item = Result<Groups, RegexError>> + 'a {
-    regex.matches(text).take_while(|_| budget::spend(budget::CALL_STEPS + text.len()).is_ok())
+    let mut matches = regex.matches(text);
+    let in_time = std::iter::from_fn(move || budget::in_time(|| matches.next())?);
+    in_time.take_while(|_| budget::spend(budget::CALL_STEPS + text.len()).is_ok())
 }
 
 /// A group of each of the first matches; `None` if the pattern has no such group.

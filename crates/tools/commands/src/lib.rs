@@ -31,6 +31,7 @@ mod restore;
 mod schema;
 pub mod security;
 pub mod status;
+mod top;
 mod topic;
 mod user;
 
@@ -51,10 +52,11 @@ use crate::profile::Connection;
 pub use crate::profile::SqlConnection;
 
 /// The first words of the commands.
-pub const NAMES: [&str; 16] = [
+pub const NAMES: [&str; 17] = [
     "topic",
     "group",
     "broker",
+    "top",
     "queue",
     "produce",
     "consume",
@@ -104,6 +106,8 @@ enum Command {
     /// List the brokers, and show their configs
     #[command(subcommand)]
     Broker(broker::Command),
+    /// Show the busiest clients or topics of the cluster
+    Top(top::Command),
     /// Redrive the dead letters of a share group
     #[command(subcommand)]
     Queue(queue::Command),
@@ -236,6 +240,7 @@ async fn on_cluster(command: Command, session: &mut Session, output: &Output) ->
         Command::Topic(command) => topic::run(command, session, output).await,
         Command::Group(command) => group::run(command, session, output).await,
         Command::Broker(command) => broker::run(command, session, output).await,
+        Command::Top(command) => top::run(command, session, output).await,
         Command::Mirror(command) => mirror::run(command, session, output).await,
         Command::Queue(command) => queue::run(command, session, output).await,
         Command::Cluster(command) => cluster::balance::run(command, session, output).await,

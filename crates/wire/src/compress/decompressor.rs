@@ -31,6 +31,7 @@ pub struct Decompressors {
     zstd: Option<zstd::Decoder>,
     /// The read-ahead buffer of a record cursor; see [`crate::record`].
     pub(crate) ahead: Vec<u8>,
+    output_bytes: u64,
 }
 
 /// One stream being decompressed.
@@ -41,6 +42,7 @@ pub struct Decompressor<'d> {
     at: usize,
     /// The result of every further read, after the end of the stream or an error.
     ended: Option<Result<usize, DecompressError>>,
+    output_bytes: &'d mut u64,
 }
 
 enum Codec<'d> {
@@ -55,6 +57,11 @@ impl Decompressors {
     /// Returns a value with no contexts allocated yet.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Returns how many bytes all its streams have produced.
+    pub fn output_bytes(&self) -> u64 {
+        self.output_bytes
     }
 
     /// Starts reading `input`.
@@ -92,7 +99,10 @@ impl Decompressors {
                 Codec::Zstd(&mut self.zstd)
             }
         };
-        (Decompressor { codec, input, at: 0, ended: None }, &mut self.ahead)
+        (
+            Decompressor { codec, input, at: 0, ended: None, output_bytes: &mut self.output_bytes },
+            &mut self.ahead,
+        )
     }
 
     /// Decompresses all of `input` to at most `limit` bytes. The buffer grows with the actual output, not a
@@ -121,7 +131,13 @@ impl Decompressors {
         let window = self.window.get_or_insert_with(Window::new);
         window.reset();
         self.lz4.start_ignoring_header_checksum();
-        Decompressor { codec: Codec::Lz4(&mut self.lz4, window), input, at: 0, ended: None }
+        Decompressor {
+            codec: Codec::Lz4(&mut self.lz4, window),
+            input,
+            at: 0,
+            ended: None,
+            output_bytes: &mut self.output_bytes,
+        }
     }
 }
 
@@ -164,6 +180,7 @@ impl Decompressor<'_> {
             return ended;
         }
         let result = self.decode(out);
+        *self.output_bytes += result.unwrap_or(0) as u64;
         if !matches!(result, Ok(1..)) {
             self.ended = Some(result);
         }

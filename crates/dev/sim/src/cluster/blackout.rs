@@ -6,6 +6,7 @@
 //! All replicas were equal before, so a log's end offset says which records it has. Invariants:
 //! - No election destroys a record that a disk has kept. If its only holder returns late, it is quarantined there.
 //! - A partition that syncs each record gets a leader although one broker stays away.
+//! - A coordinator's log keeps the records of the transactions on a topic that syncs each record.
 //! - Every open transaction ends. While its coordinator has lost nothing, it keeps its outcome, or is reported as aborted.
 
 use std::collections::BTreeMap;
@@ -47,6 +48,16 @@ fn is_commit(marker: &Bytes) -> bool {
     key.ends_with(&[0, 1])
 }
 
+/// Returns whether a batch of the coordinator has a transaction with a partition of the transactors' topic.
+fn names_topic(batch: &Bytes) -> bool {
+    let records = Records::new(batch, &mut Decompressors::default(), usize::MAX).expect("it is a batch");
+    let states = records.filter_map(|record| {
+        let record = record.ok()?;
+        transactions::Record::decode(record.key?, record.value).ok()??.value
+    });
+    states.flat_map(|state| state.transaction_partitions).flatten().any(|one| *one.topic == *TOPIC)
+}
+
 fn violation(what: String) -> Violation {
     Violation { check: "the best log leads after a power loss", what }
 }
@@ -58,6 +69,7 @@ impl World {
             return Ok(());
         }
         let outcomes = self.outcomes();
+        let durable_ends = self.durable_coordinator_ends();
         let keeps_coordinators = self.random.chance(2, 3);
         if keeps_coordinators {
             self.sync_coordinators();
@@ -71,6 +83,13 @@ impl World {
             Machine::crash(&mut self.machines, place, Some(self.random.draw()), now.plus_ms(down_ms));
             self.promises.forget(place);
             kept.push(self.recovered_ends(place));
+        }
+        for (name, end) in durable_ends {
+            if kept.iter().all(|ends| ends.get(&name) < Some(&end)) {
+                return Err(violation(format!(
+                    "no disk has kept {name} up to {end}, which a durable transaction needs"
+                )));
+            }
         }
         if let Some(late) = late {
             self.run_until("the late broker starts", |world| now.plus_ms(LATE_MS) <= world.clock.now().mono)?;
@@ -86,6 +105,20 @@ impl World {
     pub(super) fn is_plain(&self) -> bool {
         let has_other_clients = self.groups.is_some() || self.queues.is_some() || self.tiering.is_some();
         !has_other_clients && self.relaying.is_none() && !self.plan.incidents.failing_dir
+    }
+
+    /// Returns the end of the last batch in each coordinator's log that names the transactors' topic, if that is durable.
+    fn durable_coordinator_ends(&self) -> LogEnds {
+        let image = self.machines[CONTROLLER].image().expect("it is up");
+        let topic = image.topic_by_name(TRANSACTIONS_TOPIC).filter(|_| self.plan.flushes_by_topic);
+        let end_of = |index: i32| {
+            let (_, batches) =
+                self.machines.iter().find_map(|machine| machine.batches(TRANSACTIONS_TOPIC, index))?;
+            let last = batches.iter().rfind(|batch| names_topic(batch))?;
+            let end = Batch::parse(last).expect("it was parsed").next_offset();
+            Some((TopicPartition::new(TRANSACTIONS_TOPIC, index), end))
+        };
+        topic.iter().flat_map(|topic| topic.partitions.keys()).filter_map(|index| end_of(index.0)).collect()
     }
 
     fn sync_coordinators(&self) {

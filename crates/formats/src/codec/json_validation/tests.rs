@@ -3,7 +3,11 @@ use super::*;
 const DRAFT_7: &str = "http://json-schema.org/draft-07/schema#";
 
 fn check(schema: &Json, value: &Json) -> Result<(), String> {
-    Validator::new(schema, &BTreeMap::new())?.validate(value)
+    let verdict = Validator::new(schema, &BTreeMap::new())?.validate(value);
+    let interruptible = Validator::interruptible(schema, &BTreeMap::new())?;
+    assert!(interruptible.interruptible.is_some(), "{schema}");
+    assert_eq!(interruptible.validate(value), verdict, "{schema}");
+    verdict
 }
 
 /// Each case is a schema, a valid value and an invalid value.
@@ -142,4 +146,29 @@ fn a_schema_that_violates_its_draft_still_checks_all_else() {
         [{"properties": {"a": field, "b": "string", "c": {"type": "any"}}}, {"b": 1, "c": 1}, {"a": "x"}],
         [{"$ref": "#/definitions/a b", "definitions": {"a b": field}}, 1, "x"],
     ]));
+}
+
+#[test]
+fn a_pattern_that_cannot_be_evaluated_refuses_the_value_even_under_not() {
+    let schema = json!({"items": {"not": {"pattern": r"^(a|aa)+\1$"}}});
+    let refusal = check(&schema, &json!([format!("{}!", "a".repeat(40))])).unwrap_err();
+    assert_eq!(refusal, "#: a pattern could not be evaluated, because it backtracks too often");
+    assert_eq!(check(&schema, &json!(["b"])), Ok(()));
+}
+
+#[test]
+fn every_long_validation_can_be_interrupted() {
+    let branches = Vec::from_iter((0..2_000).map(|number| json!({"not": {"const": number}})));
+    let names =
+        Json::from_iter((0..1_000).map(|number| (format!("{}!{number}", "a".repeat(20)), Json::Null)));
+    for (schema, value) in [
+        (json!({"pattern": "(?=.*[A-Z])(?=.*[0-9]).{8,}"}), json!("a".repeat(500_000))),
+        (json!({"items": {"allOf": branches}}), json!(vec![-1; 1_000])),
+        (json!({"patternProperties": {r"^(a|aa)+\1$": {}}}), names),
+    ] {
+        let validator = Validator::interruptible(&schema, &BTreeMap::new()).unwrap();
+        let polls = Cell::new(0);
+        let must_end = move || polls.replace(polls.get() + 1) == 3;
+        assert!(crate::interruption::interruptible(must_end, || validator.validate(&value)).is_err());
+    }
 }

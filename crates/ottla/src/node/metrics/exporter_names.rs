@@ -28,7 +28,7 @@ const KAFKA_EXPORTER: [(&str, &str); 5] = [
     ("ottla_group_members", "kafka_consumergroup_members"),
 ];
 
-const JMX: [(&str, &str); 24] = [
+const JMX: [(&str, &str); 25] = [
     ("ottla_partition_start_offset", "kafka_log_log_logstartoffset"),
     ("ottla_at_min_isr_partition_count", "kafka_server_replicamanager_atminisrpartitioncount"),
     ("ottla_topic_bytes_in", "kafka_server_brokertopicmetrics_bytesin"),
@@ -42,6 +42,7 @@ const JMX: [(&str, &str); 24] = [
     ("ottla_partitions", "kafka_server_replicamanager_partitioncount"),
     ("ottla_under_replicated_partitions", "kafka_server_replicamanager_underreplicatedpartitions"),
     ("ottla_under_min_isr_partition_count", "kafka_server_replicamanager_underminisrpartitioncount"),
+    ("ottla_producer_ids", "kafka_server_replicamanager_produceridcount"),
     ("ottla_isr_shrinks", "kafka_server_replicamanager_isrshrinks"),
     ("ottla_isr_expands", "kafka_server_replicamanager_isrexpands"),
     ("ottla_replica_max_lag", "kafka_server_replicafetchermanager_maxlag"),

@@ -46,6 +46,18 @@ static GAUGES: &[Gauge] = &[
     }),
     ("ottla_topics", "Topics of the cluster", |observed| observed.broker.image().topic_count() as i64),
     ("ottla_connections", "Client connections open", |observed| observed.connections.total() as i64),
+    (
+        "ottla_producer_ids",
+        "Producer ids that the replicas here remember, summed over the replicas",
+        |observed| {
+            observed
+                .broker
+                .partitions()
+                .iter()
+                .map(|partition| partition.shared.producer_count() as i64)
+                .sum()
+        },
+    ),
     ("ottla_fetch_sessions", "Incremental fetch sessions open", |observed| {
         observed.broker.fetch_session_count() as i64
     }),
@@ -161,7 +173,30 @@ pub(super) fn add(page: &mut Page, observed: &Observed) {
         label: "api",
         by_label_value: metrics.latencies().map(|(key, latency)| (key.to_string(), latency)).collect(),
     });
+    add_request_phases(page, broker);
     add_process(page);
+}
+
+fn add_request_phases(page: &mut Page, broker: &Broker) {
+    let family = page.counter(
+        "ottla_request_phase_seconds",
+        "Time that requests have spent in each phase",
+        &["api", "phase"],
+    );
+    for (key, _) in broker.metrics().requests() {
+        for (phase, seconds) in broker.metrics().phase_seconds(key) {
+            family.add([key.to_string().into(), phase.into()], seconds);
+        }
+    }
+    let family = page.counter(
+        "ottla_quota_throttle_seconds",
+        "Time for which quotas have muted the connections of an active client",
+        &["user", "client_id", "address"],
+    );
+    for client in broker.activity().throttled_clients() {
+        let labels = [client.user, client.client_id, client.address.to_string()];
+        family.add(labels.map(Into::into), client.throttle_ms as f64 / 1000.0);
+    }
 }
 
 fn add_log_dirs(page: &mut Page, broker: &Broker) {

@@ -12,6 +12,9 @@ use wire::batch::Batch;
 use super::endpoint::{Endpoint, Failure, send};
 use super::shortened;
 
+/// The registry's error code for a batch that it could not check in time.
+const CHECK_TOO_SLOW: u32 = 50090;
+
 #[derive(Deserialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 enum Response {
@@ -44,6 +47,7 @@ pub(super) async fn check(endpoint: Arc<Endpoint>, check: BodyCheck) -> Result<B
         Ok(Response::TooLarge) => Ok(BodyVerdict::TooLarge),
         Ok(Response::Unreadable) => Ok(BodyVerdict::Unreadable),
         Err(Failure::Refused { status: StatusCode::NOT_FOUND, .. }) => Err(Failure::CannotCheckBodies),
+        Err(Failure::Refused { error_code: CHECK_TOO_SLOW, .. }) => Ok(BodyVerdict::TooSlow),
         Err(failure) => Err(failure),
     }
 }

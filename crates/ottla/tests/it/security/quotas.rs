@@ -84,3 +84,15 @@ fn connection_rates_delay_a_listener_and_refuse_an_address() {
     let served = (0..100).take_while(|_| Connection::dial(&site.raw).is_served()).count();
     assert!((10..100).contains(&served), "{served}");
 }
+
+#[test]
+fn top_needs_describe_on_the_cluster_and_names_users() {
+    let site = Site::start("");
+    let _guest = log_in(&site.raw, "guest").is_served();
+    site.fails("ottla top @alice", "needs Describe on the cluster");
+    site.sh("ottla kafka-acls @admin --add --allow-principal User:alice --operation Describe --cluster
+        ottla produce hidden x @admin");
+    let clients = eventually("alice may look", || site.try_sh("ottla top @alice"), Result::is_ok).unwrap();
+    assert!(clients.lines().any(|line| line.starts_with("alice ")), "{clients}");
+    assert!(!site.sh("ottla top --topics @alice").contains("hidden"));
+}

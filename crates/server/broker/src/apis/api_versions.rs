@@ -71,6 +71,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let software = (request.client_software_name, request.client_software_version);
     call.connection_state.software = (software.0.len() + software.1.len() <= 256).then(|| Box::new(software));
+    call.connection_state.activity.invalidate();
     call.answer(&response)
 }
 

@@ -31,10 +31,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
         // A share group's state goes first, so that a failure leaves the group in place for a retry.
         let group = ShareGroup::new(call.broker, &id);
+        let sender = call.sender();
         group.clone().delete_state(None, move |deleted| {
             match deleted.map(|topics| topics.into_values().flatten().next()) {
                 Ok(None) | Err(Refusal { code: ErrorCode::GROUP_ID_NOT_FOUND, .. }) => {
-                    delete(&group.broker, id, part)
+                    delete(&group.broker, id, sender, part)
                 }
                 Ok(Some(error)) | Err(error) => part.complete(DeletableGroupResult {
                     error_message: error.message,
@@ -46,9 +47,13 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-fn delete(broker: &Broker, id: String, part: Part<DeletableGroupResult>) {
+fn delete(broker: &Broker, id: String, sender: String, part: Part<DeletableGroupResult>) {
     let (body, group_id) = (GroupRequest::DeleteGroups(vec![id.clone()]), id.clone());
     let on_reply = Box::new(move |result| {
+        if matches!(&result, Ok(Reply::DeleteGroups(results)) if results.iter().all(|one| one.error_code.is_none()))
+        {
+            tracing::info!(group = group_id, sender, "deleted a group and its committed offsets");
+        }
         part.complete(match result {
             Ok(Reply::DeleteGroups(mut results)) if results.len() == 1 => results.remove(0),
             Ok(_) => error_result(&group_id, ErrorCode::UNKNOWN_SERVER_ERROR),

@@ -40,15 +40,18 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         replies.answer(ticket, handler_context::reply(&context, &response));
     };
     let parts = gather(requested.iter().map(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).collect(), finish);
+    let cause = format!("DeleteRecords from {}", call.sender());
     for ((topic, index, offset), part) in requested.iter().zip(parts) {
         match rights.topic(Operation::Delete, topic).and_then(|()| find(call.broker, topic, *index)) {
             Ok(handle) => {
                 let (offset, deadline) = (Offset(*offset), call.now.mono.plus_ms(request.timeout_ms.into()));
                 let (shard, slot, broker) = (handle.shard.clone(), handle.slot, call.broker.clone());
+                let cause = cause.clone();
                 let operation = Box::new(move |log: &mut Log, _| {
                     let before = log.ends().log_start;
                     advance_log_start(log, offset, &handle, deadline, part)?;
                     if log.ends().log_start > before {
+                        handle.shared.note_deletion_from(before, || cause);
                         broker.expedite_follower_fetches();
                     }
                     Ok(())

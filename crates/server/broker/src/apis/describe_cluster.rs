@@ -4,8 +4,12 @@ use base::error_code::ErrorCode;
 use metadata::image::METADATA_VERSION;
 use metadata::record_versions::level::CONTROLLER_REGISTRATION;
 use net::session::Close;
-use protocol::messages::describe_cluster_request::DescribeClusterRequest;
-use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
+use protocol::messages::current::describe_cluster_request::DescribeClusterRequest;
+use protocol::messages::current::describe_cluster_response::{
+    DescribeClusterBroker, DescribeClusterResponse,
+};
+
+use security::acl::{Operation, ResourceType};
 
 use crate::broker::Broker;
 use crate::handler_context::Call;
@@ -17,6 +21,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeClusterRequest = call.decode()?;
     let is_controller = call.context.connection.listener.is_controller;
     let response = match request.endpoint_type {
+        BROKERS if !is_controller && request.include_activity => activity(call.broker, &call),
         BROKERS if !is_controller => brokers(call.broker, &call, &request),
         CONTROLLERS if is_controller => controllers(call.broker, &call),
         BROKERS => error_response(
@@ -33,6 +38,23 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         ),
     };
     call.answer(&response)
+}
+
+fn activity(broker: &Broker, call: &Call<'_>) -> DescribeClusterResponse {
+    let rights = call.rights();
+    if let Err(code) = rights.cluster(Operation::Describe) {
+        return error_response(code, "The activity of clients needs Describe on the cluster.");
+    }
+    let image = broker.image();
+    let visible_name = |id| {
+        let name = &image.topic_by_id(id)?.name;
+        rights.allows(Operation::Describe, ResourceType::Topic, name).then(|| name.to_string())
+    };
+    DescribeClusterResponse {
+        active_clients: Some(broker.activity().clients(call.now.mono)),
+        active_topics: broker.activity().topics(broker.metrics(), visible_name, call.now.mono),
+        ..DescribeClusterResponse::default()
+    }
 }
 
 fn brokers(broker: &Broker, call: &Call<'_>, request: &DescribeClusterRequest) -> DescribeClusterResponse {

@@ -19,6 +19,34 @@ use crate::handler_context::Call;
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
 
+/// A consumer without a membership commits like a tool that resets offsets, but keeps doing so.
+const RESET_PAUSE_MS: i64 = 60_000;
+const LOGGED_PARTITIONS_MAX: usize = 200;
+
+/// Logs a commit from outside the group, unless this connection has just sent one.
+fn log_reset(call: &mut Call<'_>, request: &OffsetCommitRequest) {
+    if request.generation_id_or_member_epoch >= 0 {
+        return;
+    }
+    let previous = call.connection_state.committed_from_outside_at.replace(call.now.mono);
+    if previous.is_some_and(|at| call.now.mono < at.plus_ms(RESET_PAUSE_MS)) {
+        return;
+    }
+    let offsets = request.topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|one| format!("{}-{}: {}", topic.name, one.partition_index, one.committed_offset))
+    });
+    let offsets = Vec::from_iter(offsets.take(LOGGED_PARTITIONS_MAX)).join(", ");
+    tracing::info!(
+        group = request.group_id,
+        offsets,
+        sender = call.sender(),
+        "a client outside the group asks to set its committed offsets"
+    );
+}
+
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: OffsetCommitRequest = call.decode()?;
     let rights = call.rights();
@@ -36,6 +64,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     {
         return call.answer(&merge(rejected, refusal(&request, ErrorCode::FENCED_LEADER_EPOCH)));
     }
+    log_reset(&mut call, &request);
     let request = Arc::new(request);
     // Kept to build an error response if the coordinator fails the request as a whole.
     let original = request.clone();

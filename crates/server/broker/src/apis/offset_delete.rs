@@ -21,13 +21,28 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
     let unknown = remove_rejected(&call.broker.image(), &rights, &mut request);
     let group = request.group_id.clone();
+    let (logged_group, sender) = (group.clone(), call.sender());
     call.coordinate(&group, GroupRequest::OffsetDelete(request), move |result| match result {
         Ok(Reply::OffsetDelete(response)) if !response.error_code.is_none() => Some(response),
-        Ok(Reply::OffsetDelete(response)) => Some(merge(unknown, response)),
+        Ok(Reply::OffsetDelete(response)) => {
+            log_deletion(&logged_group, &sender, &response);
+            Some(merge(unknown, response))
+        }
         Ok(_) => None,
         Err(error_code) => Some(OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() }),
     });
     Ok(())
+}
+
+fn log_deletion(group: &str, sender: &str, response: &OffsetDeleteResponse) {
+    let mut partitions = Vec::new();
+    for topic in &response.topics {
+        let deleted = topic.partitions.iter().filter(|one| one.error_code.is_none());
+        partitions.extend(deleted.map(|one| format!("{}-{}", topic.name, one.partition_index)));
+    }
+    if !partitions.is_empty() {
+        tracing::info!(group, partitions = partitions.join(", "), sender, "deleted committed offsets");
+    }
 }
 
 /// Removes denied and unknown partitions from the request and returns their errors.

@@ -34,6 +34,7 @@ pub struct LogDirState {
     stall_ms: AtomicI32,
     /// The most by which retention believes the wall clock to be ahead of the monotonic clock.
     clock_offset_max_ms: AtomicI64,
+    pub(crate) losses: crate::loss_log::LossLog,
     /// Set at startup with `ottla.log.journal.enable`.
     pub(crate) journal: OnceLock<Arc<Journal>>,
     /// Its free space or the repair of one of its replicas has changed state.
@@ -59,6 +60,7 @@ impl LogDirState {
             activity: None,
             stall_ms: 0.into(),
             clock_offset_max_ms: i64::MAX.into(),
+            losses: Default::default(),
             journal: OnceLock::new(),
             needs_review: false.into(),
             has_suspects: false.into(),

@@ -93,7 +93,7 @@ async fn replace_extents(context: &Context, response: &mut FetchResponse) -> Res
     let lists = fields.iter().map(|field| ExtentList::decode(field)).collect::<Result<Vec<_>, _>>()?;
     let parts = plan(lists.iter().flat_map(|list| &list.0).copied().collect());
     let permit = Arc::new(reserve_memory(context, &parts, &lists).await);
-    let requests = stream::iter(parts.clone()).map(|part| get(&context.relay, part));
+    let requests = stream::iter(parts.clone()).map(|part| get(context, part));
     let contents: Vec<Bytes> = requests.buffered(PARALLEL_REQUESTS).try_collect().await?;
     for (field, list) in fields.into_iter().zip(lists) {
         let mut pieces = Vec::new();
@@ -141,9 +141,9 @@ async fn reserve_memory(context: &Context, parts: &[Part], lists: &[ExtentList])
     poll_fn(|task| context.download_memory.take(bytes, task.waker()).map_or(Poll::Pending, Poll::Ready)).await
 }
 
-async fn get(relay: &Relay, part: Part) -> Result<Bytes, Failure> {
-    let key = part.object.key(&relay.settings.folder);
-    match relay.get(&key, part.range.clone()).await {
+async fn get(context: &Context, part: Part) -> Result<Bytes, Failure> {
+    let key = part.object.key(&context.relay.settings.folder);
+    match context.get(&key, part.range.clone()).await {
         Ok(content) if content.len() as u64 == part.range.end - part.range.start => Ok(content),
         Ok(_) => Err(Failure::Corrupt(key)),
         Err(StoreError::NotFound(_)) => Err(Failure::Missing(key)),

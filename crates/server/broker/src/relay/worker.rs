@@ -1,5 +1,6 @@
 //! Runs the relay's uploads, downloads, probes and deletions, without a thread or a clock of its own.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Poll, Waker};
@@ -13,6 +14,7 @@ use storage::remote::Call;
 
 use super::download::{self, OnDownloaded};
 use super::extent::ObjectId;
+use super::repetition::UsualDuration;
 use super::upload::Uploader;
 use super::{BYPASS_MS, Failure, Relay, Status, TIMEOUT_MS, cleanup};
 use crate::broker::Broker;
@@ -45,6 +47,8 @@ pub(super) struct Context {
     pub(super) download_memory: Permits,
     run: u128,
     object_count: Arc<AtomicU64>,
+    usual_put: Arc<UsualDuration>,
+    usual_get: Arc<UsualDuration>,
 }
 
 impl RelayWorker {
@@ -61,6 +65,8 @@ impl RelayWorker {
             download_memory,
             run,
             object_count: Arc::default(),
+            usual_put: Arc::default(),
+            usual_get: Arc::default(),
         };
         Some(Self { context, uploader: Uploader::default(), tasks: FuturesUnordered::new(), waker })
     }
@@ -108,9 +114,15 @@ impl Context {
     /// Uploads an object. It is deleted later in any case, because a failed upload may have stored it.
     pub(super) fn put(&self, object: ObjectId, content: Bytes) -> Call<()> {
         let key = object.key(&self.relay.settings.folder);
-        let request = self.relay.put(&key, content);
+        let (relay, own_key) = (self.relay.clone(), key.clone());
+        let request = self.usual_put.repeat(&self.clock, move || relay.put(&own_key, content.clone()));
         self.relay.jobs.submit_one(Job::DeleteWhenExpired(key));
         request
+    }
+
+    pub(super) fn get(&self, key: &str, range: Range<u64>) -> Call<Bytes> {
+        let (relay, key) = (self.relay.clone(), key.to_owned());
+        self.usual_get.repeat(&self.clock, move || relay.get(&key, range.clone()))
     }
 
     /// A probe carries no records, so producers wait for a failed store only once.

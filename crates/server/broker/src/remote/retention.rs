@@ -90,7 +90,10 @@ impl Context {
         replica
             .with_log(move |log, now| {
                 let now = shared.log_dir().retention_time(now);
-                log.apply_tiered_retention_below(&remote, shared.leads(), confirmed_end, now)
+                let start = log.ends().log_start;
+                log.apply_tiered_retention_below(&remote, shared.leads(), confirmed_end, now)?;
+                shared.note_deletion_from(start, || retention_limits(log.config()));
+                Ok(())
             })
             .await?;
         if replica.shared().reader().ends().log_start != log_start {
@@ -98,4 +101,11 @@ impl Context {
         }
         Ok(())
     }
+}
+
+/// Names the limits of a tiered log, of which it has exceeded one.
+fn retention_limits(config: &storage::config::LogConfig) -> String {
+    let limits = [("retention.ms", config.retention_ms), ("retention.bytes", config.retention_bytes)];
+    let set = limits.iter().filter(|(_, value)| *value >= 0).map(|(name, value)| format!("{name}={value}"));
+    Vec::from_iter(set).join(" or ")
 }

@@ -47,9 +47,14 @@ impl ReplicaManager {
                     }
                     (Some(_), None) => {
                         handle.shared.advance_store_check(CheckEvent::Waived);
-                        handle
-                            .shard
-                            .submit_one(Op::WithLog(handle.slot, Box::new(|log, _| log.forget_remote())));
+                        let shared = handle.shared.clone();
+                        let forget_remote = move |log: &mut storage::log::Log, _| {
+                            let start = log.ends().log_start;
+                            log.forget_remote()?;
+                            shared.note_deletion_from(start, || "remote.storage.enable=false".to_owned());
+                            Ok(())
+                        };
+                        handle.shard.submit_one(Op::WithLog(handle.slot, Box::new(forget_remote)));
                     }
                     _ => {}
                 }
@@ -81,6 +86,9 @@ impl ReplicaManager {
         let is_elected = leader_and_isr.leads() && !shared.leads();
         let tiers = self.broker.tiered_storage().filter(|_| shared.reader().tiering().is_some());
         let is_unclean = is_elected && partition.leader_recovery_state == LeaderRecoveryState::Recovering;
+        if is_unclean {
+            shared.log_dir().losses.note_unclean_election(shared);
+        }
         // A mirror's truncation empties a follower's log for a moment, if the rest of it is only in the store.
         let ends = shared.reader().ends();
         let is_empty_copy = is_elected && config.writer != Writer::Clients && ends.log_start == ends.log_end;

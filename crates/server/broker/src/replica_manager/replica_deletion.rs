@@ -27,7 +27,18 @@ use crate::shard::Op;
 
 impl ReplicaManager {
     pub(super) fn remove_topic(&mut self, topic: &Topic, now: Now) {
-        topic.partitions.keys().for_each(|index| self.remove_replica(topic, *index, now));
+        for index in topic.partitions.keys() {
+            if let Some(handle) = self.broker.hosted(topic.id, *index) {
+                let ends = handle.shared.reader().ends();
+                let cause = || "the topic was deleted".to_owned();
+                handle.shared.log_dir().losses.note_deletion(
+                    &handle.shared,
+                    ends.log_start..ends.log_end,
+                    cause,
+                );
+            }
+            self.remove_replica(topic, *index, now);
+        }
     }
 
     pub(super) fn remove_replica(&mut self, topic: &Topic, index: PartitionIndex, now: Now) {

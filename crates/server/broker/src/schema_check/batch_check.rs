@@ -117,6 +117,10 @@ impl BatchCheck {
             }
             Ok(BodyVerdict::Unreadable) => unchecked(ErrorCode::INVALID_RECORD, "the batch is malformed"),
             // Clients retry this error without refreshing metadata.
+            Ok(BodyVerdict::TooSlow) => unchecked(
+                ErrorCode::NOT_ENOUGH_REPLICAS,
+                "checking the batch against its schema takes too long",
+            ),
             Err(Unavailable(cause)) => unchecked(ErrorCode::NOT_ENOUGH_REPLICAS, &cause),
         };
         if topic.statistics.lock().is_log_due(now.mono) {

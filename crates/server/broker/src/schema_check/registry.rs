@@ -87,6 +87,8 @@ pub enum BodyVerdict {
     TooLarge,
     /// The batch cannot be decompressed, or its records cannot be told apart.
     Unreadable,
+    /// The registry works, but its time for this batch ran out.
+    TooSlow,
 }
 
 /// A record that does not match its topic's schema.

@@ -12,7 +12,7 @@
 use base::time::Now;
 
 use super::replica::HostedReplica;
-use super::{Effects, Followed, Op, Shard, Sweep};
+use super::{Append, Effects, Followed, Op, Shard, Sweep};
 use crate::partition::Slot;
 
 type Work = Box<dyn FnOnce(&mut HostedReplica, &mut Effects) + Send>;
@@ -33,6 +33,8 @@ pub struct Resumed {
 
 /// What has arrived for a parked replica.
 pub(super) enum Deferred {
+    /// The batch for which it was parked. It comes first.
+    Stage(Append),
     Op(Op),
     Sweep(Sweep),
 }
@@ -79,15 +81,19 @@ impl Shard {
     }
 
     pub(super) fn resume(&mut self, resumed: Resumed, now: Now, effects: &mut Effects) {
-        let Resumed { mut replica, effects: follow_up } = resumed;
+        effects.append(resumed.effects);
+        self.unpark(*resumed.replica, now, effects);
+    }
+
+    pub(super) fn unpark(&mut self, mut replica: HostedReplica, now: Now, effects: &mut Effects) {
         let slot = replica.slot();
         let deferred = self.parked.remove(&slot).expect("only a parked replica resumes");
-        effects.append(follow_up);
         replica.is_touched = false;
-        self.slots[slot.index as usize] = Some(*replica);
+        self.slots[slot.index as usize] = Some(replica);
         self.touch(slot);
         for deferred in deferred {
             match deferred {
+                Deferred::Stage(append) => self.stage(append, now, effects),
                 Deferred::Op(op) => self.handle(op, now, effects),
                 Deferred::Sweep(sweep) => self.sweep_one(slot, sweep, now, effects),
             }

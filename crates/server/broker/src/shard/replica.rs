@@ -348,6 +348,7 @@ impl HostedReplica {
             return self.fail(&error, effects);
         }
         self.announce_other_changes();
+        self.publish_producer_count();
         self.track_stall(committed, now);
         self.acknowledge(effects);
         self.complete_log_start_waiters(now);
@@ -490,7 +491,11 @@ impl HostedReplica {
 
     pub(super) fn apply_retention(&mut self, now: Now, effects: &mut Effects) {
         let result = self.with_lowered_extent(LOG_END, now, |this| {
-            this.log.delete_old_segments(this.dir.retention_time(now))?;
+            let retention_time = this.dir.retention_time(now);
+            let start = this.log_start();
+            let limit = this.log.exceeded_retention_limit(retention_time)?;
+            this.log.delete_old_segments(retention_time)?;
+            this.shared.note_deletion_from(start, || limit);
             if this.dir.is_full() { this.log.give_up_segments(now) } else { Ok(()) }
         });
         match result {
@@ -510,6 +515,11 @@ impl HostedReplica {
 
     pub(super) fn expire_producers(&mut self, now: Now) {
         self.log.expire_producers(self.dir.retention_time(now));
+        self.publish_producer_count();
+    }
+
+    fn publish_producer_count(&self) {
+        self.shared.producer_count.store(self.log.producers().len() as u64, Ordering::Relaxed);
     }
 
     /// Removes deleted segments' files once `file.delete.delay.ms` has passed.

@@ -75,13 +75,22 @@ fn expire_offsets(
     let offsets = &context.groups.offsets;
     let retention_ms = i64::from(context.coordinator.config.offsets_retention_minutes) * 60_000;
     let mut is_all_expired = true;
+    let mut expired = Vec::new();
     for (topic, partition, offset) in offsets.of_group(id) {
         let is_expired = expiry.is_expired(offset, context.now.wall, retention_ms);
         if is_expired && !is_subscribed(topic) && !offsets.is_pending(id, topic, partition) {
             records.push(tombstone(id, topic, partition));
+            expired.push(format!("{topic}-{partition}: {}", offset.offset));
         } else {
             is_all_expired = false;
         }
+    }
+    if !expired.is_empty() {
+        tracing::info!(
+            group = id,
+            offsets = expired.join(", "),
+            "committed offsets have exceeded offsets.retention.minutes"
+        );
     }
     is_all_expired && !offsets.has_pending(id)
 }

@@ -1,6 +1,6 @@
 //! Batch validation on the leader.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use base::error_code::ErrorCode;
 use base::time::Now;
@@ -23,6 +23,13 @@ pub(super) struct ValidatedBatch {
 thread_local! {
     /// Codec contexts and buffers. They keep no state between batches, so all logs of a thread share them.
     static SCRATCH: RefCell<Scratch> = RefCell::default();
+    static CODEC_BYTES: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns how many bytes this thread has decompressed or compressed for clients' batches since the last call.
+#[inline]
+pub fn take_codec_bytes() -> u64 {
+    CODEC_BYTES.take()
 }
 
 /// Applies Kafka's full validation to a client's batch. Internal batches get only the size and CRC checks.
@@ -37,7 +44,14 @@ pub(super) fn validate(
         .map_err(|error| AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, error.to_string()))?;
     let payload = bytes.slice(BATCH_HEADER_SIZE..batch.size());
     if origin == Origin::Client {
-        return validate_client_batch(log, config, now, &batch, payload);
+        if !batch.attributes().is_compressed() {
+            return validate_client_batch(log, config, now, &batch, payload);
+        }
+        let output_bytes = || SCRATCH.with_borrow(|scratch| scratch.decompressors.output_bytes());
+        let before = output_bytes();
+        let validated = validate_client_batch(log, config, now, &batch, payload);
+        CODEC_BYTES.set(CODEC_BYTES.get() + output_bytes() - before);
+        return validated;
     }
     if batch.size() > config.max_message_bytes as usize {
         let reason =
@@ -86,8 +100,12 @@ fn validate_client_batch(
         compacted: config.cleanup_policy.compact,
         trust_headers: false,
     };
-    let accepted =
-        SCRATCH.with_borrow_mut(|scratch| wire::validate::validate(batch, &rules, now.wall, scratch));
+    let accepted = SCRATCH.with_borrow_mut(|scratch| {
+        let accepted = wire::validate::validate(batch, &rules, now.wall, scratch);
+        let is_rewritten = accepted.as_ref().is_ok_and(|accepted| accepted.rewritten.is_some());
+        CODEC_BYTES.set(CODEC_BYTES.get() + if is_rewritten { batch.size() as u64 } else { 0 });
+        accepted
+    });
     let accepted = accepted.map_err(|refused| AppendRefusal::from(*refused))?;
     Ok(ValidatedBatch { header: accepted.header, payload: accepted.rewritten.map_or(payload, Bytes::from) })
 }

@@ -22,6 +22,8 @@ use crate::file_names::FileKind;
 use crate::future_replica::first_offset;
 use crate::{partition_metadata, quarantine};
 
+const LOGGED_PARTITIONS_MAX: usize = 20;
+
 /// An open file, with what its errors name.
 struct NamedFile {
     file: Arc<dyn File>,
@@ -86,6 +88,7 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let witness_dir = dir.join(WITNESS_DIR);
     let has_witness = is_there(disk, &witness_dir.join(WITNESS_FILE))?;
     let mut quarantined = Vec::new();
+    let mut replayed_bytes: BTreeMap<String, usize> = BTreeMap::new();
     for SegmentWrites { target, writes } in segments.values() {
         if !has_log(disk, dir, target)? {
             continue;
@@ -95,10 +98,19 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
             Some(segment) if has_witness => replay(segment, writes)?,
             _ => writes,
         };
+        for write in &writes[..writes.len() - unapplied.len()] {
+            *replayed_bytes.entry(target.partition.dir_name()).or_default() += write.length;
+        }
         quarantined.extend(quarantine_missing(disk, dir, target, segment.as_ref(), unapplied)?);
         if let Some(segment) = &segment {
             segment.sync()?;
         }
+    }
+    if !replayed_bytes.is_empty() {
+        let bytes: usize = replayed_bytes.values().sum();
+        let examples =
+            Vec::from_iter(replayed_bytes.keys().take(LOGGED_PARTITIONS_MAX).map(String::as_str)).join(", ");
+        tracing::info!(dir = %dir.display(), bytes, partitions = replayed_bytes.len(), examples, "replayed the journal");
     }
     if has_witness {
         remove_dir_with_files(disk, &witness_dir)?;

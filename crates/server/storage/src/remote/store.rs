@@ -41,6 +41,11 @@ pub trait RemoteStore: Send + Sync {
 
     /// Deletes an object. A missing object is no error.
     fn delete(&self, key: &str) -> Call<()>;
+
+    /// Returns whether the response to the last [`RemoteStore::put`] showed that deleted objects are kept as versions.
+    fn keeps_versions(&self) -> bool {
+        false
+    }
 }
 
 /// Lists the folders at the level of a key prefix, which may end inside a name. The caller filters them.

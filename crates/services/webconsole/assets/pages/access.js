@@ -1,7 +1,7 @@
 // Users, ACLs and quotas.
 
 import { call } from "../lib/api.js";
-import { badge, card, empty, fill, h, heading, href, link, tabs } from "../lib/dom.js";
+import { badge, card, empty, fill, h, heading, href, link, notice, tabs } from "../lib/dom.js";
 import { action, destructive, dialog, field } from "../lib/forms.js";
 import { numeric, table } from "../lib/table.js";
 
@@ -78,20 +78,23 @@ function acls(owner) {
   return list("ACLs", columns, buttons, [presets(owner), action("Create ACL", create, "primary")], h("div", {}, empty("No ACLs")), owner ? ({ principal }) => [`User:${owner}`, "User:*"].includes(principal) : undefined);
 }
 
+/** Asks for a quota, with these values filled in. @param {Record<string, any>} row @param {string} [warning] */
+export function setQuota(row, warning = undefined) {
+  const entity = Object.entries({ user: "User", client_id: "Client id", ip: "IP address" }).map(([name, label]) => field(label, name, { value: row[name], size: "grow" }));
+  const content = [
+    warning && notice("warn", warning),
+    h("div.row", {}, entity),
+    h("p.muted", {}, "The name <default> means all that have no quota of their own."),
+    h("div.row", {}, field("Quota", "quota", { choices: QUOTAS, value: row.quota, size: "grow" }), field("Limit", "value", { required: true, value: row.value, size: "grow" })),
+  ];
+  dialog({ title: "Set a quota", content, verb: "Save", submit: (values) => call("quotas.set", values).then(() => `Set ${values.quota}.`) });
+}
+
 /** @param {string} [owner] */
 function quotas(owner) {
-  const set = (row = {}) => {
-    const entity = Object.entries({ user: "User", client_id: "Client id", ip: "IP address" }).map(([name, label]) => field(label, name, { value: row[name], size: "grow" }));
-    const content = [
-      h("div.row", {}, entity),
-      h("p.muted", {}, "The name <default> means all that have no quota of their own."),
-      h("div.row", {}, field("Quota", "quota", { choices: QUOTAS, value: row.quota, size: "grow" }), field("Limit", "value", { required: true, value: row.value, size: "grow" })),
-    ];
-    dialog({ title: "Set a quota", content, verb: "Save", submit: (values) => call("quotas.set", values).then(() => `Set ${values.quota}.`) });
-  };
   const columns = [{ title: "User", key: "user" }, { title: "Client id", key: "client_id" }, { title: "IP address", key: "ip" }, { title: "Quota", key: "quota" }, numeric("Limit", "value", (value) => value.toLocaleString("en-US"))];
-  const buttons = (row) => [action("Edit", () => set(row)), " ", destructive("Delete", `the quota ${row.quota}`, "The limit no longer applies.", () => call("quotas.set", { ...row, value: null }))];
-  return list("Quotas", columns, buttons, action("Set quota", () => set({ user: owner }), "primary"), empty("No quotas", !owner && "Clients are not throttled."), owner ? (row) => [owner, "<default>"].includes(row.user) : undefined);
+  const buttons = (row) => [action("Edit", () => setQuota(row)), " ", destructive("Delete", `the quota ${row.quota}`, "The limit no longer applies.", () => call("quotas.set", { ...row, value: null }))];
+  return list("Quotas", columns, buttons, action("Set quota", () => setQuota({ user: owner }), "primary"), empty("No quotas", !owner && "Clients are not throttled."), owner ? (row) => [owner, "<default>"].includes(row.user) : undefined);
 }
 
 export function access() {

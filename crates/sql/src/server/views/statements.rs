@@ -23,6 +23,14 @@ fn refuse<T>(code: &'static str, message: String) -> Result<T> {
     Err(Error::new(code, message).into())
 }
 
+fn check_noun(noun: Noun, view: &Arc<View>) -> Result<Arc<View>> {
+    let actual = if view.materialized().is_some() { Noun::MaterializedView } else { Noun::View };
+    if noun != Noun::Table && noun != actual {
+        return refuse("42809", format!("{} is a {}, not a {}", view.name, actual.words(), noun.words()));
+    }
+    Ok(view.clone())
+}
+
 /// A sample of whole amounts does not show that later ones have fractions, and a view keeps the types of its CREATE.
 fn inferred_integers_notice(plan: &Plan, index: usize, source: &Source) -> Option<String> {
     if !source.is_sampled() {
@@ -112,11 +120,28 @@ impl Execution<'_> {
         else {
             return self.skip(if_exists, "42P01", format!("view {name} does not exist")).map(|()| None);
         };
-        let actual = if view.materialized().is_some() { Noun::MaterializedView } else { Noun::View };
-        if noun != Noun::Table && noun != actual {
-            return refuse("42809", format!("{name} is a {}, not a {}", actual.words(), noun.words()));
+        check_noun(noun, view).map(Some)
+    }
+
+    /// Returns whether another user's view reads a topic that the caller may delete, and that its owner may no longer read. The
+    /// caller may drop it, because a former reader could otherwise keep that input from being dropped.
+    async fn is_revoked_reader(&self, view: &Arc<View>) -> Result<bool> {
+        let caller = &self.session.caller;
+        let Some(owner) =
+            view.owner.as_ref().filter(|_| caller.is_restricted() && !self.session.owns_view(view))
+        else {
+            return Ok(false);
+        };
+        let mut topics = BTreeSet::from_iter(view.input_sources().map(|source| source.topic.clone()));
+        for input in view.input_views() {
+            topics.extend(self.views.read_topics(self.views.get(input)?));
         }
-        Ok(Some(view.clone()))
+        topics.retain(|topic| caller.allows(Operation::Delete, ResourceType::Topic, topic));
+        if topics.is_empty() {
+            return Ok(false);
+        }
+        let reader = self.server.0.owners.permissions(owner).await?;
+        Ok(topics.iter().any(|topic| !reader.allows(Operation::Read, ResourceType::Topic, topic)))
     }
 
     /// A view is changed by its owner, and by users that may do this to its topic or delete it.
@@ -150,15 +175,23 @@ impl Execution<'_> {
         match statement {
             Statement::CreateSchema { name, if_not_exists } => self.create_schema(name, *if_not_exists),
             Statement::DropSchemas { names, if_exists, cascades } => {
-                names.iter().try_for_each(|name| self.drop_schema(name, *if_exists, *cascades))
+                for name in names {
+                    self.drop_schema(name, *if_exists, *cascades).await?;
+                }
+                Ok(())
             }
             Statement::Create(create) => self.create(create).await,
             Statement::Drop { noun, names, if_exists, cascades } => {
                 let mut ids = BTreeSet::new();
                 for name in names {
-                    ids.extend(self.find(*noun, name, *if_exists)?.map(|view| view.id));
+                    match self.views.named(name).cloned() {
+                        Some(view) if self.is_revoked_reader(&view).await? => {
+                            _ = ids.insert(check_noun(*noun, &view)?.id)
+                        }
+                        _ => ids.extend(self.find(*noun, name, *if_exists)?.map(|view| view.id)),
+                    }
                 }
-                self.drop_views(ids, *cascades)
+                self.drop_views(ids, *cascades).await
             }
             Statement::Alter { noun, name, if_exists, alteration } => {
                 match self.find(*noun, name, *if_exists)? {
@@ -182,7 +215,7 @@ impl Execution<'_> {
         self.change(Change::CreateSchema { name: name.to_owned(), owner: self.session.user.clone() })
     }
 
-    fn drop_schema(&mut self, name: &str, if_exists: bool, cascades: bool) -> Result<()> {
+    async fn drop_schema(&mut self, name: &str, if_exists: bool, cascades: bool) -> Result<()> {
         let Some(owner) = self.views.schemas.get(name) else {
             if self.views.has_schema(name) {
                 return refuse("2BP01", format!("schema \"{name}\" has the topics, and cannot be dropped"));
@@ -201,16 +234,27 @@ impl Execution<'_> {
             self.drop_views(
                 self.views.iter().filter(|view| view.name.schema == name).map(|view| view.id).collect(),
                 true,
-            )?;
+            )
+            .await?;
         }
         self.change(Change::DropSchema(name.to_owned()))
     }
 
-    fn drop_views(&mut self, named: BTreeSet<ViewId>, cascades: bool) -> Result<()> {
+    async fn drop_views(&mut self, named: BTreeSet<ViewId>, cascades: bool) -> Result<()> {
         let ids = if cascades { self.views.with_dependents(named.clone()) } else { named.clone() };
+        let mut revoked = BTreeSet::new();
+        for id in &ids {
+            if self.is_revoked_reader(self.views.get(*id)?).await? {
+                revoked.insert(*id);
+            }
+        }
+        // The views above those get no more rows either.
+        let revoked = self.views.with_dependents(revoked);
         for id in &ids {
             let view = self.views.get(*id)?;
-            self.check_control(view, Operation::Delete)?;
+            if !revoked.contains(id) {
+                self.check_control(view, Operation::Delete)?;
+            }
             if let Some(body) = view.materialized() {
                 self.notices.push(format!(
                     "The topic {} is deleted. Copies that consumers have made keep their rows.",

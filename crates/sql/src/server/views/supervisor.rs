@@ -97,13 +97,15 @@ impl Server {
             None => Arc::default(),
         };
         let (stop, stopped) = watch::channel(());
+        let mut client = self.0.client.clone();
+        client.options.client_id = View::default_topic(&view.name);
         let task = Task {
             view: view.clone(),
             body: body.clone(),
             feeds: view.inputs.iter().map(feed).collect(),
             application: self.view_application(view.id),
             directory: self.0.tables.directory().join(format!("{DIRECTORY_PREFIX}{}", view.id)),
-            client: self.0.client.clone(),
+            client,
             admin: self.0.admin.clone(),
             captured_tables: self.0.captured_tables.clone(),
             quotas,

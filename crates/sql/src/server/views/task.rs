@@ -84,7 +84,10 @@ impl Task {
         let mut delay = RETRY_DELAY_MIN;
         loop {
             let started_at = Instant::now();
-            let outcome = catch_unwind(AssertUnwindSafe(|| self.run()));
+            let stopped = self.stopped.clone();
+            let must_end = move || !matches!(stopped.has_changed(), Ok(false));
+            let run = || ::formats::interruption::interruptible(must_end, || self.run()).unwrap_or(Ok(()));
+            let outcome = catch_unwind(AssertUnwindSafe(run));
             let outcome =
                 outcome.unwrap_or_else(|_| Err(Error::statement("Internal error: see the server's log.")));
             let (Err(error), Ok(false)) = (outcome, self.stopped.has_changed()) else { return };

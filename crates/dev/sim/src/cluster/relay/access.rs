@@ -1,6 +1,6 @@
 //! One machine's way to the store. It outlives the machine's restarts, and checks that no key is used twice.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::future::{pending, ready};
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,13 +32,14 @@ pub(super) struct Access {
 
 struct State {
     reach: Reach,
-    keys: BTreeSet<String>,
+    /// The checksum of each key's content.
+    keys: BTreeMap<String, u32>,
     downloads: u64,
 }
 
 impl Access {
     pub(super) fn new(store: Arc<MemoryStore>) -> Self {
-        Self { store, state: Mutex::new(State { reach: Reach::Open, keys: BTreeSet::new(), downloads: 0 }) }
+        Self { store, state: Mutex::new(State { reach: Reach::Open, keys: BTreeMap::new(), downloads: 0 }) }
     }
 
     pub(super) fn set(&self, reach: Reach) {
@@ -61,7 +62,8 @@ fn refusal<T: Send + 'static>() -> Call<T> {
 impl RemoteStore for Access {
     fn put(&self, key: &str, bytes: Bytes) -> Call<()> {
         let mut state = self.state.lock();
-        assert!(state.keys.insert(key.to_owned()), "{key} is used again");
+        let crc = wire::crc::crc32c(&bytes);
+        assert_eq!(*state.keys.entry(key.to_owned()).or_insert(crc), crc, "{key} is used for other content");
         match state.reach {
             Reach::Open | Reach::Corrupting => self.store.put(key, bytes),
             Reach::Refused => refusal(),

@@ -231,7 +231,9 @@ impl HostedReplica {
         let committed_max =
             if self.shared.precedes_unclean_election() { self.ends().log_end } else { high_watermark };
         if offset.max(self.ends().log_start) >= committed_max {
-            tracing::info!(%partition, %offset, "truncating uncommitted records");
+            if offset < self.ends().log_end {
+                tracing::info!(%partition, %offset, log_end = %self.ends().log_end, "truncating uncommitted records");
+            }
             self.with_lowered_extent(Offset::ZERO, now, |this| this.log.truncate_to(offset, now))?;
             return Ok(Followed::Truncated);
         }

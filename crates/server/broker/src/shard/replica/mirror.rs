@@ -174,6 +174,8 @@ impl HostedReplica {
         // This comes first, because it frees space.
         if log_start.min(before.high_watermark) > before.log_start {
             self.log.advance_log_start(log_start.min(before.high_watermark))?;
+            self.shared
+                .note_deletion_from(before.log_start, || "the mirror's source has deleted them".to_owned());
             self.shared.wake_all();
         }
         if batches.is_empty() {
