@@ -15,7 +15,9 @@ import urllib.parse
 from contextlib import suppress
 
 import boto3
+import duckdb
 from downloads import mini_cluster, spark_packages
+from duckdb_extensions import import_extension
 from harness import (
     HOME,
     KILLS,
@@ -65,6 +67,16 @@ FIELDS = {
 }
 TYPED = {"schema": {"type": "struct", "fields": [{"field": name, **field[0]} for name, field in FIELDS.items()]}, "payload": {name: field[1] for name, field in FIELDS.items()}}
 EXPECTED = {name: field[2] for name, field in FIELDS.items()}
+
+
+def attach():
+    """Returns a DuckDB that has the table bucket `warehouse` as `lake`."""
+    database = duckdb.connect(config={"autoinstall_known_extensions": False})
+    for name in ("avro", "httpfs", "iceberg"):
+        import_extension(name, con=database)
+    database.sql(f"CREATE SECRET (TYPE s3, KEY_ID '{USER}', SECRET '{SECRET}', ENDPOINT '127.0.0.1:8333', URL_STYLE 'path', USE_SSL false)")
+    database.sql(f"ATTACH 'warehouse' AS lake (TYPE iceberg, ENDPOINT '{CATALOG}', AUTHORIZATION_TYPE 'none', ACCESS_DELEGATION_MODE 'none')")
+    return database
 
 
 def aws(service):

@@ -14,7 +14,6 @@ from decimal import Decimal
 
 import duckdb
 import pyarrow.parquet as pq
-from duckdb_extensions import import_extension
 from harness import (
     HOME,
     OTTLA,
@@ -28,16 +27,7 @@ from harness import (
     run,
     until,
 )
-from lake import ACCESS, CATALOG, SECRET, USER, aws, seaweed
-
-
-def attach():
-    database = duckdb.connect(config={"autoinstall_known_extensions": False})
-    for name in ("avro", "httpfs", "iceberg"):
-        import_extension(name, con=database)
-    database.sql(f"CREATE SECRET (TYPE s3, KEY_ID '{USER}', SECRET '{SECRET}', ENDPOINT '127.0.0.1:8333', URL_STYLE 'path', USE_SSL false)")
-    database.sql(f"ATTACH 'warehouse' AS lake (TYPE iceberg, ENDPOINT '{CATALOG}', AUTHORIZATION_TYPE 'none', ACCESS_DELEGATION_MODE 'none')")
-    return database
+from lake import ACCESS, CATALOG, attach, aws, seaweed
 
 
 def await_rows(database, query, expected):

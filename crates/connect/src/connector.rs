@@ -15,7 +15,7 @@ pub use context::{
     ConnectorContext, ErrantRecordReporter, Progress, SinkTaskContext, SourceReports, SourceTaskContext,
     StoredOffsets,
 };
-pub use tables::{CapturedTable, RepairStep, Sweep, SweepOutcome};
+pub use tables::{CapturedTable, RepairStep, Sweep, SweepOutcome, TopicState};
 
 use crate::config::{Config, Properties, Validation};
 use crate::error::Result;

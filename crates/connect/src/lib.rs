@@ -52,7 +52,7 @@ pub use config_providers::Providers;
 pub use connector::{
     CapturedTable, Connector, ConnectorContext, DeliveryListener, ErrantRecordReporter, OffsetChanges,
     Progress, RepairStep, SinkOffsets, SinkTask, SinkTaskContext, SourceReports, SourceTask,
-    SourceTaskContext, StoredOffsets, Sweep, SweepOutcome,
+    SourceTaskContext, StoredOffsets, Sweep, SweepOutcome, TopicState,
 };
 pub use data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};
 pub use error::{Error, ErrorKind, Result};

@@ -20,8 +20,10 @@ impl Release {
     pub const V1_0: Self = Self { major: 1, minor: 0 };
     /// 1.1.
     pub const V1_1: Self = Self { major: 1, minor: 1 };
+    /// 1.2.
+    pub const V1_2: Self = Self { major: 1, minor: 2 };
     /// The release with which new connectors are marked.
-    pub const CURRENT: Self = Self::V1_1;
+    pub const CURRENT: Self = Self::V1_2;
 
     /// Returns the release that a connector's properties name, or else the current one.
     pub fn of(properties: &Properties) -> Self {

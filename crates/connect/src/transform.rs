@@ -52,8 +52,8 @@ mod timestamp_router;
 mod tombstone_handler;
 mod value_to_key;
 
-pub(crate) use chain::may_route;
 pub use chain::{Chain, check_chain};
+pub(crate) use chain::{filter_or_router, may_change_keys, may_route};
 pub use date_format::DateFormat;
 pub use predicate::{PREDICATES, PredicatePlugin};
 

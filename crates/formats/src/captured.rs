@@ -53,7 +53,7 @@ impl<'a> SchemaEntry<'a> {
     }
 }
 
-/// A database table whose change events are in a compacted topic, as JSON with `logical.format=text`.
+/// A database table whose change events are in a compacted topic, as Avro or as JSON with `logical.format=text`.
 ///
 /// Connect's schema topic has it under [`Self::record_key`], before the first record with these columns is sent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -99,6 +99,11 @@ impl Source {
         self.kind == Kind::Table && (self.is_filled_by_query || self.is_read_only)
     }
 
+    /// Returns the codec for its values, if one of them can be a [delete](Codec::is_delete).
+    pub(crate) fn change_event_codec(&self) -> Result<Option<Box<dyn Codec>>> {
+        self.value.envelopes.is_change_event.then(|| self.codec(false)).transpose()
+    }
+
     /// Returns the codec for its keys or values.
     pub(crate) fn codec(&self, is_key: bool) -> Result<Box<dyn Codec>> {
         let (encoding, columns) =
@@ -121,6 +126,8 @@ pub(crate) struct Catalog {
     pub(crate) replayed_format: Option<u32>,
     /// The plan version of the query that is being replaced, whose state the new one continues.
     pub(crate) replaced_version: Option<PlanVersion>,
+    /// What the server has found for the statement that is being executed.
+    pub(crate) inferred_table: Option<schema_inference::InferredTable>,
 }
 
 impl Catalog {
@@ -260,10 +267,20 @@ impl Catalog {
         let topic = with.text("KAFKA_TOPIC").ok_or_else(|| {
             Error::statement("Missing required property \"KAFKA_TOPIC\" which has no default value.")
         })?;
-        let mut key = with.encoding(true, || default_format(properties, true).map(Encoding::new))?;
-        let value = with.encoding(false, || default_format(properties, false).map(Encoding::new))?;
-        let schema = schema_inference::completed(schema, *kind, (&mut key, &value), &topic, self)?;
-        let mut value = wrapped_by_default(value, &schema.values(), properties);
+        let (schema, mut key, mut value) = match &self.inferred_table {
+            Some(table) => (
+                self.columns(&crate::syntax::parser::elements(&table.columns)?, *kind)?,
+                with.encoding(true, || Ok(table.key.clone()))?,
+                with.encoding(false, || Ok(table.value.clone()))?,
+            ),
+            None => {
+                let mut key = with.encoding(true, || default_format(properties, true).map(Encoding::new))?;
+                let value = with.encoding(false, || default_format(properties, false).map(Encoding::new))?;
+                let schema = schema_inference::completed(schema, *kind, (&mut key, &value), &topic, self)?;
+                let value = wrapped_by_default(value, &schema.values(), properties);
+                (schema, key, value)
+            }
+        };
         for (encoding, is_key) in [(&mut key, true), (&mut value, false)] {
             if encoding.format.registers().is_some() && encoding.schema_id.is_none() {
                 encoding.reader_id = match self.schemas.0.latest(&subject(&topic, is_key)) {

@@ -5,6 +5,7 @@
 #[cfg(feature = "analytics")]
 pub(crate) mod column_scan;
 pub(crate) mod delimited;
+mod envelopes;
 pub(crate) mod json;
 pub(crate) mod json_scan;
 mod kafka;
@@ -16,10 +17,11 @@ mod codec_tests;
 use std::borrow::Cow;
 
 use bytes::Bytes;
+pub(crate) use envelopes::Envelopes;
 pub(crate) use formats::codec::Nulls;
 use formats::codec::{avro, json_schema, protobuf};
 use registry::Kind;
-use schema_registry::{Bare, Registered, SchemasRef};
+use schema_registry::{Bare, Readers, Registered, SchemasRef};
 
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
@@ -140,6 +142,12 @@ pub(crate) struct Encoding {
     /// Whether an Avro value that is only `bytes` starts with its length. Confluent's serializers omit it, and so do sources
     /// created since format 4 of the command topic.
     pub(crate) has_length_prefix: bool,
+    /// Only a table whose columns were [inferred](crate::schema_inference::InferredTable) has any.
+    #[serde(default, skip_serializing_if = "Envelopes::is_empty")]
+    pub(crate) envelopes: Envelopes,
+    /// Whether it is that of a captured table's keys, which may be JSON or Avro.
+    #[serde(skip)]
+    pub(crate) is_captured_key: bool,
 }
 
 impl Encoding {
@@ -153,6 +161,8 @@ impl Encoding {
             full_name: None,
             nulls: Nulls::Empty,
             has_length_prefix: false,
+            envelopes: Envelopes::default(),
+            is_captured_key: false,
         }
     }
 
@@ -205,6 +215,11 @@ pub(crate) trait Codec: Send + Sync {
     #[cfg(feature = "analytics")]
     fn layout(&self, _record: &Bytes, _used: &[bool]) -> Option<column_scan::Layout> {
         None
+    }
+
+    /// Whether a record's value is a change event that deletes its row, as a tombstone does.
+    fn is_delete(&self, _bytes: &Bytes) -> bool {
+        false
     }
 
     /// Whether these values are written as a null.
@@ -285,6 +300,12 @@ pub(crate) fn codec(
     schemas: &SchemasRef,
 ) -> Result<Box<dyn Codec>> {
     check(encoding, columns, is_key)?;
+    if encoding.is_captured_key {
+        return Ok(Box::new(envelopes::CapturedKey(Readers::new(schemas))));
+    }
+    if !encoding.envelopes.is_empty() {
+        return Ok(Box::new(envelopes::Enveloped::new(encoding, columns, is_key, topic, schemas)?));
+    }
     let wrapped = encoding.is_wrapped(columns.len(), is_key);
     if let (Some(kind), false) = (encoding.format.registers(), columns.is_empty()) {
         let subject = schema_registry::subject(topic, is_key);

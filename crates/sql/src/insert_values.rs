@@ -19,6 +19,11 @@ use crate::syntax::statement::Kind;
 /// Returns the source to insert into, or an error that suggests a similar name.
 pub(crate) fn target<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Source> {
     if let Some(source) = catalog.sources.get(name) {
+        if !source.key.envelopes.is_empty() || !source.value.envelopes.is_empty() {
+            return Err(Error::statement(format!(
+                "Cannot insert values into {name}, whose records have Connect's envelopes."
+            )));
+        }
         return Ok(source);
     }
     let other = catalog.sources.keys().find(|known| known.eq_ignore_ascii_case(name));

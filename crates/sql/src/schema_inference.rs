@@ -16,6 +16,15 @@ use crate::schema::{Column, Role, Schema};
 use crate::syntax::print::quoted;
 use crate::syntax::statement::Kind;
 
+/// The columns and formats that the records of a topic have given a table. They are stored with its statement in the command topic.
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct InferredTable {
+    /// As a statement declares them.
+    pub(crate) columns: String,
+    pub(crate) key: Encoding,
+    pub(crate) value: Encoding,
+}
+
 /// Completes the declared columns with those of the registered schemas.
 ///
 /// A Protobuf key is normally one column per field. `key` is changed if it is one STRUCT of the whole message instead.

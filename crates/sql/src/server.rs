@@ -25,6 +25,7 @@ mod internal_topics;
 mod join_backlog;
 mod key_framing;
 mod listeners;
+mod lost_rows;
 mod monitor;
 mod owners;
 mod permissions;
@@ -46,6 +47,7 @@ mod sink_retention;
 #[cfg(feature = "analytics")]
 mod standard_query;
 mod statement_inputs;
+mod table_inference;
 mod table_shards;
 mod tenants;
 mod topic_ids;

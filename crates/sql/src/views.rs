@@ -8,6 +8,7 @@
 
 mod aggregate;
 mod captured;
+mod captured_events;
 mod catalog;
 mod dataflow;
 mod definition;
@@ -24,7 +25,8 @@ mod table_versions;
 mod tests;
 mod top_n;
 
-pub(crate) use captured::{Captured, read_event};
+pub(crate) use captured::Captured;
+pub(crate) use captured_events::EventReader;
 pub(crate) use catalog::{Change, Views};
 pub(crate) use dataflow::Dataflow;
 pub(crate) use definition::{Body, Input, Materialized, TopicIds, View, ViewId};

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use base::sync::{Mutex, MutexGuard, RwLock};
 use client::{GroupMetadata, TopicPartition};
 
-use super::{CapturedTable, RepairStep, SweepOutcome};
+use super::{CapturedTable, RepairStep, SweepOutcome, TopicState};
 use crate::error::{Error, Result};
 use crate::record::{ConnectRecord, OffsetMap, SinkRecord};
 use crate::topic_identity::TopicIdentity;
@@ -27,6 +27,12 @@ impl StoredOffsets {
     pub fn get(&self, partition: &OffsetMap) -> Option<OffsetMap> {
         let all = self.by_partition.read();
         all.get(&canonical(partition)).map(|(_, offset)| offset.clone())
+    }
+
+    /// Returns the source partitions that have this field, with their offsets.
+    fn with_field(&self, field: &str) -> Vec<(OffsetMap, OffsetMap)> {
+        let all = self.by_partition.read();
+        all.values().filter(|(partition, _)| partition.contains_key(field)).cloned().collect()
     }
 
     /// Returns all source partitions with their offsets.
@@ -116,6 +122,7 @@ pub struct SourceTaskContext {
     reports: Arc<Mutex<SourceReports>>,
     delivered_polls: Arc<AtomicU64>,
     topics_with_records: Arc<Mutex<BTreeSet<Arc<str>>>>,
+    topic_states: Arc<Mutex<BTreeMap<Arc<str>, TopicState>>>,
     sweep_outcome: Arc<Mutex<Option<SweepOutcome>>>,
 }
 
@@ -211,13 +218,22 @@ impl SourceTaskContext {
         self.reports.lock().tables.push(table);
     }
 
-    /// Returns whether the topic of a table had records when an earlier poll of this task first declared it.
+    /// Returns whether the topic of a table had records when an earlier poll of this task first declared it, or probed it.
     pub fn had_records(&self, topic: &str) -> bool {
         self.topics_with_records.lock().contains(topic)
     }
 
     pub(crate) fn note_records(&self, topic: Arc<str>) {
         self.topics_with_records.lock().insert(topic);
+    }
+
+    /// Returns the state of a topic, which the worker looks up every few seconds from the first call on.
+    pub fn topic_state(&self, topic: &str) -> TopicState {
+        self.topic_states.lock().entry(topic.into()).or_default().clone()
+    }
+
+    pub(crate) fn topic_states(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, TopicState>> {
+        self.topic_states.lock()
     }
 
     /// Has the worker take a step between this poll and the next. A poll can have one.
@@ -238,6 +254,11 @@ impl SourceTaskContext {
     /// Returns all source partitions of the connector, with their stored offsets.
     pub fn all_offsets(&self) -> Vec<(OffsetMap, OffsetMap)> {
         self.offsets.all()
+    }
+
+    /// Returns the connector's source partitions that have this field, with the offsets that are stored now.
+    pub fn offsets_with(&self, field: &str) -> Vec<(OffsetMap, OffsetMap)> {
+        self.offsets.with_field(field)
     }
 
     /// Reports, during a poll, how long ago the source last heard from its system, and what it makes of that. After a minute

@@ -31,6 +31,8 @@ impl CapturedTable {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum RepairStep {
+    /// Find out whether the topic has ever had a record. [`had_records`](super::SourceTaskContext::had_records) then tells.
+    Probe(Arc<str>),
     /// Note the topic's end offsets. Until the sweep, the task sends the topic nothing but one record for each row of the table.
     Mark(Arc<str>),
     /// Delete each key whose last record lies before those offsets.
@@ -43,8 +45,6 @@ pub enum RepairStep {
 pub struct Sweep {
     /// The table's topic.
     pub topic: Arc<str>,
-    /// The schema of its keys. A record with another one cancels the sweep.
-    pub key: SchemaRef,
     /// The rows that it has sent. Another number of new records cancels the sweep.
     pub rows: u64,
     /// Whether a tombstone follows each delete event.
@@ -53,8 +53,8 @@ pub struct Sweep {
 
 impl Sweep {
     /// Creates a sweep with tombstones.
-    pub fn new(topic: Arc<str>, key: SchemaRef, rows: u64) -> Self {
-        Self { topic, key, rows, has_tombstones: true }
+    pub fn new(topic: Arc<str>, rows: u64) -> Self {
+        Self { topic, rows, has_tombstones: true }
     }
 }
 
@@ -66,4 +66,17 @@ pub enum SweepOutcome {
     Done(u64),
     /// It could have deleted a live row, for this reason.
     Canceled(String),
+}
+
+/// What the worker has last found out about a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TopicState {
+    /// It has yet to look.
+    #[default]
+    Unknown,
+    /// It does not exist.
+    Missing,
+    /// It has this id.
+    Present(String),
 }

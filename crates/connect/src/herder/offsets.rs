@@ -80,7 +80,12 @@ impl Herder {
             .map(|pair| (object(&pair["partition"]).unwrap_or_default(), object(&pair["offset"])))
             .collect();
         let plugin = self.plugin_of(&config)?;
-        self.stopped(name)?;
+        // A capture never writes these partitions, and reads them while it runs.
+        let is_snapshot_request = plugin.keys.iter().any(|key| key.name == "ottla.resnapshot")
+            && pairs.iter().all(|(partition, _)| partition.contains_key("ottla.snapshot"));
+        if !is_snapshot_request {
+            self.stopped(name)?;
+        }
         let changes = if plugin.is_source() {
             OffsetChanges::Source(pairs)
         } else {

@@ -75,15 +75,46 @@ impl Chain {
     }
 }
 
-/// Returns whether a connector's transforms may change the topic of a record. A plugin's transform may do anything.
-pub(crate) fn may_route(properties: &Properties) -> bool {
-    aliases(properties, "transforms").iter().any(|alias| {
+/// Returns the alias of the first transform for whose class and settings `holds` is true. A plugin's transform may do anything.
+fn find_transform(properties: &Properties, holds: impl Fn(&str, &Properties) -> bool) -> Option<String> {
+    aliases(properties, "transforms").into_iter().find(|alias| {
         let own = below(properties, &format!("transforms.{alias}."));
         let plugin = own.get("type").and_then(|class| TransformPlugin::find(class.trim()));
         let Some(class) = plugin.map(|plugin| plugin.class) else { return true };
         let is_built_in = TRANSFORMS.iter().any(|plugin| plugin.class == class);
-        let is_router = ["Router", "ExtractTopic", "ChangeTopicCase"].iter().any(|word| class.contains(word));
-        !is_built_in || is_router || own.contains_key("route.by.field")
+        !is_built_in || holds(class, &own)
+    })
+}
+
+fn has_any(class: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| class.contains(word))
+}
+
+fn is_router(class: &str, settings: &Properties) -> bool {
+    has_any(class, &["Router", "ExtractTopic", "ChangeTopicCase"]) || settings.contains_key("route.by.field")
+}
+
+/// Returns whether a connector's transforms may change the topic of a record.
+pub(crate) fn may_route(properties: &Properties) -> bool {
+    find_transform(properties, is_router).is_some()
+}
+
+/// Returns whether a connector's transforms may give two records with different keys the same key, or none.
+pub(crate) fn may_change_keys(properties: &Properties) -> bool {
+    find_transform(properties, |class, _| class.ends_with("Key")).is_some()
+}
+
+/// Returns the alias of a transform after which a table's topic may have other keys than the table has rows: it routes records, drops
+/// some, keeps deleted rows, or gives a row another key each time.
+pub(crate) fn filter_or_router(properties: &Properties) -> Option<String> {
+    const FILTERS: [&str; 5] =
+        ["Filter", "Drop$", "TombstoneHandler", "DebeziumTransform", "UnwrapFromEnvelope"];
+    find_transform(properties, |class, settings| {
+        is_router(class, settings)
+            || has_any(class, &FILTERS)
+            || has_any(class, &["InsertField$Key", "TimestampNowField$Key"])
+            || class.ends_with("ExtractNewRecordState")
+                && !super::extract_new_record_state::deletes_by_tombstones(settings)
     })
 }
 

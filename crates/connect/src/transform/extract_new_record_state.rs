@@ -76,8 +76,16 @@ pub(super) fn make_older(config: &Config, part: Part) -> Result<Box<dyn Transfor
     make(&Config::parse(&[KEYS], &settings)?, part)
 }
 
-pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
-    let (deleted, tombstones) = match config.string("delete.tombstone.handling.mode") {
+/// Returns whether a tombstone, and nothing else, is left of a delete.
+pub(super) fn deletes_by_tombstones(settings: &crate::Properties) -> bool {
+    Config::parse(&[KEYS], settings).is_ok_and(|config| {
+        matches!(delete_handling(&config), (Deleted::Tombstone, _) | (Deleted::Drop, true))
+    })
+}
+
+/// Returns what becomes of a delete event, and whether the source's tombstones pass.
+fn delete_handling(config: &Config) -> (Deleted, bool) {
+    match config.string("delete.tombstone.handling.mode") {
         "drop" => (Deleted::Drop, false),
         "rewrite" => (Deleted::Rewrite, false),
         "rewrite-with-tombstone" => (Deleted::Rewrite, true),
@@ -92,7 +100,11 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
             (deleted, config.string("drop.tombstones").trim().eq_ignore_ascii_case("false"))
         }
         _ => (Deleted::Tombstone, true),
-    };
+    }
+}
+
+pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
+    let (deleted, tombstones) = delete_handling(config);
     let added = |key: &str| -> Added {
         let prefix = config.string(&format!("{key}.prefix"));
         let one = |text: &String| {

@@ -3,6 +3,7 @@
 
 mod repair;
 mod stale_keys;
+mod stored_events;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +21,7 @@ use super::metrics::TaskMetrics;
 use super::schema_headers::SchemaHeaders;
 use super::source_producer::{Outlet, produce_error};
 use super::submitted_records::{Pending, Submitted};
-use super::table_topics::TableTopics;
+use super::table_topics::{TableTopics, deleted_topic};
 use super::task::{Task, Wanted};
 use super::topic_creation::TopicCreation;
 use crate::connector::{SourceTask, SourceTaskContext};
@@ -171,6 +172,7 @@ impl Source {
             task.heart.call("start", source.start(context.clone(), &task.config)).await
         })
         .await?;
+        let cluster = self.outlet.cluster().clone();
         let mut shown = None;
         loop {
             let wanted = self.task.wanted();
@@ -189,7 +191,11 @@ impl Source {
                     let _ = self.task.wanted.wait_for(|wanted| *wanted != Wanted::Pause).await;
                 }
                 Wanted::Run => match self.task.setup.permit.throttle_time(QuotaType::Produce) {
-                    None => self.turn().await?,
+                    None => tokio::select! {
+                        biased;
+                        outcome = self.turn() => outcome?,
+                        error = deleted_topic(&context, &cluster) => return Err(error),
+                    },
                     Some(time) => {
                         tokio::time::sleep(time.min(THROTTLE_CHECK_INTERVAL)).await;
                         self.settle().await?;
@@ -239,6 +245,7 @@ impl Source {
             ))
             .await?;
         }
+        self.tables.check_states(&self.context, self.outlet.cluster()).await;
         for (record, error) in reports.rejected {
             self.task
                 .errors

@@ -16,21 +16,48 @@ use super::converter_choice::{ConverterChoice, has_schema_headers};
 use super::schema_topic::{Access, SchemaWriter};
 use super::task::Task;
 use super::topic_creation::{self, TopicCreation};
-use crate::connector::{CapturedTable, SourceTaskContext};
+use crate::connector::{CapturedTable, SourceTaskContext, TopicState};
 use crate::converter::json;
 use crate::error::{Error, Result};
+use crate::transform::{may_change_keys, may_route};
 
 /// How long a new topic may take to appear in the metadata.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(30);
+const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct TableTopics {
+    states_checked_at: Option<Instant>,
     declared: HashMap<Arc<str>, CapturedTable>,
     /// Opened for the first description.
     writer: Option<SchemaWriter>,
 }
 
 impl TableTopics {
+    /// Looks up the topics whose states the source has asked for. One that was deleted is prepared again when it is next declared.
+    pub(super) async fn check_states(&mut self, context: &SourceTaskContext, cluster: &Cluster) {
+        if self.states_checked_at.is_some_and(|at| at.elapsed() < STATE_CHECK_INTERVAL) {
+            return;
+        }
+        let topics = Vec::from_iter(context.topic_states().keys().cloned());
+        if topics.is_empty() {
+            return;
+        }
+        let described = Box::pin(Admin::of(cluster.clone()).describe_topics(&topics)).await;
+        self.states_checked_at = Some(Instant::now());
+        for (topic, described) in topics.into_iter().zip(described.unwrap_or_default()) {
+            let state = match described {
+                Ok(description) => TopicState::Present(description.id.to_string()),
+                Err(error) if is_missing(&error) => TopicState::Missing,
+                Err(_) => continue,
+            };
+            let earlier = context.topic_states().insert(topic.clone(), state.clone());
+            if matches!(earlier, Some(TopicState::Present(_))) && earlier != Some(state) {
+                self.declared.remove(&topic);
+            }
+        }
+    }
+
     pub(super) async fn declare(
         &mut self,
         tables: Vec<CapturedTable>,
@@ -39,12 +66,14 @@ impl TableTopics {
         cluster: &Cluster,
         mut creation: Option<&mut TopicCreation>,
     ) -> Result<()> {
-        if !task.chain.is_empty() {
-            let problem =
-                "a transform may change any record, so its topics are neither compacted nor listed in SQL";
+        if may_route(&task.setup.connector) || may_change_keys(&task.setup.connector) {
+            let problem = "one may change the topic or the key of a record, so its topics are neither compacted nor listed \
+                           in SQL, and retention will delete rows";
             task.config.warnings().warn("transforms", problem);
             return Ok(());
         }
+        // The metadata may still have a deleted topic's id.
+        cluster.refresh().await?;
         let admin = Admin::of(cluster.clone());
         let mut new_topics = Vec::new();
         for table in tables {
@@ -54,7 +83,8 @@ impl TableTopics {
             }
             let was_compacted = earlier.is_some_and(|earlier| earlier.key.is_some());
             let mut is_created = false;
-            if earlier.is_none() {
+            let is_first = earlier.is_none();
+            if is_first {
                 is_created = create(&table.topic, task, &admin, creation.as_deref_mut()).await?;
                 if table.key.is_some() && !is_created && has_records(&table.topic, &admin).await? {
                     context.note_records(table.topic.clone());
@@ -65,6 +95,10 @@ impl TableTopics {
                 compact(&table.topic, is_created, task, &admin).await?;
             }
             self.describe(&table, task, cluster).await?;
+            let found = cluster.topic(&table.topic, false, Instant::now() + METADATA_DELAY_MAX).await?;
+            if is_first {
+                context.topic_states().insert(table.topic.clone(), TopicState::Present(found.id.to_string()));
+            }
             self.declared.insert(table.topic.clone(), table);
             task.setup.flow.advance(now_ms());
         }
@@ -77,10 +111,8 @@ impl TableTopics {
 
     async fn describe(&mut self, table: &CapturedTable, task: &Task, cluster: &Cluster) -> Result<()> {
         let Some(key) = &table.key else { return Ok(()) };
-        if !is_readable_in_sql(task) {
-            let problem = "SQL lists its tables only if both converters are JsonConverter with schemas.enable=false, values have \
-                           logical.format=text, and the worker adds schema headers";
-            task.config.warnings().warn("converters", problem);
+        if let Some((subject, problem)) = obstacle_to_sql(table, task) {
+            task.config.warnings().warn(subject, problem);
             return Ok(());
         }
         let topic = cluster.topic(&table.topic, false, Instant::now() + METADATA_DELAY_MAX).await?;
@@ -108,12 +140,53 @@ impl TableTopics {
     }
 }
 
-fn is_readable_in_sql(task: &Task) -> bool {
+/// Returns once a table's topic has been deleted during the call. A producer would wait for that topic indefinitely, whereas a task
+/// that starts again creates it.
+pub(super) async fn deleted_topic(context: &SourceTaskContext, cluster: &Cluster) -> Error {
+    loop {
+        tokio::time::sleep(STATE_CHECK_INTERVAL).await;
+        let states = context.topic_states().clone();
+        let present = states.into_iter().filter(|(_, state)| matches!(state, TopicState::Present(_)));
+        let topics = Vec::from_iter(present.map(|(topic, _)| topic));
+        if topics.is_empty() {
+            continue;
+        }
+        let described = Admin::of(cluster.clone()).describe_topics(&topics).await.unwrap_or_default();
+        if let Some((topic, _)) =
+            topics.iter().zip(described).find(|(_, found)| found.as_ref().is_err_and(is_missing))
+        {
+            return Error::retriable(format!("its topic {topic} was deleted"));
+        }
+    }
+}
+
+fn is_missing(error: &client::Error) -> bool {
+    error.code() == Some(client::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+}
+
+/// Returns the subject and the text of a warning, unless SQL can read the records of a table.
+fn obstacle_to_sql<'a>(table: &'a CapturedTable, task: &Task) -> Option<(&'a str, &'static str)> {
+    if !task.chain.is_empty() {
+        return Some(("transforms", "one may change any row, so SQL does not list its tables by itself"));
+    }
     let worker = &*task.setup.worker;
-    let encoding = |part| ConverterChoice::of_connector(worker, &task.config, part).schemaless_encoding();
-    has_schema_headers(worker, &task.config)
-        && encoding("key").is_some()
-        && encoding("value").is_some_and(|encoding| encoding.text)
+    let key = ConverterChoice::of_connector(worker, &task.config, "key");
+    let value = ConverterChoice::of_connector(worker, &task.config, "value");
+    let is_text = has_schema_headers(worker, &task.config)
+        && value.schemaless_encoding().is_some_and(|encoding| encoding.text);
+    let has_plain_keys = key.is("AvroConverter") || key.schemaless_encoding().is_some();
+    if !has_plain_keys || !(is_text || value.is("AvroConverter")) {
+        let problem = "SQL lists its tables only if each converter is AvroConverter, or JsonConverter with schemas.enable=false. \
+                       Values in JSON need logical.format=text, and a worker that adds schema headers";
+        return Some(("converters", problem));
+    }
+    let is_avro_name = |name: &str| {
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+            && !name.starts_with(|first: char| first.is_ascii_digit())
+    };
+    let problem = "SQL does not list it, because Avro cannot have the name of a column. Set field.name.adjustment.mode=avro";
+    (!is_text && !table.row.fields().iter().all(|(name, _)| is_avro_name(name)))
+        .then_some((&table.topic, problem))
 }
 
 async fn has_records(topic: &Arc<str>, admin: &Admin) -> Result<bool> {

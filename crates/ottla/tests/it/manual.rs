@@ -9,6 +9,8 @@
 //! - `<!-- match: PATTERN -->` is an extended regular expression that a line of the output must match. A `text`
 //!   block right after it shows output that varies, and is not compared.
 
+#[cfg(feature = "services")]
+mod captured_tables;
 mod cluster_runbooks;
 #[cfg(feature = "services")]
 mod command_reference;
@@ -269,22 +271,6 @@ fn plugins() {
 #[cfg_attr(not(feature = "services"), ignore = "needs the services")]
 fn http() {
     check_page(Area::Console, "docs/http.md");
-}
-
-#[test]
-#[cfg_attr(not(feature = "services"), ignore = "needs the services")]
-fn views() {
-    testkit::long_test!(Sql);
-    // PostgreSQL refuses to run as root, which the script is in its namespace.
-    const START_POSTGRES: &str = "PATH=$PATH:$(printf '%s:' /usr/lib/postgresql/*/bin)
-        unshare --map-user=1000 --map-group=1000 sh -c 'initdb --no-sync -E UTF8 -A trust -U postgres database &&
-            pg_ctl start -D database -l database.log -o \"-c wal_level=logical -c unix_socket_directories= -c fsync=off\"'\n";
-    if testkit::servers::postgres().is_none() {
-        return;
-    }
-    for script in testkit::in_each_manual(Area::Sql, "docs/views.md", script_of) {
-        check_script(&format!("{START_POSTGRES}{script}"));
-    }
 }
 
 #[test]

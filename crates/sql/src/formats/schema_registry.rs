@@ -162,6 +162,13 @@ impl Readers {
         self.look_up(data, header).ok().map(|written| written.id)
     }
 
+    /// Returns a value with a prefix, and the type that its schema gives it.
+    #[cfg(feature = "analytics")]
+    pub(crate) fn read(&self, bytes: &Bytes) -> Result<(Value, SqlType), String> {
+        let written = self.look_up(bytes, None)?;
+        written.writer.read_record(written.payload)
+    }
+
     /// The record as JSON text, if it has a registered schema.
     pub(crate) fn to_json(&self, bytes: &Bytes, header: Option<&[u8]>) -> Option<String> {
         let (value, kind) = self.look_up(bytes, header).ok()?.read(&SqlType::String, false).ok()?;
@@ -268,8 +275,9 @@ impl Registered {
         } else {
             (&source.value, source.schema.values())
         };
-        let kind =
-            encoding.format.registers().filter(|_| encoding.schema_id.is_none() && !columns.is_empty())?;
+        let kind = encoding.format.registers().filter(|_| {
+            encoding.schema_id.is_none() && !columns.is_empty() && encoding.envelopes.is_empty()
+        })?;
         Some(Self::new(
             kind,
             &columns,

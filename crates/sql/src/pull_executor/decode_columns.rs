@@ -139,6 +139,7 @@ impl DirectDecoder {
         let (source, columns) = (&scan.source, scan.source.schema.values());
         let count = columns.len();
         let is_plain = source.value.is_wrapped(count, false)
+            && source.value.envelopes.is_empty()
             && source.windowing.is_none()
             && source.timestamp.is_none()
             && source.schema.0.iter().all(|column| matches!(column.role, Role::Key | Role::Value));

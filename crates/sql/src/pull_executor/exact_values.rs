@@ -40,7 +40,11 @@ pub(super) fn used_loss(
     mut keep_micros: impl FnMut(usize, i64) -> bool,
 ) -> Option<Loss> {
     let is_object = source.value.format == Format::Json && source.value.is_wrapped(used.len(), false);
-    let text = std::str::from_utf8(value).ok().filter(|_| is_object);
+    let mut text = std::str::from_utf8(value).ok().filter(|_| is_object);
+    for field in source.value.envelopes.path() {
+        text = text
+            .and_then(|text| Some(members(text).ok()?.into_iter().find(|(name, _)| name == field)?.1.get()));
+    }
     let Some(Ok(all)) = text.map(members) else { return Some(noted) };
     let slots = source.schema.0.iter().filter(|column| column.role != Role::Key).enumerate();
     let columns = slots.filter(|(_, column)| column.role == Role::Value).zip(used);

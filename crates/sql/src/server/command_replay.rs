@@ -57,6 +57,9 @@ pub(super) struct Entry {
     /// The end offsets of a dropped table's partitions, by topic. Such an entry has no statement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) dropped_table_ends: BTreeMap<String, Vec<i64>>,
+    /// For a CREATE TABLE without columns, which a server before 1.2 sets aside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) inferred_table: Option<crate::schema_inference::InferredTable>,
     /// One transaction of standard SQL. Such an entry has no statement, so servers of earlier formats ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) views: Vec<crate::views::Change>,
@@ -142,6 +145,7 @@ impl State {
             .retain(|name, _| !name.ends_with(EAGER_OUTER_JOIN) && !name.ends_with(IDLE_TIMEOUT.0));
         engine.properties.overlay(entry.properties.clone());
         engine.catalog.replayed_format = Some(entry.format);
+        engine.catalog.inferred_table = entry.inferred_table.clone();
         engine.owner = entry.owner.clone();
         let mut effects = Vec::new();
         for (statement, text) in engine.prepare(&entry.sql)? {
@@ -170,7 +174,7 @@ impl State {
             }
         }
         engine.catalog.schemas = self.schemas.clone();
-        engine.catalog.replayed_format = None;
+        (engine.catalog.replayed_format, engine.catalog.inferred_table) = (None, None);
         engine.views = engine.views.changed(&entry.views)?;
         entry.subjects = facts.subjects();
         Ok((engine, effects))

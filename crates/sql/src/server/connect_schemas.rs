@@ -56,7 +56,7 @@ fn widened(kind: &SqlType, schema: &Json) -> SqlType {
 }
 
 impl Server {
-    async fn connect_schema(&self, hash: String) -> Result<Option<Arc<Json>>> {
+    pub(super) async fn connect_schema(&self, hash: String) -> Result<Option<Arc<Json>>> {
         if let Some(schema) = self.0.connect_schemas.lock().get(&hash) {
             return Ok(Some(schema.clone()));
         }

@@ -356,6 +356,7 @@ impl Server {
         if let timeout @ 1.. = self.engine(session).properties.limit(IDLE_TIMEOUT) {
             entry.properties.insert(IDLE_TIMEOUT.0.to_owned(), timeout.to_string());
         }
+        entry.inferred_table = self.infer_table(statement, &entry, session).await?;
         // Topics and schemas must exist before the statement is written.
         let (engine, effects, before) = self.read(|state| {
             let (engine, effects) = state.attempt_new(&mut entry)?;
@@ -391,6 +392,11 @@ impl Server {
                     .push("It has windows but no key column, so its rows do not show their keys.".to_owned());
             }
             let is_new_topic = self.check_creation(&session.caller, &source.topic).await?;
+            if let Some(query) = query {
+                notes.extend(self.notes_of_lost_rows(&query.planned.reads).await);
+            } else if !is_new_topic {
+                notes.extend(self.notes_of_lost_rows(std::slice::from_ref(source)).await);
+            }
             if is_new_topic {
                 quotas.pace(QuotaType::Mutation, source.partitions.unwrap_or(1).max(0) as usize).await;
             }

@@ -183,6 +183,7 @@ pub(crate) struct Columns {
     is_windowed: bool,
     keys: usize,
     is_table: bool,
+    has_change_events: bool,
     pub(super) counts_null_values: bool,
 }
 
@@ -234,6 +235,7 @@ impl Columns {
             is_windowed: source.windowing.is_some(),
             keys: keys.len(),
             is_table: source.kind == Kind::Table,
+            has_change_events: source.value.envelopes.is_change_event,
             counts_null_values: false,
         };
         let key = |(place, key): (usize, crate::data::types::Field)| {
@@ -304,6 +306,10 @@ impl Processor<Key, Row, Key, Row> for AddColumns {
             self.problems.add(NULL_VALUE.to_owned());
         }
         let Some(row) = record.value else { return context.forward(record) };
+        // The codec gives a delete event one value more than there are columns.
+        if self.columns.has_change_events && row.0.len() > self.columns.roles.len() {
+            return context.forward(Record { value: None, ..record });
+        }
         if self.check.is_none() && super::projection::is_skipped(row) {
             return Ok(());
         }

@@ -1,14 +1,13 @@
-//! A database table that Connect captures: its columns with their exact types, and the rows in its change events.
+//! A database table that Connect captures, and its columns with their exact types.
 
 use analytics::Name;
-use analytics::views::{Type, TypedColumn, Unit, json};
+use analytics::views::{Type, TypedColumn, Unit};
 use formats::captured::TableDescription;
-use formats::codec::json::members;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::catalog::Source;
-use crate::data::value::Value;
+use crate::formats::schema_registry::SchemasRef;
 use crate::syntax::statement::Kind;
 
 /// A `numeric` without limits. It leaves room for a product.
@@ -23,6 +22,9 @@ pub(crate) struct Captured {
     pub(crate) columns: Vec<TypedColumn>,
     /// The columns of its primary key.
     key: Vec<String>,
+    /// The columns whose times are milliseconds in Avro. Those of the others are microseconds.
+    #[serde(default)]
+    in_millis: Vec<String>,
 }
 
 fn decimal_type(parameters: &Json) -> Option<Type> {
@@ -61,6 +63,11 @@ fn column_type(schema: &Json) -> Type {
     }
 }
 
+fn is_in_millis(schema: &Json) -> bool {
+    let name = schema.get("items").unwrap_or(schema)["name"].as_str().unwrap_or_default();
+    name.ends_with(".Time") || name.ends_with(".Timestamp")
+}
+
 impl Captured {
     pub(crate) fn of(description: TableDescription) -> Self {
         let column = |field: &Json| TypedColumn {
@@ -68,8 +75,10 @@ impl Captured {
             kind: column_type(field),
             has_time_texts: false,
         };
+        let fields = || description.row["fields"].as_array().into_iter().flatten();
         Self {
-            columns: description.row["fields"].as_array().into_iter().flatten().map(column).collect(),
+            columns: fields().map(column).collect(),
+            in_millis: fields().filter(|field| is_in_millis(field)).map(|field| column(field).name).collect(),
             name: Name { schema: description.schema, name: description.name },
             topic: description.topic,
             topic_id: description.topic_id,
@@ -82,91 +91,43 @@ impl Captured {
         self.key.iter().map(|name| self.columns.iter().position(|column| column.name == *name)).collect()
     }
 
+    pub(super) fn counts_millis(&self, column: &str) -> bool {
+        self.in_millis.iter().any(|name| name == column)
+    }
+
     /// Its topic, for table shards. They are loaded on demand. Its id is negative, unlike those of statements.
-    pub(crate) fn as_source(&self) -> Source {
+    pub(crate) fn as_source(&self, schemas: SchemasRef) -> Source {
         let hash = self.topic_id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });
+        let mut raw = Source::raw(&self.topic);
+        raw.key.is_captured_key = true;
         Source {
             id: hash as i64 | i64::MIN,
             name: self.name.to_string(),
             kind: Kind::Table,
             is_read_only: false,
-            ..Source::raw(&self.topic)
+            schemas,
+            ..raw
         }
     }
 
-    /// Fails with a sentence that names the first of these columns that the table no longer has in that form.
+    /// Fails with a sentence if the key, or one of the `used` columns, is no longer as in `earlier`.
     pub(crate) fn check_columns<'a>(
         &self,
+        earlier: &Self,
         used: impl IntoIterator<Item = &'a TypedColumn>,
     ) -> Result<(), String> {
-        let Some(column) = used.into_iter().find(|column| !self.columns.contains(column)) else {
-            return Ok(());
+        if self.key != earlier.key {
+            return Err(format!("The key of {} has changed. Create the view again.", self.name));
+        }
+        let is_kept = |column: &TypedColumn| {
+            self.columns.contains(column)
+                && self.counts_millis(&column.name) == earlier.counts_millis(&column.name)
         };
+        let Some(column) = used.into_iter().find(|column| !is_kept(column)) else { return Ok(()) };
         let exists = self.columns.iter().any(|own| own.name == column.name);
         let change = if exists { "has another type now" } else { "was dropped or renamed" };
         Err(format!("The column {} of {} {change}. Create the view again.", column.name, self.name))
-    }
-}
-
-fn read_cell(raw: &str, kind: &Type) -> Option<Value> {
-    match kind {
-        _ if raw == "null" => Some(Value::Null),
-        // The reader of other JSON would cut a fraction off.
-        Type::Int16 => raw.parse::<i16>().ok().map(|number| Value::Integer(number.into())),
-        Type::Int32 => raw.parse().ok().map(Value::Integer),
-        Type::Int64 => raw.parse().ok().map(Value::Bigint),
-        Type::Text if !raw.starts_with('"') => Some(Value::text(raw)),
-        Type::WideDecimal(_, scale)
-            if raw.split_once('.').is_some_and(|(_, digits)| digits.len() > *scale as usize) =>
-        {
-            None
-        }
-        _ => json::read(raw, kind),
-    }
-}
-
-/// Returns some columns of the row in a change event, or `None` for a delete. A column that is newer than the event is null.
-pub(crate) fn read_event(event: &[u8], columns: &[TypedColumn]) -> Result<Option<Vec<Value>>, String> {
-    let invalid = || "it is not a change event".to_owned();
-    let parts = members(std::str::from_utf8(event).map_err(|_| invalid())?).map_err(|_| invalid())?;
-    let (_, after) = parts.iter().find(|(name, _)| name == "after").ok_or_else(invalid)?;
-    if after.get() == "null" {
-        return Ok(None);
-    }
-    let cells = members(after.get()).map_err(|_| invalid())?;
-    // The columns are usually in the order of the cells, so each search starts after the last.
-    let mut rest = cells.iter().cycle();
-    let value =
-        |column: &TypedColumn| match rest.by_ref().take(cells.len()).find(|(name, _)| *name == column.name) {
-            Some((_, raw)) => read_cell(raw.get(), &column.kind)
-                .ok_or_else(|| format!("its value of {} does not fit the column's type", column.name)),
-            None => Ok(Value::Null),
-        };
-    columns.iter().map(value).collect::<Result<_, _>>().map(Some)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_event_gives_a_row_a_delete_or_the_column_that_does_not_fit() {
-        let columns = [("n", Type::Int32), ("x", UNLIMITED_DECIMAL)].map(|(name, kind)| TypedColumn {
-            name: name.to_owned(),
-            kind,
-            has_time_texts: false,
-        });
-        let read = |event: &str| read_event(event.as_bytes(), &columns);
-        assert_eq!(read(r#"{"after":{"other":1,"n":2}}"#), Ok(Some(vec![Value::Integer(2), Value::Null])));
-        assert_eq!(read(r#"{"before":{"n":2},"after":null}"#), Ok(None));
-        for (event, cause) in [
-            (r#"{"after":{"n":1.5}}"#, "value of n"),
-            (r#"{"after":{"x":0.000000000000000000001}}"#, "value of x"),
-            (r#"{"n":1}"#, "not a change event"),
-        ] {
-            assert!(read(event).unwrap_err().contains(cause), "{event}");
-        }
     }
 }

@@ -7,13 +7,14 @@ use client::ConsumerRecord;
 use formats::schema_id::Part;
 use streams::SerdeRef;
 
-use super::captured::{Captured, read_event};
 use super::dataflow::Context;
 use super::state::inconsistent;
 use super::table_versions::{self, Content, Version};
+use super::{Captured, EventReader};
 use crate::catalog::Source;
 use crate::data::value::{Key, Value};
 use crate::error::Result;
+use crate::formats::Codec;
 use crate::pull_executor::{Decoder, RawRecord};
 use crate::pull_plan::Scan;
 use crate::standard_names;
@@ -34,7 +35,7 @@ enum Rows {
     /// With the slot of each column.
     Source(Box<Decoder>, Vec<usize>),
     View(Vec<TypedColumn>),
-    Capture(Vec<TypedColumn>),
+    Capture(EventReader),
 }
 
 pub(super) struct Reader {
@@ -44,6 +45,7 @@ pub(super) struct Reader {
     rows: Rows,
     /// Those of a table.
     keys: Option<SerdeRef<Key>>,
+    change_events: Option<Box<dyn Codec>>,
 }
 
 pub(crate) fn unreadable_row(topic: &str, offset: i64) -> String {
@@ -71,7 +73,9 @@ impl Reader {
         };
         let rows = match (view_columns, captured) {
             (Some(columns), _) => Rows::View(used(columns)?),
-            (None, Some(table)) => Rows::Capture(used(&table.columns)?),
+            (None, Some(table)) => {
+                Rows::Capture(EventReader::new(table, used(&table.columns)?, &source.schemas))
+            }
             (None, None) => {
                 let (columns, all_slots) =
                     standard_names::columns(source, &analytics::Statement::SYSTEM_COLUMNS);
@@ -85,7 +89,8 @@ impl Reader {
             }
         };
         let keys = (source.kind == Kind::Table).then(|| key_serde(source, None)).transpose()?;
-        Ok(Self { operator, topic: source.topic.clone(), source: source.clone(), rows, keys })
+        let change_events = source.change_event_codec()?;
+        Ok(Self { operator, topic: source.topic.clone(), source: source.clone(), rows, keys, change_events })
     }
 
     /// Emits the [initial row](Source::initial_row), as a version that any record replaces.
@@ -105,7 +110,10 @@ impl Reader {
     }
 
     fn decode(&mut self, context: &Context<'_>, record: &ConsumerRecord) -> Content {
-        let Some(value) = &record.value else { return Content::Tombstone { read_at: context.clock } };
+        let is_delete = |value| self.change_events.as_ref().is_some_and(|codec| codec.is_delete(value));
+        let Some(value) = record.value.as_ref().filter(|value| !is_delete(value)) else {
+            return Content::Tombstone { read_at: context.clock };
+        };
         let (decoder, slots) = match &mut self.rows {
             Rows::Source(decoder, slots) => (decoder, slots),
             Rows::View(columns) => {
@@ -114,8 +122,8 @@ impl Reader {
                     Content::Row,
                 );
             }
-            Rows::Capture(columns) => {
-                return match read_event(value, columns) {
+            Rows::Capture(reader) => {
+                return match reader.read(value) {
                     Ok(Some(row)) => Content::Row(row),
                     Ok(None) => Content::Tombstone { read_at: context.clock },
                     Err(cause) => Content::Error(format!(

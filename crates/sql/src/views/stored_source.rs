@@ -99,12 +99,16 @@ impl StoredSource {
     }
 
     pub(crate) fn of_captured(table: &Captured) -> Self {
-        Self { id: None, captured: Some(table.clone()), ..Self::of(&table.as_source(), None) }
+        Self {
+            id: None,
+            captured: Some(table.clone()),
+            ..Self::of(&table.as_source(SchemasRef::default()), None)
+        }
     }
 
     pub(crate) fn load(&self, schemas: SchemasRef) -> Source {
         if let Some(table) = &self.captured {
-            return table.as_source();
+            return table.as_source(schemas);
         }
         let column = |(name, kind, role): &(String, StoredType, Role)| Column {
             name: name.clone(),

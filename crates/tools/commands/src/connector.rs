@@ -130,12 +130,11 @@ async fn capture(
     output: &Output,
 ) -> Result<()> {
     let mut capture = connectors::Capture::plan(url, name, |variable| std::env::var(variable).ok())?;
-    for setting in settings {
-        let (name, value) = setting
-            .split_once('=')
-            .ok_or_else(|| Error::invalid(format!("'{setting}' is not NAME=VALUE.")))?;
-        capture.config.insert(name.to_owned(), value.to_owned());
-    }
+    let pair = |setting: &String| match setting.split_once('=') {
+        Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
+        None => Err(Error::invalid(format!("'{setting}' is not NAME=VALUE."))),
+    };
+    capture.extend(settings.iter().map(pair).collect::<Result<_>>()?);
     let mut errors = capture.check(session).await?;
     let needs_password = errors.iter().any(|error| error.contains("password"));
     if needs_password && !capture.config.contains_key("database.password") && std::io::stdin().is_terminal() {

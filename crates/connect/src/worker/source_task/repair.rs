@@ -5,7 +5,7 @@
 //!                  mark                      sweep
 //! ```
 //! Invariant: no live row is deleted. So the sweep is canceled unless the records after the mark are exactly the snapshot's rows, and
-//! a key is deleted only if it was written with the schema and in the encoding of theirs.
+//! a key is deleted only if it was written with the schema and in the encoding of theirs, or if the table is empty.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,23 +14,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{AutoOffsetReset, Consumer, ConsumerRecord, IsolationLevel, Offset, Record, TopicPartition};
-use formats::captured::{SCHEMA_HEADER, SchemaEntry};
-use formats::codec::json::{members, write_text};
-use formats::schema_id::Part;
+use formats::captured::SCHEMA_HEADER;
 use net::clock::now_ms;
 
 use super::Source;
 use super::stale_keys::{KEYS_MAX, StaleKeys};
+use super::stored_events::{KeyKind, Stored, StoredEvents, schema_header};
 use crate::connector::{RepairStep, Sweep, SweepOutcome};
-use crate::converter::json::{self, Encoding};
-use crate::converter::schema_header::{SchemaHash, SchemaReference};
 use crate::error::{Error, Result};
+use crate::transform::{filter_or_router, may_route};
 use crate::worker::client_configs;
-use crate::worker::converter_choice::ConverterChoice;
 use crate::worker::source_producer::produce_error;
 use crate::worker::task::Wanted;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The keys of one table have one kind. Only text without a schema may seem to have a few.
+const KEY_KINDS_MAX: usize = 8;
 
 /// The offsets that each partition of a topic holds.
 type Ranges = BTreeMap<TopicPartition, Range<i64>>;
@@ -54,22 +53,33 @@ impl<E: Into<Error>> From<E> for Stop {
     }
 }
 
-/// How the source writes the keys of a topic.
-struct KeyFormat {
-    hash: String,
-    is_text: bool,
+/// Tells which stale records a sweep may delete.
+struct OwnRecords {
+    events: StoredEvents,
+    /// Those of the snapshot's keys. A key of another kind may belong to one of its rows.
+    key_kinds: Vec<KeyKind>,
 }
 
-impl KeyFormat {
-    fn is_that_of(&self, record: &ConsumerRecord) -> bool {
-        let (Some(Some(header)), Some(key)) = (record.headers.last(SCHEMA_HEADER), &record.key) else {
-            return false;
-        };
-        SchemaEntry::find(&header, Part::Key).is_some_and(|entry| {
-            entry.hash == self.hash
-                && entry.is_text == self.is_text
-                && entry.checksum == crc_fast::crc32_iscsi(key)
-        })
+impl OwnRecords {
+    /// Takes a record of the snapshot, and returns its key.
+    fn add<'a>(&mut self, record: &'a ConsumerRecord) -> std::result::Result<&'a Bytes, Stop> {
+        let (kind, key) = KeyKind::of(record).zip(record.key.as_ref()).ok_or_else(|| foreign(record))?;
+        if !self.key_kinds.contains(&kind) {
+            if self.key_kinds.len() == KEY_KINDS_MAX {
+                return Err(foreign(record));
+            }
+            self.key_kinds.push(kind);
+        }
+        Ok(key)
+    }
+
+    fn read(&self, record: &ConsumerRecord) -> Result<Stored> {
+        let is_comparable = |kind| self.key_kinds.is_empty() || self.key_kinds.contains(&kind);
+        if KeyKind::of(record).is_some_and(is_comparable) {
+            self.events.read(record, now_ms())
+        } else {
+            Ok(Stored::Foreign)
+        }
     }
 }
 
@@ -107,6 +117,11 @@ impl Source {
     pub(super) async fn repair(&mut self, step: RepairStep) -> Result<()> {
         self.deliver().await?;
         match step {
+            RepairStep::Probe(topic) => {
+                if self.may_have_sent(&topic).await {
+                    self.context.note_records(topic);
+                }
+            }
             RepairStep::Mark(topic) => self.mark = Some(Mark { ranges: self.ranges(&topic).await?, topic }),
             RepairStep::Sweep(sweep) => {
                 let mark = self.mark.take().filter(|mark| mark.topic == sweep.topic);
@@ -125,6 +140,17 @@ impl Source {
             }
         }
         Ok(())
+    }
+
+    /// Returns false if it is certain that no record of a table's topic has ever been written.
+    async fn may_have_sent(&self, topic: &Arc<str>) -> bool {
+        let setup = &self.task.setup;
+        match self.ranges(topic).await {
+            _ if may_route(&setup.connector) => true,
+            Ok(ranges) if ranges.is_empty() => setup.listener.has_topic(&setup.id, topic),
+            Ok(ranges) => ranges.values().any(|range| range.end > 0),
+            Err(_) => true,
+        }
     }
 
     /// Waits until consumers can read all records so far.
@@ -166,12 +192,12 @@ impl Source {
         Ok(options.build().await?)
     }
 
-    /// Returns the format of the keys, if the records of the topic are the source's own, as it has made them.
-    fn check_sweep(&self, sweep: &Sweep) -> std::result::Result<KeyFormat, Stop> {
-        let (task, setup) = (&self.task, &self.task.setup);
+    /// Fails unless the topic has every row of the table, and nothing else.
+    fn check_sweep(&self, sweep: &Sweep) -> std::result::Result<(), Stop> {
+        let setup = &self.task.setup;
         let cancel = |reason: &str| Err(Stop::Canceled(reason.to_owned()));
-        if !task.chain.is_empty() {
-            return cancel("a transform may have filtered, routed or changed its records");
+        if let Some(alias) = filter_or_router(&setup.connector) {
+            return cancel(&format!("its transform {alias} may filter or route records"));
         }
         if let Some(other) = setup.listener.other_source(&setup.id, &sweep.topic) {
             return cancel(&format!("the connector {other} writes its topic too"));
@@ -179,19 +205,13 @@ impl Source {
         if !setup.permit.allows_topic(service::http::Operation::Read, &sweep.topic) {
             return cancel("the connector's owner may not read its topic");
         }
-        let encoding =
-            |part| ConverterChoice::of_connector(&setup.worker, &task.config, part).schemaless_encoding();
-        let (Some(_), Some(key), Some(_)) = (&self.schema_headers, encoding("key"), encoding("value")) else {
-            return cancel("its records are not JSON with schema headers");
-        };
-        let mut schema_json = Vec::new();
-        json::write_schema(&mut schema_json, &sweep.key)?;
-        Ok(KeyFormat { hash: SchemaHash::of(&schema_json).to_string(), is_text: key.text })
+        Ok(())
     }
 
     /// Returns the number of keys that it has deleted.
     async fn sweep(&mut self, sweep: &Sweep, mark: &Ranges) -> std::result::Result<u64, Stop> {
-        let format = self.check_sweep(sweep)?;
+        self.check_sweep(sweep)?;
+        let mut own = OwnRecords { events: StoredEvents::of(&self.task)?, key_kinds: Vec::new() };
         let now = self.ranges(&sweep.topic).await?;
         let mut consumer = self.consumer(IsolationLevel::ReadCommitted).await?;
         consumer.cluster().refresh().await?;
@@ -209,7 +229,7 @@ impl Source {
                 let mut scan = Scan::open(&mut consumer, partition, mark_of(partition)..range.end)?;
                 while let Some(records) = scan.next(self).await? {
                     for record in &records {
-                        keys.add_after_mark(own_key(record, &format)?);
+                        keys.add_after_mark(own.add(record)?);
                         rows += 1;
                     }
                 }
@@ -230,8 +250,7 @@ impl Source {
                         keys.add_before_mark(key, record.offset.0, record.value.is_none());
                     }
                 }
-                deleted +=
-                    self.delete(&mut consumer, partition, &keys.end_partition(), sweep, &format).await?;
+                deleted += self.delete(&mut consumer, partition, &keys.end_partition(), sweep, &own).await?;
             }
         }
         Ok(deleted)
@@ -244,23 +263,24 @@ impl Source {
         partition: &TopicPartition,
         offsets: &[i64],
         sweep: &Sweep,
-        format: &KeyFormat,
+        own: &OwnRecords,
     ) -> std::result::Result<u64, Stop> {
         let (Some(first), Some(last)) = (offsets.first(), offsets.last()) else { return Ok(0) };
         let mut scan = Scan::open(consumer, partition, *first..last + 1)?;
         let mut deleted = 0;
         while let Some(records) = scan.next(self).await? {
             for record in records.iter().filter(|record| offsets.binary_search(&record.offset.0).is_ok()) {
-                let key = own_key(record, format)?;
-                let Some(event) = delete_event(record, now_ms()).ok_or_else(|| foreign(record))? else {
-                    continue;
+                let (event, has_tombstone) = match own.read(record)? {
+                    Stored::Event(event) => (Some(event), sweep.has_tombstones),
+                    Stored::Delete if !sweep.has_tombstones => continue,
+                    Stored::Delete | Stored::Row => (None, true),
+                    Stored::Foreign => return Err(foreign(record)),
                 };
-                let keyed =
-                    || Record::new(sweep.topic.clone()).partition(partition.partition.0).key(key.clone());
-                let (whole, of_key) = headers(record, &event).ok_or_else(|| foreign(record))?;
-                self.send_stored(keyed().value(event).header(SCHEMA_HEADER, whole)).await?;
-                if sweep.has_tombstones {
-                    self.send_stored(keyed().header(SCHEMA_HEADER, of_key)).await?;
+                if event.is_some() {
+                    self.send_stored(with_key_of(record, event)).await?;
+                }
+                if has_tombstone {
+                    self.send_stored(with_key_of(record, None)).await?;
                 }
                 deleted += 1;
             }
@@ -283,48 +303,15 @@ impl Source {
 
 fn foreign(record: &ConsumerRecord) -> Stop {
     Stop::Canceled(format!(
-        "the record at {}-{} offset {} has another producer or another kind of key",
+        "the record at {}-{} offset {} has another producer, another format or another kind of key",
         record.topic, record.partition, record.offset
     ))
 }
 
-fn own_key<'a>(record: &'a ConsumerRecord, format: &KeyFormat) -> std::result::Result<&'a Bytes, Stop> {
-    record.key.as_ref().filter(|_| format.is_that_of(record)).ok_or_else(|| foreign(record))
-}
-
-/// Turns a stored change event into the delete of its row. Returns `Some(None)` if it is a delete, and `None` if it is no event.
-fn delete_event(record: &ConsumerRecord, now_ms: i64) -> Option<Option<String>> {
-    let parts = members(std::str::from_utf8(record.value.as_ref()?).ok()?).ok()?;
-    let (_, row) = parts.iter().find(|(name, _)| name == "after")?;
-    if row.get() == "null" {
-        return Some(None);
-    }
-    let mut event = String::new();
-    for (name, stored) in &parts {
-        event.push(if event.is_empty() { '{' } else { ',' });
-        write_text(&mut event, name);
-        event.push(':');
-        match &**name {
-            "before" => event += row.get(),
-            "after" | "transaction" => event += "null",
-            "op" => event += "\"d\"",
-            "ts_ms" => event += &now_ms.to_string(),
-            "ts_us" => event += &format!("{now_ms}000"),
-            "ts_ns" => event += &format!("{now_ms}000000"),
-            _ => event += stored.get(),
-        }
-    }
-    Some(Some(event + "}"))
-}
-
-/// Returns the schema headers of a record's delete event and of its tombstone.
-fn headers(record: &ConsumerRecord, event: &str) -> Option<(String, String)> {
-    let stored = record.headers.last(SCHEMA_HEADER)??;
-    let mut of_key = String::new();
-    SchemaReference::find(&stored, Part::Key)?.append_to(&mut of_key, Part::Key);
-    let encoding = Encoding { text: SchemaEntry::find(&stored, Part::Value)?.is_text, defaults: false };
-    let hash = SchemaReference::find(&stored, Part::Value)?.hash;
-    let mut whole = of_key.clone();
-    SchemaReference::new(hash, encoding, event.as_bytes()).append_to(&mut whole, Part::Value);
-    Some((whole, of_key))
+/// Returns a record for the partition and the key of a stored one.
+fn with_key_of(stored: &ConsumerRecord, value: Option<Bytes>) -> Record {
+    let header = schema_header(stored, value.as_ref());
+    let mut record = Record::new(stored.topic.clone()).partition(stored.partition.0);
+    (record.key, record.value) = (stored.key.clone(), value);
+    if header.is_empty() { record } else { record.header(SCHEMA_HEADER, header) }
 }

@@ -5,8 +5,9 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
-/// A table of this many has 4 Mi slots. Both tables together stay below 200 MiB, also while one grows.
-pub(super) const KEYS_MAX: usize = 3_500_000;
+/// A set of this many has 8 Mi slots. A stale key takes twice the space, and counts twice. Both tables together stay below 200 MiB, also
+/// while one grows.
+pub(super) const KEYS_MAX: usize = 7_000_000;
 
 /// The keys whose hashes have these lowest bits.
 #[derive(Clone, Copy, Default)]
@@ -77,7 +78,7 @@ impl StaleKeys {
 
     /// Leaves half of the keys to a later pass if there are too many.
     fn limit(&mut self) {
-        if self.live.len() + self.stale.len() <= self.keys_max {
+        if self.live.len() + 2 * self.stale.len() <= self.keys_max {
             return;
         }
         let bit = self.share.mask + 1;
@@ -113,7 +114,7 @@ mod tests {
                         offset,
                         offset >= 500 && offset % 5 == 0,
                     );
-                    assert!(keys.live.len() + keys.stale.len() <= keys_max);
+                    assert!(keys.live.len() + 2 * keys.stale.len() <= keys_max);
                 }
                 found.extend(keys.end_partition());
             }

@@ -1,6 +1,6 @@
 //! `ottla connector capture` and `snapshot` on real databases, read through SQL.
 
-mod histories;
+mod formats;
 mod repairs;
 
 use std::process::Command;
@@ -350,5 +350,13 @@ async fn a_table_over_a_topic_that_has_lost_records_says_so() {
     for statement in ["SELECT * FROM users", "CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM users"] {
         let notices = shop.run(statement).await;
         assert!(notices.concat().contains("USERS may lack rows"), "{statement}: {notices:?}");
+    }
+    for statement in [
+        "CREATE TABLE again (id STRING PRIMARY KEY, n INT) WITH (KAFKA_TOPIC='t', VALUE_FORMAT='JSON');",
+        "CREATE TABLE copied AS SELECT * FROM users;",
+    ] {
+        let (_, answer) =
+            request("POST", &format!("{}/ksql", shop.platform.sql), &[], json!({"ksql": statement})).await;
+        assert!(answer.contains("may lack rows"), "{statement}: {answer}");
     }
 }

@@ -122,6 +122,16 @@ impl Writing {
         columns.iter().map(statement).collect()
     }
 
+    /// Returns the `ALTER TABLE` statement that converts a column with its values.
+    pub(crate) fn change_type(&self, table: &str, column: &Target, kind: &str) -> String {
+        let name = &column.name;
+        match self.dialect {
+            Dialect::MySql if column.nullable => format!("ALTER TABLE {table} MODIFY {name} {kind} NULL"),
+            Dialect::MySql => format!("ALTER TABLE {table} MODIFY {name} {kind} NOT NULL"),
+            _ => format!("ALTER TABLE {table} ALTER {name} TYPE {kind} USING {name}::{kind}"),
+        }
+    }
+
     fn definition(&self, column: &NewColumn<'_>) -> Result<String> {
         let schema = column.schema;
         let kind = source_type_name(self.dialect, schema)

@@ -9,6 +9,7 @@
 
 mod auto_create_evolve;
 mod batch;
+mod changed_columns;
 pub(super) mod debezium;
 mod debezium_types;
 mod fields_and_primary_key;

@@ -54,6 +54,13 @@ impl Repairs {
         self.is_current = false;
     }
 
+    /// Schedules a check after a request of `ottla connector snapshot`, and after a topic was deleted.
+    pub(super) fn follow_worker(&mut self, settings: &Settings, context: &SourceTaskContext) {
+        if !self.is_running() && settings.selection.needs_check(context) {
+            self.is_current = false;
+        }
+    }
+
     /// Takes one step between two transactions, of which the last has ended at `committed`.
     pub(super) async fn next(
         &mut self,
@@ -66,6 +73,8 @@ impl Repairs {
             let records = repair.next(&settings.selection, context).await?;
             if records.is_none() {
                 self.running = None;
+                // A repair may follow a probe.
+                self.due = watch.lock().due();
             }
             return Ok(records.unwrap_or_default());
         }
@@ -79,6 +88,10 @@ impl Repairs {
             (self.is_current, self.checked_at) = (true, Some(Instant::now()));
             self.due = watch.lock().due();
         } else if let Some(table) = self.due.pop() {
+            if watch.lock().needs_probe(&table) {
+                self.running = Some(Box::new(Repair::probe(table)));
+                return Ok(Vec::new());
+            }
             let begun =
                 Snapshot::for_repair(&table, committed.clone(), settings.clone(), context.clone()).await;
             let mut watch = watch.lock();
@@ -125,6 +138,7 @@ pub(super) async fn observe(
             kind: kind.to_owned(),
             key: (text(&row, 5) == "1").then_some(0),
             fills_rows: text(&row, 6) == "1",
+            fills_by_rewrite: false,
         };
         if column.key.is_some() || selection.takes_column(&[0, 1, 2].map(|index| text(&row, index)).join("."))
         {

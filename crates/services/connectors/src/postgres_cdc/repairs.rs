@@ -54,6 +54,14 @@ impl Repairs {
         !self.due.is_empty() && self.catch_up_to.is_some_and(|end| position + PAGE_HEADER_BYTES >= end)
     }
 
+    /// Schedules a check after a request of `ottla connector snapshot`, and after a topic was deleted.
+    pub(super) fn follow_worker(&mut self, session: &Session) {
+        if !self.is_running() && session.settings.selection.needs_check(&session.context) {
+            self.catch_up_to = None;
+            self.hurry();
+        }
+    }
+
     /// Checks the catalog at the next opportunity.
     pub(super) fn hurry(&mut self) {
         self.check_at = Instant::now();
@@ -112,6 +120,10 @@ impl Repairs {
         position: u64,
     ) -> Result<()> {
         let watch = &session.settings.selection.watch;
+        if watch.lock().needs_probe(&table) {
+            self.running = Some(Box::new(Repair::probe(table)));
+            return Ok(());
+        }
         let is_quiet = await_writers(session, &table).await?;
         watch.lock().set_waiting(!is_quiet);
         if !is_quiet {
@@ -179,7 +191,8 @@ async fn shapes(session: &Session, tables: &[Listed]) -> Result<BTreeMap<TableNa
                c.oid || CASE WHEN c.relkind = 'p' THEN ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid) WHERE isleaf ORDER BY 1) END, \
                a.attname::text, a.attnum, \
                CASE WHEN a.atttypid = 'varchar'::regtype THEN 'text' ELSE format_type(a.atttypid, a.atttypmod) END, \
-               array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum), a.atthasdef OR a.atthasmissing OR a.attnotnull \
+               array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum), a.atthasdef OR a.atthasmissing OR a.attnotnull, \
+               c.relkind = 'r' AND NOT a.atthasmissing, c.relfilenode \
                FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
                JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' \
                LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indisprimary WHERE c.oid = ANY($1) \
@@ -195,10 +208,15 @@ async fn shapes(session: &Session, tables: &[Listed]) -> Result<BTreeMap<TableNa
             kind: row.get(5),
             key: row.get(6),
             fills_rows: row.get(7),
+            fills_by_rewrite: row.get(8),
         };
         let is_captured =
             session.settings.selection.takes_column(&format!("{}.{}.{}", table.0, table.1, column.name));
-        let shape = shapes.entry(table).or_insert_with(|| Shape { ids: row.get(2), columns: Vec::new() });
+        let shape = shapes.entry(table).or_insert_with(|| Shape {
+            ids: row.get(2),
+            file: row.get(9),
+            columns: Vec::new(),
+        });
         if is_captured || column.key.is_some() {
             shape.columns.push(column);
         }

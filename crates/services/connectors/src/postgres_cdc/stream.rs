@@ -243,6 +243,7 @@ impl Stream {
 
     /// Returns the next changes, or none after the poll interval.
     pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
+        self.repairs.follow_worker(&self.session);
         if self.is_between_transactions() && self.repairs.has_work(self.seen) {
             let was_running = self.repairs.is_running();
             let records = Box::pin(self.repairs.next(&mut self.session, &self.partition, self.seen)).await?;

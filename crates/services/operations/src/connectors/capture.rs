@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// PostgreSQL's limit for the name of a slot.
 const SLOT_BYTES_MAX: usize = 63;
 
-/// SQL needs these converters.
+/// SQL needs these converters, or those for Avro.
 const COMMON_SETTINGS: [(&str, &str); 7] = [
     ("ottla.resnapshot", "auto"),
     ("ottla.table.topics", "true"),
@@ -103,6 +103,16 @@ impl Capture {
             }
         }
         Ok(capture)
+    }
+
+    /// Adds the user's settings. A converter among them replaces the planned one with all its settings.
+    pub fn extend(&mut self, settings: BTreeMap<String, String>) {
+        for converter in ["key.converter", "value.converter"] {
+            if settings.get(converter).is_some_and(|class| !class.ends_with("JsonConverter")) {
+                self.config.retain(|name, _| !name.starts_with(converter));
+            }
+        }
+        self.config.extend(settings);
     }
 
     fn set(&mut self, name: &str, value: impl Into<String>) {

@@ -250,7 +250,9 @@ fn without_envelope(mut json: Json) -> Json {
 async fn has_table_topic(session: &Session, topic: &str) -> Result<bool> {
     let Some(name) = capture_of(session, topic).await? else { return Ok(false) };
     let config = super::describe(session, &name).await?.config;
-    Ok(config["ottla.table.topics"].as_str().is_some_and(|value| value.eq_ignore_ascii_case("true")))
+    let has_transforms = config["transforms"].as_str().is_some_and(|aliases| !aliases.trim().is_empty());
+    Ok(!has_transforms
+        && config["ottla.table.topics"].as_str().is_some_and(|value| value.eq_ignore_ascii_case("true")))
 }
 
 /// Returns the CDC connector that writes the topic. Its rows may look like any others.

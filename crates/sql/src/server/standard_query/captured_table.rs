@@ -14,7 +14,7 @@ use crate::data::value::Value;
 use crate::error::Error;
 use crate::pull_plan::Scan;
 use crate::server::topic_scan::Ranges;
-use crate::views::{Captured, read_event};
+use crate::views::{Captured, EventReader};
 
 pub(super) struct CapturedTable {
     /// As the statement or its plain view knows it.
@@ -70,22 +70,25 @@ impl analytics::Table for CapturedTable {
 
     fn scan(&self, columns: &[usize], bounds: &Bounds<'_>, _: usize) -> analytics::Result<analytics::Scan> {
         let columns = Vec::from_iter(columns.iter().map(|index| self.table.columns[*index].clone()));
-        self.current.check_columns(&columns).map_err(|cause| to_analytics(Error::statement(cause)))?;
+        self.current
+            .check_columns(&self.table, &columns)
+            .map_err(|cause| to_analytics(Error::statement(cause)))?;
         let scan = Scan { keys: self.keys(bounds), ..Scan::of_slots(self.source.clone(), &[]) };
         self.reading.check_scan(&scan).map_err(to_analytics)?;
         let (unit, rows) = match &scan.keys {
             Some(keys) => ("keys", keys.len()),
             None => ("offsets", self.ranges.values().map(|range| (range.end - range.start) as usize).sum()),
         };
-        let decode: Decode = |topic, record, columns| {
-            read_event(record.value, columns).map_err(|cause| {
+        let events = EventReader::new(&self.current, columns.clone(), &self.source.schemas);
+        let decode: Decode = Box::new(move |topic, record, _| {
+            events.read(record.value).map_err(|cause| {
                 let place = &record.place;
                 Error::statement(format!(
                     "Cannot read the record at {topic}-{} offset {}: {cause}.",
                     place.partition, place.offset
                 ))
             })
-        };
+        });
         Ok(analytics::Scan {
             readers: vec![reader(self.reading.clone(), scan, self.ranges.clone(), columns, decode)],
             rows,

@@ -170,7 +170,8 @@ impl Expansion<'_> {
             let found = self.server.0.captured_tables.of_topic(&table.topic).await?;
             found.ok_or_else(|| analytics::Error::undefined_table(&table.name.to_string()))?
         };
-        let source = Arc::new(current.as_source());
+        let source =
+            Arc::new(current.as_source(self.server.read(|state| state.engine.catalog.schemas.clone())));
         self.server.0.tables.admit_captured(&source);
         let ranges = self.ranges(&source).await?;
         self.warn_of(&source, &ranges).await;

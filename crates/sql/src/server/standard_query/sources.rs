@@ -66,19 +66,7 @@ impl Server {
                 table.name
             ));
         }
-        if source.is_filled_by_query
-            || source.windowing.is_some()
-            || ranges.values().all(|range| range.start == 0)
-        {
-            return None;
-        }
-        let policy = crate::server::topics::config(&self.0.admin, topic, "cleanup.policy").await.ok()?;
-        policy.contains("delete").then(|| {
-            format!(
-                "{} may lack rows, because the oldest records of {topic} were deleted. The topic of a table needs cleanup.policy=compact.",
-                source.name
-            )
-        })
+        self.notice_of_lost_rows(source, ranges).await
     }
 
     /// If two have the same name, the first by its topic counts.

@@ -83,10 +83,10 @@ impl analytics::Table for ViewTable {
         let columns = Vec::from_iter(columns.iter().map(|index| self.view.columns[*index].clone()));
         let reading = self.reading.clone();
         let ranges = self.ranges.clone();
-        let decode: Decode = |topic, record, columns| {
+        let decode: Decode = Box::new(|topic, record, columns| {
             let row = json::read_object(record.value, columns);
             row.map(Some).ok_or_else(|| Error::statement(unreadable_row(topic, record.place.offset)))
-        };
+        });
         Ok(analytics::Scan {
             readers: vec![reader(reading, scan, ranges, columns, decode)],
             rows,
@@ -96,7 +96,8 @@ impl analytics::Table for ViewTable {
 }
 
 /// Returns some columns of a record of a topic, or `None` if the record is no row.
-pub(super) type Decode = fn(&str, &RawRecord<'_>, &[TypedColumn]) -> crate::Result<Option<Vec<Value>>>;
+pub(super) type Decode =
+    Box<dyn Fn(&str, &RawRecord<'_>, &[TypedColumn]) -> crate::Result<Option<Vec<Value>>> + Send + Sync>;
 
 pub(super) fn reader(
     reading: Arc<Reading>,
@@ -105,7 +106,7 @@ pub(super) fn reader(
     columns: Vec<TypedColumn>,
     decode: Decode,
 ) -> Reader {
-    Arc::new(move |sizes, send| match read(&reading, &scan, ranges.clone(), &columns, decode, sizes, send) {
+    Arc::new(move |sizes, send| match read(&reading, &scan, ranges.clone(), &columns, &decode, sizes, send) {
         Err(Stop::Failed(error)) => Err(to_analytics(*error)),
         _ => Ok(()),
     })
@@ -116,7 +117,7 @@ fn read(
     scan: &Scan,
     ranges: Ranges,
     columns: &[TypedColumn],
-    decode: Decode,
+    decode: &Decode,
     sizes: &BatchBuilder,
     send: &dyn Fn(Batch) -> bool,
 ) -> Outcome {

@@ -23,6 +23,7 @@ use crate::catalog::{Source, Windowing};
 use crate::data::sort_key;
 use crate::data::value::Key;
 use crate::error::{Error, Result};
+use crate::formats::Codec;
 use crate::server::{topics, unreachable};
 use crate::settings::limits;
 use crate::streaming_query::{Place, key_serde};
@@ -151,6 +152,7 @@ struct Held {
 struct Table {
     source: Arc<Source>,
     keys: SerdeRef<Key>,
+    change_events: Option<Box<dyn Codec>>,
     shards: BTreeMap<usize, Held>,
     /// The partitions that the consumer reads for all of its shards; none while it has yet to seek.
     partitions: Vec<TopicPartition>,
@@ -219,6 +221,7 @@ impl Follower {
             let source = held.replica.source.clone();
             let keys = key_serde(&source, None).expect("the formats of a source were checked");
             let table = self.tables.entry(source.id).or_insert(Table {
+                change_events: source.change_event_codec().expect("the formats of a source were checked"),
                 source,
                 keys,
                 shards: BTreeMap::new(),
@@ -450,8 +453,13 @@ impl Table {
                     offset: record.offset.0,
                     headers: &headers,
                 };
-                entries[shard]
-                    .push((key[..].into(), row::encode(raw, record.value.as_deref(), &place, &mut scratch)));
+                let is_delete =
+                    |value| self.change_events.as_ref().is_some_and(|codec| codec.is_delete(value));
+                let value = record.value.as_ref().filter(|value| !is_delete(value));
+                entries[shard].push((
+                    key[..].into(),
+                    row::encode(raw, value.map(|value| &value[..]), &place, &mut scratch),
+                ));
             }
         }
         let latest = records.iter().map(|record| record.timestamp).max().unwrap_or(0);

@@ -7,17 +7,20 @@ use std::collections::{BTreeMap, HashSet};
 use analytics::views::{Step, TypedColumn};
 use client::ConsumerRecord;
 use formats::captured::{SCHEMA_HEADER, SchemaEntry};
-use formats::schema_id::Part;
+use formats::schema_id::{Frame, Part, SchemaId};
 
 use super::task::Task;
 use crate::error::{Error, Result};
+use crate::views::Captured;
 
 pub(super) struct ColumnWatch<'a> {
     task: &'a Task,
     /// By the topics of the captured tables.
-    used: BTreeMap<&'a str, Vec<&'a TypedColumn>>,
+    used: BTreeMap<&'a str, Vec<(&'a Captured, Vec<&'a TypedColumn>)>>,
     /// The hashes of the schemas that have been met.
     checked: HashSet<String>,
+    /// The same for Avro.
+    checked_ids: HashSet<SchemaId>,
 }
 
 impl<'a> ColumnWatch<'a> {
@@ -28,10 +31,10 @@ impl<'a> ColumnWatch<'a> {
                 && let Some(table) = &task.feeds[*input].captured
             {
                 let scanned = table.columns.iter().filter(|column| columns.contains(&column.name));
-                used.entry(table.topic.as_str()).or_default().extend(scanned);
+                used.entry(table.topic.as_str()).or_default().push((table, scanned.collect()));
             }
         }
-        Self { task, used, checked: HashSet::new() }
+        Self { task, used, checked: HashSet::new(), checked_ids: HashSet::new() }
     }
 
     /// The records are of one topic.
@@ -48,8 +51,13 @@ impl<'a> ColumnWatch<'a> {
                 has_new_schema = true;
             }
         }
+        for frame in records.iter().filter_map(|record| Frame::parse(record.value.as_ref()?, None).ok()) {
+            has_new_schema |= self.checked_ids.insert(frame.id);
+        }
         if has_new_schema && let Some(table) = self.task.wait(self.task.captured_tables.of_topic(topic))? {
-            table.check_columns(used.iter().copied()).map_err(Error::statement)?;
+            for (earlier, columns) in used {
+                table.check_columns(earlier, columns.iter().copied()).map_err(Error::statement)?;
+            }
         }
         Ok(())
     }

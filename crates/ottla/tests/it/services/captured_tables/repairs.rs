@@ -12,7 +12,7 @@ const TOPIC: &str = "shop.public.t";
 
 impl Shop {
     /// Creates a connector with Debezium's defaults, and waits for its snapshot.
-    async fn capture_with_defaults(&self, name: &str, settings: serde_json::Value) {
+    pub(super) async fn capture_with_defaults(&self, name: &str, settings: serde_json::Value) {
         let mut config = json!({"connector.class": "PostgresConnector", "database.dbname": "shop", "topic.prefix": "shop", "slot.name": name});
         for more in [capture_of(&self.server), settings] {
             config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -94,15 +94,18 @@ async fn row_security_cancels_the_sweep() {
 }
 
 #[tokio::test]
-async fn a_transform_or_another_writer_cancels_the_sweep() {
+async fn a_transformed_key_is_deleted_only_if_its_row_is_gone() {
     testkit::long_test!(Connect);
     let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
     shop.source(TABLE);
     let transform =
         json!({"transforms": "key", "transforms.key.type": "ExtractField$Key", "transforms.key.field": "id"});
     shop.capture_with_defaults("first", transform).await;
+    shop.source("TRUNCATE t; INSERT INTO t VALUES (1, 1), (3, 3)");
+    shop.await_finding("table_diverged");
     shop.platform.tool("connector snapshot first t", "").unwrap();
-    shop.await_finding("it has deleted no row, because a transform");
+    shop.await_no_finding("table_diverged");
+    eventually("the sweep", || shop.deleted_keys(), |keys| keys == &["2"]);
     shop.capture_with_defaults("second", json!({})).await;
     shop.platform.tool("connector snapshot second t", "").unwrap();
     shop.await_finding("because the connector first writes its topic too");
@@ -110,7 +113,138 @@ async fn a_transform_or_another_writer_cancels_the_sweep() {
     shop.platform.tool("connector delete first --yes", "").unwrap();
     shop.platform.tool("connector snapshot second t", "").unwrap();
     shop.await_finding("another kind of key");
-    assert_eq!(shop.deleted_keys(), [""; 0]);
+    assert_eq!(shop.deleted_keys(), ["2"]);
+}
+
+#[tokio::test]
+async fn a_filter_a_router_or_a_table_with_the_same_topic_cancels_the_sweep() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    shop.source(&format!(
+        r#"{TABLE}; CREATE TABLE "a b" (id int PRIMARY KEY); CREATE TABLE a_b (id int PRIMARY KEY); INSERT INTO a_b VALUES (1)"#
+    ));
+    for (name, mut settings) in [
+        ("filter", json!({"transforms.x.type": "TombstoneHandler"})),
+        (
+            "router",
+            json!({"transforms.x.type": "RegexRouter", "transforms.x.regex": "(.*)", "transforms.x.replacement": "to.$1"}),
+        ),
+        (
+            "marks",
+            json!({"transforms.x.type": "ExtractNewRecordState", "transforms.x.delete.tombstone.handling.mode": "rewrite"}),
+        ),
+    ] {
+        (settings["transforms"], settings["topic.prefix"]) = ("x".into(), name.into());
+        shop.capture_with_defaults(name, settings).await;
+        shop.platform.tool(&format!("connector snapshot {name} t"), "").unwrap();
+        shop.await_finding("it has deleted no row, because its transform x may filter or route");
+        shop.platform.tool(&format!("connector delete {name} --yes"), "").unwrap();
+        shop.await_no_finding("its transform x");
+    }
+    shop.capture_with_defaults("shop", json!({})).await;
+    shop.platform.tool("connector snapshot shop public.a_b", "").unwrap();
+    shop.await_finding("the table public.a b has the same topic");
+}
+
+#[tokio::test]
+async fn a_request_changes_no_state_and_waits_for_a_stopped_connector() {
+    testkit::long_test!(Connect);
+    let Some(mut shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    shop.source(TABLE);
+    shop.capture_with_defaults("shop", json!({})).await;
+    let await_records = |shop: &Shop, count| {
+        eventually("the snapshot", || shop.records(TOPIC).lines().count(), |found| *found == count)
+    };
+    // So a command that is killed cannot leave the connector stopped.
+    let configs = |shop: &Shop| {
+        let topics = shop.platform.tool("kafka-topics --list", "").unwrap();
+        shop.records(
+            topics.lines().find(|topic| topic.contains("connect") && topic.contains("config")).unwrap(),
+        )
+    };
+    let before = configs(&shop);
+    assert!(before.contains("connector-shop"), "{before}");
+    shop.platform.tool("connector snapshot shop t", "").unwrap();
+    await_records(&shop, 6);
+    assert_eq!(configs(&shop), before);
+    shop.platform.tool("connector stop shop", "").unwrap();
+    shop.platform.restart(&[]).await;
+    shop.platform.tool("connector snapshot shop t", "").unwrap();
+    shop.platform.restart(&[]).await;
+    shop.platform.tool("connector resume shop", "").unwrap();
+    await_records(&shop, 9);
+}
+
+#[tokio::test]
+async fn a_change_that_leaves_no_copy_wrong_is_no_finding() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    shop.source(&format!(
+        "{TABLE}; CREATE TABLE empty (id int PRIMARY KEY, v int); CREATE TABLE z (id int PRIMARY KEY); INSERT INTO z VALUES (1)"
+    ));
+    shop.capture_with_defaults("shop", json!({})).await;
+    shop.capture_with_defaults("archive", json!({"topic.prefix": "archive", "skipped.operations": "d"}))
+        .await;
+    shop.source(
+        "TRUNCATE empty; ALTER TABLE empty ADD n int NOT NULL DEFAULT 1, DROP CONSTRAINT empty_pkey, ADD PRIMARY KEY (v);
+         ALTER TABLE t ADD n int; ALTER TABLE t ALTER n SET DEFAULT 0; UPDATE t SET n = 1; ALTER TABLE t ALTER n SET NOT NULL;
+         ALTER TABLE z ADD n int DEFAULT 1",
+    );
+    // One finding names all tables that differ.
+    shop.await_finding("public.z has changed: its column n was added with a default, so its copies differ from it. Run `ottla connector snapshot shop public.z`");
+    let findings = shop.findings();
+    assert_eq!(findings.iter().filter(|one| one.starts_with("table_diverged")).count(), 1, "{findings:?}");
+}
+
+#[tokio::test]
+async fn a_deleted_topic_is_filled_again_and_a_renamed_table_is_a_finding_while_its_topic_exists() {
+    testkit::long_test!(Connect);
+    for flavor in [Flavor::Postgres, Flavor::MariaDb] {
+        let Some(shop) = Shop::start(flavor, &[]).await else { continue };
+        let topic = format!("{}.t", shop.schema().replace('_', "."));
+        shop.source(TABLE);
+        shop.capture("");
+        shop.await_same("SELECT * FROM @t ORDER BY id").await;
+        // Streaming has begun.
+        shop.source("INSERT INTO t VALUES (4, 4)");
+        shop.await_same("SELECT * FROM @t ORDER BY id").await;
+        shop.platform.tool(&format!("topic delete {topic} --yes"), "").unwrap();
+        shop.source("INSERT INTO t VALUES (5, 5)");
+        shop.await_same("SELECT * FROM @t ORDER BY id").await;
+        let configs = shop.platform.tool(&format!("kafka-configs --describe --topic {topic}"), "").unwrap();
+        assert!(configs.contains("cleanup.policy=compact "), "{configs}");
+        let drop_key = if flavor == Flavor::Postgres { "CONSTRAINT t_pkey" } else { "PRIMARY KEY" };
+        shop.source(&format!(
+            "ALTER TABLE t DROP {drop_key}, ADD PRIMARY KEY (v); UPDATE t SET id = 7 WHERE v = 5"
+        ));
+        shop.await_finding("Delete the table's copies and its topic, which the connector then fills again");
+        shop.platform.tool(&format!("topic delete {topic} --yes"), "").unwrap();
+        shop.await_same("SELECT * FROM @t ORDER BY id").await;
+        shop.await_no_finding("table_diverged");
+        shop.source("ALTER TABLE t RENAME TO u");
+        shop.await_same("SELECT * FROM @u ORDER BY id").await;
+        shop.await_finding(&format!(
+            "so its copies keep its last rows. If that is intended, run `ottla topic delete {topic}`"
+        ));
+        shop.platform.tool(&format!("topic delete {topic} --yes"), "").unwrap();
+        shop.await_no_finding("table_diverged");
+    }
+}
+
+#[tokio::test]
+async fn a_table_without_a_key_is_not_sent_twice() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::MariaDb, &[]).await else { return };
+    shop.source("CREATE TABLE log (line text); INSERT INTO log VALUES ('a')");
+    shop.capture("");
+    eventually("the snapshot", || shop.records("shop.shop.log"), |records| !records.is_empty());
+    shop.source("ALTER TABLE log ADD n int DEFAULT 1");
+    shop.await_finding("It has no primary key, so a snapshot only adds rows");
+    assert_eq!(shop.records("shop.shop.log").lines().count(), 1);
+    shop.source("TRUNCATE log");
+    shop.await_finding("was truncated");
+    shop.platform.tool("connector snapshot shop log", "").unwrap();
+    shop.await_no_finding("table_diverged");
 }
 
 #[tokio::test]

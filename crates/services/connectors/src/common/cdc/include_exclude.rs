@@ -222,6 +222,17 @@ impl Selection {
         topic_name(&[&self.prefix, namespace, table].join(&self.delimiter))
     }
 
+    /// Returns whether a request or a deleted topic calls for a check of the catalog. No repair may be running.
+    pub(crate) fn needs_check(&self, context: &connect::SourceTaskContext) -> bool {
+        let topic_of = |(namespace, table): &(String, String)| {
+            self.takes_table(namespace, table).then(|| self.topic(namespace, table))
+        };
+        let mut watch = self.watch.lock();
+        let has_request = watch.read_requests(context);
+        let has_lost_topic = self.has_table_topics && watch.check_topics(context, topic_of);
+        has_request || has_lost_topic
+    }
+
     /// See [`TableWatch::begin_streaming`].
     pub(crate) fn begin_streaming(&self, context: &connect::SourceTaskContext) {
         self.watch
@@ -261,7 +272,7 @@ impl Selection {
         if self.resnapshot == Resnapshot::Auto {
             let mut watch = self.watch.lock();
             for table in watch.names() {
-                watch.diverge(&table, Divergence::of_rows("has missed changes"));
+                watch.diverge(&table, Divergence::of_gap("has missed changes"));
             }
         }
         self.warnings.lost(

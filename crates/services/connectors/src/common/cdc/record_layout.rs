@@ -140,7 +140,7 @@ impl Layout {
 
     /// Returns the sweep of an empty table, if keys identify its rows.
     pub(crate) fn sweep(&self) -> Option<Sweep> {
-        self.has_primary_key.then(|| Sweep::new(self.topic.clone(), self.key_schema.clone(), 0))
+        self.has_primary_key.then(|| Sweep::new(self.topic.clone(), 0))
     }
 
     /// Builds a row from the columns that it needs. A column for which `is_placeholder` holds is not masked.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! Marking ──► Sending ──► Sweeping ──► the outcome       each state lasts at least one poll
+//! Probing ──► Probed                                     only finds out whether the topic has had records
 //! ```
 //! Invariant: it asks for a sweep only after a snapshot that has read the whole table, without a rejected row.
 
@@ -9,7 +10,7 @@ use connect::{Error, RepairStep, Result, SourceRecord, SourceTaskContext, Sweep,
 
 use super::include_exclude::Selection;
 use super::record_layout::Layout;
-use super::table_watch::TableName;
+use super::table_watch::{NO_KEY, TableName};
 
 /// The snapshot of a repair. It sees every transaction that has been streamed.
 pub(crate) trait Rows {
@@ -34,6 +35,8 @@ impl Tally {
 }
 
 enum State<S> {
+    Probing,
+    Probed,
     Marking(S),
     Sending(S, u64),
     Sweeping,
@@ -49,15 +52,29 @@ impl<S: Rows> Repair<S> {
         Self { table, state: State::Marking(snapshot) }
     }
 
+    pub(crate) fn probe(table: TableName) -> Self {
+        Self { table, state: State::Probing }
+    }
+
     /// Returns the records of one poll, or `None` once it has told the table watch of its end.
     pub(crate) async fn next(
         &mut self,
         selection: &Selection,
         context: &SourceTaskContext,
     ) -> Result<Option<Vec<SourceRecord>>> {
+        let topic = selection.topic(&self.table.0, &self.table.1);
         let (outcome, has_all_rows) = match std::mem::replace(&mut self.state, State::Sweeping) {
+            State::Probing => {
+                context.repair(RepairStep::Probe(topic.into()));
+                self.state = State::Probed;
+                return Ok(Some(Vec::new()));
+            }
+            State::Probed => {
+                selection.watch.lock().probed(&self.table, context.had_records(&topic));
+                return Ok(None);
+            }
             State::Marking(snapshot) => {
-                context.repair(RepairStep::Mark(selection.topic(&self.table.0, &self.table.1).into()));
+                context.repair(RepairStep::Mark(topic.into()));
                 self.state = State::Sending(snapshot, 0);
                 return Ok(Some(Vec::new()));
             }
@@ -69,7 +86,10 @@ impl<S: Rows> Repair<S> {
                 Ok(None) => match snapshot.tally() {
                     Tally { opened: None, .. } => (canceled("it is no longer captured"), false),
                     Tally { rejected: 1.., .. } => (canceled("some of its rows were rejected"), false),
-                    Tally { opened: Some(None), .. } => (canceled("it has no primary key"), true),
+                    Tally { opened: Some(None), .. } => (canceled(NO_KEY), true),
+                    _ if let Some((namespace, name)) = self.other_table(&topic, selection) => {
+                        (canceled(&format!("the table {namespace}.{name} has the same topic")), true)
+                    }
                     Tally { opened: Some(Some(sweep)), .. } => {
                         let mut sweep = sweep.clone();
                         (sweep.rows, sweep.has_tombstones) = (sent, selection.tombstones);
@@ -86,6 +106,12 @@ impl<S: Rows> Repair<S> {
         context.progress(None);
         selection.watch.lock().repaired(&self.table, outcome, has_all_rows);
         Ok(None)
+    }
+
+    /// A topic's name has an underscore for each character that it cannot have, so two tables can share it.
+    fn other_table(&self, topic: &str, selection: &Selection) -> Option<TableName> {
+        let names = selection.watch.lock().names();
+        names.into_iter().find(|other| *other != self.table && selection.topic(&other.0, &other.1) == topic)
     }
 }
 

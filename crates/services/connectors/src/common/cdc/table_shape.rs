@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Shape {
     /// PostgreSQL's OIDs of the table and its partitions. A new partition changes no row.
     pub(crate) ids: Vec<u32>,
+    /// PostgreSQL's number of the table's file, which changes when it is rewritten.
+    #[serde(default)]
+    pub(crate) file: u32,
     /// Those that are captured or part of the key.
     pub(crate) columns: Vec<Column>,
 }
@@ -22,6 +25,9 @@ pub(crate) struct Column {
     pub(crate) key: Option<i32>,
     /// Whether adding it has given the existing rows a value other than null.
     pub(crate) fills_rows: bool,
+    /// Whether that is so only if the table was rewritten. Otherwise the column got its default or its constraint later.
+    #[serde(default)]
+    pub(crate) fills_by_rewrite: bool,
 }
 
 /// Why a topic no longer has its table's rows.
@@ -31,15 +37,26 @@ pub(crate) struct Divergence {
     pub(crate) cause: String,
     /// Whether the topic may have rows that the table lacks. Otherwise sending all rows repairs it.
     pub(crate) needs_sweep: bool,
+    /// Whether the table may have rows for which no event was sent. Otherwise a topic without records is right.
+    #[serde(default)]
+    pub(crate) may_lack_rows: bool,
 }
 
 impl Divergence {
     pub(crate) fn of_rows(cause: &str) -> Self {
-        Self { cause: cause.to_owned(), needs_sweep: true }
+        Self { cause: cause.to_owned(), needs_sweep: true, may_lack_rows: false }
+    }
+
+    pub(crate) fn of_gap(cause: &str) -> Self {
+        Self { may_lack_rows: true, ..Self::of_rows(cause) }
     }
 
     pub(crate) fn of_column(column: &str, change: &str) -> Self {
-        Self { cause: format!("has changed: its column {column} was {change}"), needs_sweep: false }
+        Self {
+            cause: format!("has changed: its column {column} was {change}"),
+            needs_sweep: false,
+            may_lack_rows: false,
+        }
     }
 }
 
@@ -66,11 +83,12 @@ impl Shape {
     pub(crate) fn divergence_from(&self, earlier: &Self) -> Option<Divergence> {
         if earlier.ids.iter().any(|id| !self.ids.contains(id)) {
             let is_same_table = self.ids.first() == earlier.ids.first();
-            return Some(Divergence::of_rows(if is_same_table {
-                "has lost a partition"
+            return Some(if is_same_table {
+                Divergence::of_rows("has lost a partition")
             } else {
-                "was created again"
-            }));
+                // Another table may have got its name, with rows that were never captured.
+                Divergence::of_gap("was created again")
+            });
         }
         let find = |shape: &'_ Self, column: &Column| {
             shape.columns.iter().position(|own| own.name == column.name && own.number == column.number)
@@ -84,8 +102,10 @@ impl Shape {
                 Some(_) => {}
             }
         }
+        let has_filled =
+            |column: &Column| column.fills_rows && (!column.fills_by_rewrite || self.file != earlier.file);
         let added =
-            self.columns.iter().find(|column| column.fills_rows && find(earlier, column).is_none())?;
+            self.columns.iter().find(|column| has_filled(column) && find(earlier, column).is_none())?;
         Some(Divergence::of_column(&added.name, "added with a default"))
     }
 }
@@ -105,9 +125,10 @@ mod tests {
                 kind,
                 key: None,
                 fills_rows: text.ends_with('!'),
+                fills_by_rewrite: false,
             }
         };
-        Shape { ids: ids.to_vec(), columns: columns.split(' ').map(column).collect() }
+        Shape { ids: ids.to_vec(), file: 0, columns: columns.split(' ').map(column).collect() }
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! {"server": PREFIX, "ottla.table": "public.orders"}      → {"state": JSON of a Table}
-//! {"server": PREFIX, "ottla.snapshot": "public.orders"}   → {"is_requested": true}, from `ottla connector snapshot`
+//! {"server": PREFIX, "ottla.snapshot": "public.orders"}   → {"request": ID}, which only `ottla connector snapshot` writes
+//! {"server": PREFIX, "ottla.served": "public.orders"}     → {"request": ID}, once that repair has ended
 //! ```
 //! Invariant: a divergence is stored no later than the position after its cause, and is forgotten only after its repair is delivered.
 
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use connect::config::{ConfigKey, Type, Validator};
-use connect::{Config, InputProblem, OffsetMap, SourceTaskContext, SweepOutcome, Warnings};
+use connect::{Config, InputProblem, OffsetMap, SourceTaskContext, SweepOutcome, TopicState, Warnings};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -30,11 +31,17 @@ pub(crate) const KEY: ConfigKey = key(
 
 const TABLE: &str = "ottla.table";
 const STATE: &str = "state";
-const IS_REQUESTED: &str = "is_requested";
+const SERVED: &str = "ottla.served";
+const REQUEST: &str = "request";
+const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const REQUEST_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const NEW: &str = "is new";
+pub(super) const NO_KEY: &str = "it has no primary key";
 /// A repair that has not begun after so long is a finding.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The tables that one finding names.
 const NAMES_MAX: usize = 5;
+const FORMER_COLUMNS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resnapshot {
@@ -48,9 +55,24 @@ impl Resnapshot {
         match &*config.string(KEY.name).to_ascii_lowercase() {
             "auto" => Self::Auto,
             "never" => Self::Never,
+            _ if !config.originals().contains_key(KEY.name) && !makes_copies(config) => Self::Never,
             _ => Self::Manual,
         }
     }
+}
+
+/// Returns false if the settings leave out rows or changes, or make messages of the rows of an outbox.
+fn makes_copies(config: &Config) -> bool {
+    let settings = config.originals();
+    let mode = settings.get("snapshot.mode").map(|mode| mode.trim().to_ascii_lowercase()).unwrap_or_default();
+    let skips_changes = config
+        .list("skipped.operations")
+        .iter()
+        .any(|one| ["c", "u", "d"].contains(&&*one.to_ascii_lowercase()));
+    let is_outbox = settings.iter().any(|(name, class)| {
+        name.starts_with("transforms.") && name.ends_with(".type") && class.trim().ends_with("EventRouter")
+    });
+    !["never", "no_data", "schema_only"].contains(&&*mode) && !skips_changes && !is_outbox
 }
 
 /// A namespace, and a table in it.
@@ -68,6 +90,23 @@ struct Table {
     obstacle: Option<String>,
     /// Whether the last check did not find it among the captured tables.
     is_absent: bool,
+    /// Whether its divergence or its new key counts only if its topic proves to have had records.
+    #[serde(default)]
+    needs_probe: bool,
+    /// The last columns that it has lost. A copy may keep their values, which a new column of the same name does not have.
+    #[serde(default)]
+    former_columns: Vec<String>,
+    /// With table topics, the id of the topic that has its rows.
+    #[serde(default)]
+    topic_id: Option<String>,
+}
+
+/// A request of `ottla connector snapshot`.
+#[derive(Debug)]
+struct Request {
+    id: Json,
+    /// The tables that have yet to be repaired. `None` until a check has looked them up.
+    tables: Option<BTreeSet<TableName>>,
 }
 
 impl Table {
@@ -75,11 +114,29 @@ impl Table {
         self.key != self.shape.key()
     }
 
-    fn diverge(&mut self, divergence: Divergence) {
-        if self.divergence.as_ref().is_none_or(|known| !known.needs_sweep) {
-            self.divergence = Some(divergence);
-        }
-        self.obstacle = None;
+    /// Takes its new shape. Returns a divergence if a column has the name of a former one.
+    fn reshape(&mut self, shape: Shape) -> Option<Divergence> {
+        let has_column = |name: &String| shape.columns.iter().any(|column| column.name == *name);
+        let returned = Vec::from_iter(self.former_columns.extract_if(.., |name| has_column(name)));
+        let lost = self.shape.columns.iter().map(|column| &column.name).filter(|name| !has_column(name));
+        self.former_columns.splice(..0, lost.cloned());
+        self.former_columns.truncate(FORMER_COLUMNS_MAX);
+        let had_other_key = self.has_other_key();
+        (self.shape, self.is_absent) = (shape, false);
+        self.needs_probe |= self.has_other_key() && !had_other_key;
+        returned.first().map(|name| Divergence::of_column(name, "added again"))
+    }
+
+    fn diverge(&mut self, divergence: Divergence, mode: Resnapshot) {
+        // A copy of a table without a key would get its rows twice.
+        let is_repairable = !self.key.is_empty() || divergence.cause == NEW;
+        self.needs_probe |= self.divergence.is_none() && (mode == Resnapshot::Manual || !is_repairable);
+        let known = self.divergence.take();
+        let may_lack_rows =
+            divergence.may_lack_rows || known.as_ref().is_some_and(|known| known.may_lack_rows);
+        let worse = known.filter(|known| known.needs_sweep).unwrap_or(divergence);
+        self.divergence = Some(Divergence { may_lack_rows, ..worse });
+        self.obstacle = (!is_repairable).then(|| NO_KEY.to_owned());
     }
 }
 
@@ -103,8 +160,16 @@ pub(crate) struct TableWatch {
     has_baseline: bool,
     /// Whether a snapshot of all tables has begun since streaming last did.
     is_in_snapshot: bool,
-    /// Each stored request, with its tables that have yet to be repaired. `None` until a check has looked them up.
-    requests: BTreeMap<String, Option<BTreeSet<TableName>>>,
+    /// By the names that the user has given.
+    requests: BTreeMap<String, Request>,
+    /// The id of the last request for each name that has been taken up.
+    request_ids: BTreeMap<String, Json>,
+    requests_read_at: Option<Instant>,
+    topics_checked_at: Option<Instant>,
+    /// The tables whose topics have to be prepared again.
+    undeclared: BTreeSet<TableName>,
+    /// A table that is gone although the lists take it, with its topic, which still exists.
+    abandoned: Option<(TableName, String)>,
     unsaved: BTreeSet<TableName>,
     /// Since when a repair has been due, while none was running.
     waiting_since: Option<Instant>,
@@ -121,27 +186,92 @@ impl TableWatch {
             has_baseline: false,
             is_in_snapshot: false,
             requests: BTreeMap::new(),
+            request_ids: BTreeMap::new(),
+            requests_read_at: None,
+            topics_checked_at: None,
+            undeclared: BTreeSet::new(),
+            abandoned: None,
             unsaved: BTreeSet::new(),
             waiting_since: None,
         }
     }
 
+    /// Returns the names in the source partitions of one kind, each with a field of its offset.
+    fn stored(&self, kind: &str, field: &str, context: &SourceTaskContext) -> Vec<(String, Json)> {
+        let entry = |(partition, mut offset): (OffsetMap, OffsetMap)| {
+            partition.get(SERVER).filter(|server| **server == *self.prefix)?;
+            Some((partition.get(kind)?.as_str()?.to_owned(), offset.remove(field)?))
+        };
+        context.offsets_with(kind).into_iter().filter_map(entry).collect()
+    }
+
     pub(crate) fn load(&mut self, context: &SourceTaskContext) {
-        for (partition, offset) in context.all_offsets() {
-            if partition.get(SERVER).is_none_or(|server| *server != *self.prefix) {
-                continue;
-            }
-            let state = offset.get(STATE).and_then(Json::as_str).filter(|_| partition.contains_key(TABLE));
-            if let Some(table) = state.and_then(|state| serde_json::from_str::<Table>(state).ok()) {
+        for (_, state) in self.stored(TABLE, STATE, context) {
+            if let Some(table) = state.as_str().and_then(|state| serde_json::from_str::<Table>(state).ok()) {
                 self.tables.insert(table.name.clone(), table);
                 self.has_baseline = true;
             }
-            if let Some(request) = partition.get(SNAPSHOT_REQUEST).and_then(Json::as_str)
-                && offset.get(IS_REQUESTED) == Some(&Json::Bool(true))
-            {
-                self.requests.insert(request.to_owned(), None);
+        }
+        self.request_ids = self.stored(SERVED, REQUEST, context).into_iter().collect();
+        self.read_requests(context);
+    }
+
+    /// Returns whether there is a new request. No repair may be running, because its snapshot would be older than the request.
+    pub(crate) fn read_requests(&mut self, context: &SourceTaskContext) -> bool {
+        if self.requests_read_at.is_some_and(|at| at.elapsed() < REQUEST_CHECK_INTERVAL) {
+            return false;
+        }
+        self.requests_read_at = Some(Instant::now());
+        let mut has_new = false;
+        for (name, id) in self.stored(SNAPSHOT_REQUEST, REQUEST, context) {
+            if self.request_ids.insert(name.clone(), id.clone()).as_ref() != Some(&id) {
+                self.requests.insert(name, Request { id, tables: None });
+                has_new = true;
             }
         }
+        has_new
+    }
+
+    /// Compares the ids of table topics with the stored ones. Returns whether a table has lost its topic. `topic_of` gives none for a
+    /// table that the lists leave out.
+    pub(crate) fn check_topics(
+        &mut self,
+        context: &SourceTaskContext,
+        topic_of: impl Fn(&TableName) -> Option<String>,
+    ) -> bool {
+        if self.mode == Resnapshot::Never
+            || self.topics_checked_at.is_some_and(|at| at.elapsed() < TOPIC_CHECK_INTERVAL)
+        {
+            return false;
+        }
+        self.topics_checked_at = Some(Instant::now());
+        self.abandoned = None;
+        for (name, table) in &mut self.tables {
+            let Some(topic) = topic_of(name) else { continue };
+            let id = match context.topic_state(&topic) {
+                TopicState::Present(id) => Some(id),
+                TopicState::Missing => None,
+                _ => continue,
+            };
+            if table.is_absent && id.is_some() {
+                self.abandoned.get_or_insert((name.clone(), topic));
+            }
+            if table.topic_id == id {
+                continue;
+            }
+            if std::mem::replace(&mut table.topic_id, id).is_some() && !table.is_absent {
+                table.diverge(
+                    Divergence { needs_sweep: false, ..Divergence::of_gap("has lost its topic") },
+                    self.mode,
+                );
+                // No record of the new topic has an earlier key.
+                table.key = table.shape.key();
+                self.undeclared.insert(name.clone());
+            }
+            self.unsaved.insert(name.clone());
+        }
+        self.report();
+        !self.undeclared.is_empty()
     }
 
     /// Whether the catalog has to be checked.
@@ -157,25 +287,27 @@ impl TableWatch {
             table.is_absent = true;
             self.unsaved.insert(table.name.clone());
         }
+        let undeclared = std::mem::take(&mut self.undeclared);
         let mut changed = Vec::new();
         for (name, shape) in shapes {
             let divergence = match self.tables.get(&name) {
-                Some(table) if table.shape == shape && !table.is_absent => continue,
+                Some(table) if table.shape == shape && !table.is_absent && !undeclared.contains(&name) => {
+                    continue;
+                }
                 Some(table) => {
                     let absence =
-                        || table.is_absent.then(|| Divergence::of_rows("was not captured for a while"));
+                        || table.is_absent.then(|| Divergence::of_gap("was not captured for a while"));
                     absence().or_else(|| shape.divergence_from(&table.shape))
                 }
                 // Its earlier rows may have no events.
                 None if self.has_baseline && self.mode == Resnapshot::Auto => {
-                    Some(Divergence { cause: "is new".to_owned(), needs_sweep: false })
+                    Some(Divergence { needs_sweep: false, ..Divergence::of_gap(NEW) })
                 }
                 None => None,
             };
             let new = || Table { name: name.clone(), key: shape.key(), ..Table::default() };
             let table = self.tables.entry(name.clone()).or_insert_with(new);
-            (table.shape, table.is_absent) = (shape, false);
-            if let Some(divergence) = divergence {
+            if let Some(divergence) = divergence.or(table.reshape(shape)) {
                 self.diverge(&name, divergence);
             }
             self.unsaved.insert(name.clone());
@@ -188,7 +320,9 @@ impl TableWatch {
     }
 
     fn look_up_requests(&mut self) {
-        for (request, found) in self.requests.iter_mut().filter(|(_, found)| found.is_none()) {
+        for (request, Request { tables: found, .. }) in
+            self.requests.iter_mut().filter(|(_, request)| request.tables.is_none())
+        {
             let named =
                 self.tables.values().filter(|table| !table.is_absent && is_named(&table.name, request));
             let (refused, tables): (Vec<_>, Vec<_>) = named.partition(|table| table.has_other_key());
@@ -224,7 +358,7 @@ impl TableWatch {
             return;
         }
         let Some(table) = self.tables.get_mut(name) else { return };
-        table.diverge(divergence);
+        table.diverge(divergence, self.mode);
         self.unsaved.insert(name.clone());
         self.report();
     }
@@ -249,15 +383,34 @@ impl TableWatch {
         self.tables.keys().cloned().collect()
     }
 
-    /// Returns the tables that are to be repaired.
+    /// Returns the tables that are to be probed or repaired.
     pub(crate) fn due(&self) -> Vec<TableName> {
-        let requested = BTreeSet::from_iter(self.requests.values().flatten().flatten());
+        let requested =
+            BTreeSet::from_iter(self.requests.values().flat_map(|request| &request.tables).flatten());
         let is_due = |table: &&Table| {
             let is_automatic =
                 self.mode == Resnapshot::Auto && table.divergence.is_some() && table.obstacle.is_none();
-            (is_automatic || requested.contains(&table.name)) && !table.is_absent && !table.has_other_key()
+            let needs_repair = (is_automatic || requested.contains(&table.name)) && !table.has_other_key();
+            (table.needs_probe || needs_repair) && !table.is_absent
         };
         self.tables.values().filter(is_due).map(|table| table.name.clone()).collect()
+    }
+
+    pub(crate) fn needs_probe(&self, name: &TableName) -> bool {
+        self.tables.get(name).is_some_and(|table| table.needs_probe)
+    }
+
+    /// Records whether a table's topic has ever had a record. If not, no copy has a row that could be wrong.
+    pub(crate) fn probed(&mut self, name: &TableName, had_records: bool) {
+        let Some(table) = self.tables.get_mut(name) else { return };
+        table.needs_probe = false;
+        if !had_records {
+            table.key = table.shape.key();
+            table.obstacle = None;
+            table.divergence.take_if(|divergence| !divergence.may_lack_rows);
+        }
+        self.unsaved.insert(name.clone());
+        self.report();
     }
 
     /// Records that the due repairs cannot begin yet, or with `false` that one has begun.
@@ -268,20 +421,22 @@ impl TableWatch {
 
     /// Records the end of a repair. `has_all_rows` tells whether it has sent the whole table.
     pub(crate) fn repaired(&mut self, name: &TableName, outcome: SweepOutcome, has_all_rows: bool) {
-        for tables in self.requests.values_mut().flatten() {
+        for tables in self.requests.values_mut().flat_map(|request| &mut request.tables) {
             tables.remove(name);
         }
         let Some(table) = self.tables.get_mut(name) else { return };
         table.obstacle = None;
         if let SweepOutcome::Canceled(reason) = outcome {
-            table.divergence.take_if(|divergence| has_all_rows && !divergence.needs_sweep);
+            table
+                .divergence
+                .take_if(|divergence| has_all_rows && (!divergence.needs_sweep || reason == NO_KEY));
             if table.divergence.is_some() {
                 table.obstacle = Some(reason);
             } else {
-                self.warnings.warn(
-                    &format!("the snapshot of {}", path(name)),
-                    format_args!("it has deleted no row, because {reason}"),
-                );
+                // A warning keeps the first message of its subject.
+                let subject =
+                    format!("the snapshot of {}: it has deleted no row, because {reason}", path(name));
+                self.warnings.warn(&subject, "copies keep any row that the table has lost");
             }
         } else {
             tracing::info!(?outcome, "the topic of {} is repaired", path(name));
@@ -308,10 +463,10 @@ impl TableWatch {
         for name in std::mem::take(&mut self.unsaved) {
             store(TABLE, path(&name), STATE, serde_json::json!(self.tables[&name]).to_string().into());
         }
-        for (request, _) in
-            self.requests.extract_if(.., |_, tables| tables.as_ref().is_some_and(BTreeSet::is_empty))
-        {
-            store(SNAPSHOT_REQUEST, request, IS_REQUESTED, false.into());
+        let is_served =
+            |_: &String, request: &mut Request| request.tables.as_ref().is_some_and(BTreeSet::is_empty);
+        for (name, request) in self.requests.extract_if(.., is_served) {
+            store(SERVED, name, REQUEST, request.id);
         }
     }
 
@@ -331,10 +486,14 @@ impl TableWatch {
         }
         let present =
             || self.tables.values().filter(|table| !table.is_absent && self.mode != Resnapshot::Never);
-        if let Some(table) = present().find(|table| table.has_other_key()) {
+        if let Some(table) = present().find(|table| table.has_other_key() && !table.needs_probe) {
+            let steps = if table.topic_id.is_some() && self.mode == Resnapshot::Auto {
+                "Delete the table's copies and its topic, which the connector then fills again"
+            } else {
+                "Stop the connector, delete the table's topic and its copies, reset the connector's offsets, and resume it"
+            };
             return Some(format!(
-                "the key of {} has changed from ({}) to ({}), which its topic cannot follow. Stop the connector, delete the table's \
-                 topic and its copies, reset the connector's offsets, and resume it",
+                "the key of {} has changed from ({}) to ({}), which its topic cannot follow. {steps}",
                 path(&table.name),
                 table.key,
                 table.shape.key()
@@ -343,21 +502,33 @@ impl TableWatch {
         let diverged = Vec::from_iter(
             present().filter(|table| table.divergence.is_some() && due.binary_search(&table.name).is_err()),
         );
-        let first = diverged.first()?;
+        let Some(first) = diverged.first() else {
+            let (name, topic) = self.abandoned.as_ref()?;
+            return Some(format!(
+                "{} was dropped or renamed, or is no longer published, so its copies keep its last rows. If that is intended, run \
+                 `ottla topic delete {topic}`",
+                path(name)
+            ));
+        };
         let (obstacle, alternative) = match &first.obstacle {
+            Some(reason) if reason == NO_KEY => (
+                "It has no primary key, so a snapshot only adds rows. Empty its copies, and run".to_owned(),
+                "",
+            ),
             Some(reason) => (
                 format!("A snapshot could not repair that, because {reason}. Remove that cause, and run"),
                 ". Or delete its topic and its copies, and reset the connector's offsets",
             ),
             None => ("Run".to_owned(), ""),
         };
+        // The command must not also name tables that need other steps.
+        let alike = diverged.iter().filter(|table| table.obstacle == first.obstacle);
         Some(format!(
             "{} {}, so its copies differ from it. {obstacle} `ottla connector snapshot {} {}`{alternative}",
             path(&first.name),
             first.divergence.as_ref()?.cause,
             shell_word(&self.connector),
-            Vec::from_iter(diverged.iter().take(NAMES_MAX).map(|table| shell_word(&path(&table.name))))
-                .join(" ")
+            Vec::from_iter(alike.take(NAMES_MAX).map(|table| shell_word(&path(&table.name)))).join(" ")
         ))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use connect::config::Config;
 use connect::data::{Kind, Logical};
-use connect::{Error, Result, Warnings};
+use connect::{Error, Release, Result, Warnings};
 
 use super::fields_and_primary_key::Form;
 use crate::common::sql_datetime::Zone;
@@ -18,6 +18,8 @@ pub(super) struct Structure {
     create: bool,
     evolve: bool,
     follows_source: bool,
+    /// Whether a value that a changed type has brought is neither rounded nor skipped, as since 1.2.
+    follows_types: bool,
     warnings: Warnings,
     format: String,
     mapping: HashMap<String, String>,
@@ -40,6 +42,7 @@ impl Structure {
             create: config.boolean("auto.create"),
             evolve: config.boolean("auto.evolve"),
             follows_source,
+            follows_types: config.created_by() >= Release::V1_2 && dialect != Dialect::Sqlite,
             warnings: config.warnings().clone(),
             format: config.string("table.name.format").to_owned(),
             mapping: config.list("topics.to.tables.mapping").iter().map(pair).collect::<Result<_>>()?,
@@ -61,6 +64,49 @@ impl Structure {
 
     pub(super) fn creates_tables(&self) -> bool {
         self.create
+    }
+
+    /// Returns whether a value of such records that its column cannot hold means that a type has changed.
+    pub(super) fn follows_types_of(&self, form: &Form) -> bool {
+        self.follows_types && (form.is_captured() || form.is_inferred() && (self.create || self.evolve))
+    }
+
+    /// Gives a column the type `kind`, or fails the task if it may not. Another task may have changed the column already.
+    pub(super) async fn widen(
+        &mut self,
+        table: &TableId,
+        column: &Target,
+        kind: &str,
+        database: &mut dyn Database,
+    ) -> Result<()> {
+        let writing = self.writing();
+        let name = writing.table(table);
+        let is_unchanged = |columns: &[TableColumn]| {
+            columns.iter().any(|own| writing.name(&own.name) == column.name && own.kind == column.kind)
+        };
+        let mut columns = database.columns(table).await?;
+        let mut refusal = String::new();
+        if is_unchanged(&columns) && (self.evolve || self.created.contains(table)) {
+            let statement = writing.change_type(&name, column, kind);
+            tracing::info!(statement, "widening a column whose source has another type");
+            match database.execute(&statement).await {
+                Err(error) if error.is_retriable() => return Err(error),
+                Err(error) => refusal = format!(" ({error})"),
+                Ok(()) => {}
+            }
+            columns = database.columns(table).await?;
+        }
+        if is_unchanged(&columns) {
+            let error = Error::fatal(format!(
+                "the column {} of {name} has the type {}, and a new value needs {kind}{refusal}",
+                column.name, column.kind
+            ));
+            return Err(error.with_remedy(
+                "Change the column's type, or let the sink do that with auto.evolve=true or schema.evolution=basic.",
+            ));
+        }
+        self.tables.insert(table.clone(), columns);
+        Ok(())
     }
 
     /// Returns whether a table that it has described no longer exists.

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use connect::{Result, SinkRecord, Value, Warnings};
 
 use super::auto_create_evolve::Structure;
+use super::changed_columns::{Capacity, is_fractional_kind};
 use super::debezium_types::Meaning;
 use super::fields_and_primary_key::{Column, Columns, Form};
 use super::rounding_check::Digits;
@@ -35,7 +36,15 @@ struct Mapping {
     table: String,
     /// For each column of the form. `None`: the table lacks it and the value is null.
     targets: Vec<Option<(Target, Option<Digits>)>>,
+    /// For each column of the form, unless its values are left to the database.
+    capacities: Vec<Option<Capacity>>,
     writing: Writing,
+}
+
+enum Mapped {
+    Row(Vec<Value>, Shape),
+    /// This column needs another type for its value.
+    TooNarrow(Target, String),
 }
 
 #[derive(PartialEq)]
@@ -62,6 +71,10 @@ impl Batches {
             check_unwrapped(&record.record.value.value, &columns.warnings)?;
             let (topic, form) = (record.record.topic.clone(), columns.form(record)?);
             let (table, targets) = structure.prepare(&structure.table_of(&topic), &form, database).await?;
+            let follows_types = structure.follows_types_of(&form);
+            let capacity =
+                |target: &Option<Target>| Capacity::of(&target.as_ref().filter(|_| follows_types)?.kind);
+            let capacities = targets.iter().map(capacity).collect();
             let targets = targets
                 .into_iter()
                 .map(|target| {
@@ -71,11 +84,20 @@ impl Batches {
                     })
                 })
                 .collect();
-            (self.mapping, self.shape) =
-                (Some(Mapping { topic, form, table, targets, writing: structure.writing() }), None);
+            (self.mapping, self.shape) = (
+                Some(Mapping { topic, form, table, targets, capacities, writing: structure.writing() }),
+                None,
+            );
         }
         let mapping = self.mapping.as_ref().expect("it was just set");
-        let (row, shape) = mapping.row(record, is_delete, columns)?;
+        let (row, shape) = match mapping.row(record, is_delete, columns)? {
+            Mapped::Row(row, shape) => (row, shape),
+            Mapped::TooNarrow(column, kind) => {
+                structure.widen(&structure.table_of(&mapping.topic), &column, &kind, database).await?;
+                self.mapping = None;
+                return Box::pin(self.add(record, columns, structure, database)).await;
+            }
+        };
         let keys = mapping.form.keys;
         if columns.mode == InsertMode::Update && !is_delete && row.len() == keys {
             return Ok(());
@@ -115,7 +137,7 @@ fn check_unwrapped(value: &Value, warnings: &Warnings) -> Result<()> {
 }
 
 impl Mapping {
-    fn row(&self, record: &SinkRecord, is_delete: bool, settings: &Columns) -> Result<(Vec<Value>, Shape)> {
+    fn row(&self, record: &SinkRecord, is_delete: bool, settings: &Columns) -> Result<Mapped> {
         let values =
             self.form.values(record, if is_delete { self.form.keys } else { self.form.columns.len() });
         let (mut row, mut unchanged) = (Vec::with_capacity(values.len()), Vec::new());
@@ -151,13 +173,26 @@ impl Mapping {
                 Meaning::Duration.apply(&mut value, &self.writing);
             }
             self.convert(&mut value, &self.form.columns[index], target, *digits, settings);
+            if let Some(kind) = self.wider_type(index, &value) {
+                return Ok(Mapped::TooNarrow(target.clone(), kind));
+            }
             // SQLite stores a value as it is, whatever the column's type.
             if let Some(digits) = digits.filter(|_| self.writing.dialect != Dialect::Sqlite) {
                 digits.check(&value, &self.table, target, index < self.form.keys, &settings.warnings)?;
             }
             row.push(value);
         }
-        Ok((row, Shape { is_delete, unchanged }))
+        Ok(Mapped::Row(row, Shape { is_delete, unchanged }))
+    }
+
+    /// Returns the type that a column needs, unless it holds the value. Without a schema, only a fraction after whole numbers counts.
+    fn wider_type(&self, index: usize, value: &Value) -> Option<String> {
+        let capacity = self.capacities[index]?;
+        let counts =
+            !self.form.is_inferred() || matches!(capacity, Capacity::Integer(_)) && is_fractional_kind(value);
+        let dialect = self.writing.dialect;
+        (counts && !capacity.holds(value, dialect))
+            .then(|| capacity.widened(value, self.form.columns[index].declared.as_deref(), dialect))
     }
 
     /// Gives a value the form that its column reads.

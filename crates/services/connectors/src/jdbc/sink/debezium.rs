@@ -97,6 +97,7 @@ fn translate(config: &Config) -> Result<Config> {
         ("auto.evolve", evolves.to_string()),
         ("replace.null.with.default", false.to_string()),
         ("sql.quote.identifiers", config.boolean("quote.identifiers").to_string()),
+        ("ottla.release", config.created_by().to_string()),
         ("batch.size", config.int("batch.size").to_string()),
         ("max.retries", config.int("flush.max.retries").to_string()),
         ("retry.backoff.ms", config.int("flush.retry.delay.ms").to_string()),
@@ -180,7 +181,7 @@ impl DebeziumSinkTask {
             .filter(|(name, _)| is_selected(name))
             .map(|(name, schema)| (name.clone(), schema.clone()));
         Struct::of(
-            Schema::structure(fields).into(),
+            Schema { name: row.schema().name.clone(), ..Schema::structure(fields) }.into(),
             row.iter().filter(|(name, _)| is_selected(name)).map(|(_, value)| value.clone()).collect(),
         )
     }

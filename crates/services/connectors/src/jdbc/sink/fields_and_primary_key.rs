@@ -137,6 +137,11 @@ impl Form {
         matches!(self.value, Seen::Entries(_))
     }
 
+    /// Whether its records are the rows of a captured table, by the name that Debezium gives their schema.
+    pub(super) fn is_captured(&self) -> bool {
+        matches!(&self.value, Seen::Schema(schema) if schema.name.as_deref().is_some_and(|name| name.ends_with(".Value")))
+    }
+
     /// Returns whether a record's key has this shape, which is enough for a delete.
     pub(super) fn fits_key(&self, record: &SinkRecord) -> bool {
         self.key.fits(&record.record.key)

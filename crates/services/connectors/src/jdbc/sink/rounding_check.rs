@@ -56,7 +56,7 @@ impl Digits {
         warnings.lossy_record(&format!("column {table}.{name}"), problem, "it is rounded")
     }
 
-    fn keeps(self, value: &Value) -> bool {
+    pub(super) fn keeps(self, value: &Value) -> bool {
         let number: Option<Decimal> = match (value, self) {
             (Value::Int64(number), Self::Double) if number.unsigned_abs() > 1 << 53 => {
                 Some(Decimal::new(*number, 0))

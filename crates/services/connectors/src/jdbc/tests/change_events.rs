@@ -146,3 +146,50 @@ async fn a_schema_with_its_payload_is_reported() {
     sink.put(&[envelope]).await.unwrap();
     assert!(warnings.list()[0].message.contains("schemas.enable=true"), "{warnings:?}");
 }
+
+#[tokio::test]
+async fn a_column_follows_the_new_type_of_its_source_or_the_sink_stops_and_names_it() {
+    let decimal = |text: &str| {
+        let number: connect::data::Decimal = text.parse().unwrap();
+        (Schema::decimal(number.scale), Value::from(number))
+    };
+    let timestamp = Schema::int64().named("io.debezium.time.MicroTimestamp");
+    let cases = [
+        ("decimal(10, 2)", "1.25", decimal("1.2345"), "v = 1.2345"),
+        ("decimal(4, 2)", "1.25", decimal("123.45"), "v = 123.45"),
+        ("int", "1", decimal("19.5"), "v = 19.5"),
+        ("int", "1", (Schema::int64(), Value::Int64(1 << 40)), "v = 1099511627776"),
+        ("int", "1", (Schema::string(), "00501".into()), "length(v) = 5"),
+        ("date", "'1970-01-01'", (timestamp, Value::Int64(60_000_000)), "v = '1970-01-01 00:01:00'"),
+    ];
+    for place in Place::all().await.into_iter().filter(|place| !place.url.contains("sqlite")) {
+        for (kind, old, (schema, value), is_new) in &cases {
+            place.run(&format!("DROP TABLE IF EXISTS orders;\nCREATE TABLE orders (v {kind});\nINSERT INTO orders VALUES ({old})")).await;
+            let mut row = record(0, "1", "null");
+            let row_schema = Schema::structure([("v", schema.clone())]).named("shop.orders.Value");
+            row.record.value = Struct::new(row_schema).with("v", value.clone()).unwrap().into();
+            let rows = [row];
+            let error = place.sink(&[]).await.unwrap().put(&rows).await.unwrap_err();
+            assert_eq!(error.kind(), connect::ErrorKind::Fatal, "{kind}: {error}");
+            assert!(error.to_string().replace(['`', '"'], "").contains("the column v of orders"), "{error}");
+            place.sink(&[("auto.evolve", "true")]).await.unwrap().put(&rows).await.unwrap();
+            for condition in [is_new.to_string(), format!("v = '{}'", old.trim_matches('\''))] {
+                let count = place.rows(&format!("SELECT COUNT(*) FROM orders WHERE {condition}")).await;
+                assert_eq!(count, ["1"], "{kind}: {condition}");
+            }
+            if is_new.contains("1.2345") {
+                place.run(&format!("DROP TABLE orders;\nCREATE TABLE orders (v {kind})")).await;
+                place.sink(&[("ottla.release", "1.1")]).await.unwrap().put(&rows).await.unwrap();
+                assert_eq!(place.rows("SELECT v FROM orders").await, ["1.23"]);
+            }
+        }
+        // After a restart, the sink no longer knows that it has created the table.
+        place.run("DROP TABLE orders").await;
+        let put = async |value| {
+            place.sink(&[("auto.create", "true")]).await.unwrap().put(&[record(0, "1", value)]).await
+        };
+        put(r#"{"price": 10}"#).await.unwrap();
+        let error = put(r#"{"price": 19.5}"#).await.unwrap_err();
+        assert!(error.kind() == connect::ErrorKind::Fatal && error.to_string().contains("price"), "{error}");
+    }
+}

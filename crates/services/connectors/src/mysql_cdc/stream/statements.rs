@@ -84,7 +84,7 @@ impl Stream {
             // The catalog does not show these changes if a later statement restores the shape.
             for table in watch.names() {
                 if change.removes(&table) {
-                    watch.diverge(&table, Divergence::of_rows("was dropped or replaced"));
+                    watch.diverge(&table, Divergence::of_gap("was dropped or replaced"));
                 }
                 for column in change.dropped_columns(&table) {
                     if settings.selection.takes_column(&format!("{}.{}.{column}", table.0, table.1)) {

@@ -1,0 +1,134 @@
+//! Rows inside the envelopes that Connect writes.
+//!
+//! ```text
+//! {"schema": …, "payload": {"before": …, "after": ROW, "op": "u", …}}
+//!               └ JsonConverter's        └ a change event
+//! ```
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::schema_registry::{Readers, SchemasRef};
+use super::{Codec, Encoding, codec};
+use crate::data::types::{Field, SqlType};
+use crate::data::value::Value;
+use crate::error::Result;
+
+/// The envelopes around a key or a row. It is stored in the command topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Envelopes {
+    pub(crate) has_schema: bool,
+    pub(crate) is_change_event: bool,
+}
+
+impl Envelopes {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the names of the fields that lead to the row, the outermost first.
+    pub(crate) fn path(self) -> impl Iterator<Item = &'static str> {
+        [(self.has_schema, "payload"), (self.is_change_event, "after")]
+            .into_iter()
+            .filter_map(|(is_present, name)| is_present.then_some(name))
+    }
+}
+
+pub(super) struct Enveloped {
+    /// The codec of the outermost envelope.
+    outer: Box<dyn Codec>,
+    envelopes: Envelopes,
+    is_wrapped: bool,
+    columns: usize,
+}
+
+impl Enveloped {
+    pub(super) fn new(
+        encoding: &Encoding,
+        columns: &[Field],
+        is_key: bool,
+        topic: &str,
+        schemas: &SchemasRef,
+    ) -> Result<Self> {
+        let envelopes = encoding.envelopes;
+        let is_wrapped = encoding.is_wrapped(columns.len(), is_key);
+        let field = |name: &str, kind| Field { name: name.to_owned(), kind };
+        let mut kind = if is_wrapped { SqlType::Struct(columns.into()) } else { columns[0].kind.clone() };
+        let mut fields = Vec::new();
+        if envelopes.is_change_event {
+            fields = vec![field("after", kind), field("op", SqlType::String)];
+            kind = SqlType::Struct(fields.clone().into());
+        }
+        if envelopes.has_schema {
+            fields = vec![field("payload", kind)];
+        }
+        let plain = Encoding {
+            envelopes: Envelopes::default(),
+            wrap: Some(true).filter(|_| fields.len() == 1),
+            ..encoding.clone()
+        };
+        let outer = codec(&plain, &fields, is_key, topic, schemas)?;
+        Ok(Self { outer, envelopes, is_wrapped, columns: columns.len() })
+    }
+
+    /// Returns `None` for a delete event.
+    fn open(&self, bytes: &Bytes) -> Result<Option<Value>, String> {
+        let mut inner = Value::Struct(self.outer.read(bytes)?.into());
+        if self.envelopes.has_schema
+            && let Value::Struct(parts) = &inner
+        {
+            inner = parts[0].clone();
+        }
+        match &inner {
+            Value::Null => Err("it has no payload".to_owned()),
+            _ if !self.envelopes.is_change_event => Ok(Some(inner)),
+            Value::Struct(event) if event[1].as_str() == Some("d") => Ok(None),
+            Value::Struct(event) if !event[0].is_null() => Ok(Some(event[0].clone())),
+            _ => Err("it is not the change event of a row".to_owned()),
+        }
+    }
+}
+
+impl Codec for Enveloped {
+    /// Only keys are written, to find their partitions.
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+        if self.envelopes.is_change_event {
+            return Err("change events cannot be written".to_owned());
+        }
+        self.outer.write(&[if self.is_wrapped { Value::Struct(values.into()) } else { values[0].clone() }])
+    }
+
+    /// A delete event has one null more than there are columns.
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
+        Ok(match self.open(bytes)? {
+            None => vec![Value::Null; self.columns + 1],
+            Some(Value::Struct(values)) if self.is_wrapped => values.to_vec(),
+            Some(value) => vec![value],
+        })
+    }
+
+    fn add_prefix(&self, data: &Bytes, header: &[u8]) -> Result<Bytes, String> {
+        self.outer.add_prefix(data, header)
+    }
+
+    fn is_delete(&self, bytes: &Bytes) -> bool {
+        matches!(self.open(bytes), Ok(None))
+    }
+}
+
+/// The key of a captured table as JSON text, so that a row has one key in JSON and under each Avro schema.
+pub(super) struct CapturedKey(pub(super) Readers);
+
+impl Codec for CapturedKey {
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+        Ok(values[0].as_str().map(|text| text.to_owned().into()))
+    }
+
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
+        let text = match bytes.first() {
+            Some(0) => self.0.to_json(bytes, None).map(Value::text),
+            _ => std::str::from_utf8(bytes).ok().map(Value::text),
+        };
+        Ok(vec![text.ok_or("it is neither text nor Avro with a registered schema")?])
+    }
+}
