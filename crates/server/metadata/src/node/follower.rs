@@ -182,6 +182,7 @@ impl MetadataReplica {
         let size = bytes.len();
         let bytes = Bytes::from(bytes);
         self.check_keeps_committed(id.end_offset)?;
+        self.check_same_history(id)?;
         let snapshot =
             Snapshot::read(bytes.clone()).map_err(|error| Error::Quorum { path: path.clone(), error })?;
         // A stored snapshot that cannot be replayed would prevent every later start.
@@ -227,6 +228,22 @@ impl MetadataReplica {
             )));
         }
         Ok(())
+    }
+
+    /// Halts if the snapshot `id` ends with a record that is committed here in another epoch.
+    fn check_same_history(&self, id: SnapshotId) -> Result<(), Error> {
+        let committed = self.shard.high_watermark().max(self.committed.offset());
+        if id.end_offset > committed.min(self.log.ends().log_end) {
+            return Ok(());
+        }
+        let last = Offset(id.end_offset.0 - 1);
+        match self.log.reader().epoch_of(last) {
+            Some(own) if own != id.epoch => Err(self.committed.halt(&format!(
+                "the leader's record at offset {last} has epoch {}, but one of epoch {own} was committed here",
+                id.epoch
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Reloads the state from disk, as at startup.

@@ -379,6 +379,22 @@ fn committed_records_are_never_discarded() {
     }
 }
 
+/// The quorum was restored from an old copy, and has grown exactly as far as the follower's log.
+#[test]
+fn a_snapshot_that_ends_at_a_committed_record_of_another_epoch_halts() {
+    let mut leader = Harness::serving();
+    let mut follower = Follower::new(leader.now);
+    leader.submit(create("kept", 1));
+    follower.catch_up(&mut leader);
+    follower.publish(leader.now);
+    follower.restart(leader.now);
+    let end = follower.node.log.ends().log_end;
+    let id = SnapshotId { end_offset: end, epoch: LeaderEpoch(9) };
+    let installed = follower.node.install_snapshot(id, snapshot(id, &[], leader.now), leader.now);
+    assert!(installed.is_err_and(|error| error.to_string().contains("has epoch 9")));
+    assert_halted(&follower.disk, end, leader.now);
+}
+
 /// The quorum was restored from an old copy, and has grown past the follower and deleted that part of its log.
 #[test]
 fn a_snapshot_of_another_history_does_not_destroy_committed_metadata() {
