@@ -163,7 +163,7 @@ class Round:
     def __init__(self, database, count, uses_capture, lake):
         self.database, self.uses_capture, self.lake = database, uses_capture, lake
         self.tables = [Table(f"t{number}", database) for number in range(count)]
-        self.outcomes = Counter()
+        self.outcomes, self.expected = Counter(), {}
         settings = [*NODE, *["log.retention.ms=2000"] * uses_capture]
         command = [OTTLA, *(word for setting in settings for word in ("--override", setting))]
         self.node = Server("ottla", command, 8083, lambda: http("GET", "http://127.0.0.1:8083/connectors"))
@@ -200,7 +200,7 @@ class Round:
                 "connector.class": "io.debezium.connector.jdbc.JdbcSinkConnector", "topics": table.topic, "connection.url": url, "connection.username": "root",
                 "insert.mode": "upsert", "primary.key.mode": "record_key", "delete.enabled": True, "schema.evolution": "basic", "collection.name.format": table.name,
             })
-            run(OTTLA, "topic", "iceberg", table.topic, "--catalog", CATALOG, "--config=iceberg.control.commit.interval-ms=5000", *access)
+            run(OTTLA, "topic", "iceberg", table.topic, "--catalog", CATALOG, *access)
             if not self.uses_capture and number % 4 == 3:
                 run(OTTLA, "kafka-configs", "--alter", "--topic", table.topic, "--add-config", "retention.ms=5000")
 
@@ -255,37 +255,43 @@ class Round:
         pending = {table: ["table", "new_view", "old_view", "jdbc", "iceberg"] for table in self.tables}
         differences = []
 
-        def is_settled():
-            current = findings()
+        def has_advanced():
+            current, settled = findings(), self.outcomes.total()
             self.follow_status(current)
             differences.clear()
             if any(finding["code"] == "table_diverged" for finding in current):
-                differences.append(current)
                 return False
             for table, copies in pending.items():
                 while copies and (outcome := self.judge(table, copies[0], current, differences)):
                     self.outcomes[f"{copies.pop(0)} {outcome}"] += 1
-            return not any(pending.values())
+            return self.outcomes.total() > settled
 
         try:
-            until("equal copies", is_settled, seconds=180, pause=2)
+            while any(pending.values()):
+                # Looking costs more than the copies need to catch up.
+                time.sleep(10)
+                until("equal copies", has_advanced, seconds=120, pause=5)
         except Wrong:
-            print(*differences, findings(), sep="\n")
+            print(*differences, *findings(), sep="\n")
             raise
 
     def judge(self, table, copy, current, differences):
-        expected = normalized(self.database.rows(table.totals(table.name) if copy.endswith("view") else table.select(table.name)))
+        query = table.totals(table.name) if copy.endswith("view") else table.select(table.name)
+        if query not in self.expected:
+            self.expected[query] = normalized(self.database.rows(query))
+        expected = self.expected[query]
         rows, said = self.read(table, copy)
         if rows is not None and normalized(rows) == expected:
             return "equal"
         # An empty copy has no reason to have the newest columns.
         if rows is None and not expected and not copy.endswith("view") and self.is_empty(table, copy):
             return "equal"
+        if excuse := self.excuse(table, copy, said, current):
+            return excuse
         differences.append(f"{copy} of {table.name}: {rows and normalized(rows)} {said}, not {expected}, after\n  " + ";\n  ".join(table.statements))
-        excuse = self.excuse(table, copy, said, current)
-        if not excuse and not self.uses_capture and copy in ("table", "new_view"):
+        if not self.uses_capture and copy in ("table", "new_view"):
             self.declare_again(table)
-        return excuse
+        return None
 
     def is_empty(self, table, copy):
         try:

@@ -55,7 +55,6 @@ impl Resnapshot {
         match &*config.string(KEY.name).to_ascii_lowercase() {
             "auto" => Self::Auto,
             "never" => Self::Never,
-            _ if !config.originals().contains_key(KEY.name) && !makes_copies(config) => Self::Never,
             _ => Self::Manual,
         }
     }
@@ -177,8 +176,9 @@ pub(crate) struct TableWatch {
 
 impl TableWatch {
     pub(crate) fn new(config: &Config, prefix: &str) -> Self {
+        let is_watched = config.originals().contains_key(KEY.name) || makes_copies(config);
         Self {
-            mode: Resnapshot::of(config),
+            mode: if is_watched { Resnapshot::of(config) } else { Resnapshot::Never },
             connector: config.originals().get("name").cloned().unwrap_or_default(),
             prefix: prefix.to_owned(),
             warnings: config.warnings().clone(),

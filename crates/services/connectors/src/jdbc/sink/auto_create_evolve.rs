@@ -98,7 +98,7 @@ impl Structure {
         }
         if is_unchanged(&columns) {
             let error = Error::fatal(format!(
-                "the column {} of {name} has the type {}, and a new value needs {kind}{refusal}",
+                "the column {} of {name} has the type {}, in which a new value would be rounded or refused: it needs {kind}{refusal}",
                 column.name, column.kind
             ));
             return Err(error.with_remedy(

@@ -100,7 +100,14 @@ impl Capacity {
                 value.as_i64().is_some_and(|whole| fits_bits(whole, bits))
             }
             (Self::Integer(bits), _) => {
-                let whole = number(value).and_then(|number| number.rescaled(0));
+                // PostgreSQL reads no integer from `1.00`.
+                let has_point = |number: &Decimal| {
+                    dialect == Dialect::PostgreSql
+                        && number.scale > 0
+                        && !matches!(value, Value::Float32(_) | Value::Float64(_))
+                };
+                let whole =
+                    number(value).filter(|number| !has_point(number)).and_then(|number| number.rescaled(0));
                 whole.is_some_and(|whole| {
                     whole.to_plain_string().parse().map_or(bits.is_none(), |whole| fits_bits(whole, bits))
                 })

@@ -158,12 +158,16 @@ async fn a_column_follows_the_new_type_of_its_source_or_the_sink_stops_and_names
         ("decimal(10, 2)", "1.25", decimal("1.2345"), "v = 1.2345"),
         ("decimal(4, 2)", "1.25", decimal("123.45"), "v = 123.45"),
         ("int", "1", decimal("19.5"), "v = 19.5"),
+        ("int", "1", decimal("7.00"), "v = 7"),
         ("int", "1", (Schema::int64(), Value::Int64(1 << 40)), "v = 1099511627776"),
         ("int", "1", (Schema::string(), "00501".into()), "length(v) = 5"),
         ("date", "'1970-01-01'", (timestamp, Value::Int64(60_000_000)), "v = '1970-01-01 00:01:00'"),
     ];
     for place in Place::all().await.into_iter().filter(|place| !place.url.contains("sqlite")) {
-        for (kind, old, (schema, value), is_new) in &cases {
+        // MySQL takes 7.00 as an integer.
+        for (kind, old, (schema, value), is_new) in
+            cases.iter().filter(|case| case.3 != "v = 7" || place.url.contains("postgres"))
+        {
             place.run(&format!("DROP TABLE IF EXISTS orders;\nCREATE TABLE orders (v {kind});\nINSERT INTO orders VALUES ({old})")).await;
             let mut row = record(0, "1", "null");
             let row_schema = Schema::structure([("v", schema.clone())]).named("shop.orders.Value");
