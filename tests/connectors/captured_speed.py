@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures `ottla connector capture` on PostgreSQL: the delay of a view, the repair of a large table, and the CPU time against Debezium's.
 
-    OTTLA=PROGRAM [OTTLA_ORACLE=SCRIPT] [SECONDS_MEASURED=60] [TABLE_ROWS=5000000] [ROWS=300000] tests/connectors/run captured_speed [delay] [repair] [cpu]
+    OTTLA=PROGRAM [OTTLA_ORACLE=SCRIPT] [RATE=2000] [SECONDS_MEASURED=60] [TABLE_ROWS=5000000] [ROWS=300000] tests/connectors/run captured_speed [delay] [repair] [cpu]
 
 Needs PostgreSQL with `pgbench`. `cpu` needs Maven and Apache Kafka too.
 """
@@ -32,7 +32,8 @@ from harness import (
 SECONDS = int(os.environ.get("SECONDS_MEASURED", "60"))
 TABLE_ROWS = int(os.environ.get("TABLE_ROWS", "5000000"))
 ROWS = int(os.environ.get("ROWS", "300000"))
-RATE, WARM_UP_SECONDS = 2000, 5
+RATE = int(os.environ.get("RATE", "2000"))
+WARM_UP_SECONDS, CUSTOMERS = 5, ROWS // 30
 URL = "postgres://root@127.0.0.1/postgres"
 COLUMNS = "(id bigint PRIMARY KEY, customer varchar(40), price numeric(10, 2), day date, note text)"
 VALUES = "n, 'customer ' || n % 1000, n % 1000 / 4.0, DATE '2026-01-01', 'please ring twice'"
@@ -66,16 +67,16 @@ class Session:
 def delay():
     """Under pgbench's load, one more row is committed every 20 ms, and the view is read every 10 ms."""
     sql = database()
-    sql("""CREATE TABLE shop.customers (id int PRIMARY KEY, country text); INSERT INTO shop.customers SELECT n, 'c' || n % 50 FROM generate_series(1, 10000) n;
+    sql(f"""CREATE TABLE shop.customers (id int PRIMARY KEY, country text); INSERT INTO shop.customers SELECT n, 'c' || n % 50 FROM generate_series(1, {CUSTOMERS}) n;
            CREATE TABLE shop.orders (id serial PRIMARY KEY, customer int, total numeric(10, 2)); INSERT INTO shop.customers VALUES (0, 'probe');
-           INSERT INTO shop.orders (customer, total) SELECT n % 10000 + 1, 5 FROM generate_series(1, 100000) n; INSERT INTO shop.orders VALUES (0, 0, 0)""")
+           INSERT INTO shop.orders (customer, total) SELECT n % {CUSTOMERS} + 1, 5 FROM generate_series(1, {ROWS}) n; INSERT INTO shop.orders VALUES (0, 0, 0)""")
     ottla()
     run(OTTLA, "connector", "capture", URL, "--name", "db")
-    until("the snapshot", lambda: count("db.shop.orders") > 100_000, pause=0.2)
+    until("the snapshot", lambda: count("db.shop.orders") > ROWS, pause=0.2)
     view = "SELECT country, sum(total) AS total FROM db_shop.orders o JOIN db_shop.customers c ON o.customer = c.id GROUP BY 1"
     run("psql", "-h127.0.0.1", "-p8432", "-c", f"CREATE MATERIALIZED VIEW revenue AS {view}")
-    (HOME / "insert.sql").write_text("INSERT INTO shop.orders (customer, total) VALUES (1 + (random() * 9999)::int, 12.5);\n")
-    (HOME / "update.sql").write_text("\\set id random(1, 100000)\nUPDATE shop.orders SET total = total + 1 WHERE id = :id;\n")
+    (HOME / "insert.sql").write_text(f"\\set customer random(1, {CUSTOMERS})\nINSERT INTO shop.orders (customer, total) VALUES (:customer, 12.5);\n")
+    (HOME / "update.sql").write_text(f"\\set id random(1, {ROWS})\nUPDATE shop.orders SET total = total + 1 WHERE id = :id;\n")
     pgbench = [max(Path("/usr/lib/postgresql").iterdir()) / "bin/pgbench", "-n", "-Mprepared", "-c8", f"-R{RATE}", f"-T{SECONDS + WARM_UP_SECONDS}", "-finsert.sql", "-fupdate.sql", URL]
     load = subprocess.Popen(pgbench, stdout=subprocess.PIPE, text=True, cwd=HOME)
     writer, reader = Session("-Uroot", "postgres"), Session("-p8432")
