@@ -101,6 +101,20 @@ enum Scanned {
     },
 }
 
+impl Scanned {
+    /// Adds the time that the `earlier` pass spent in the same record. On a busy machine, that is much of the whole.
+    fn after(self, earlier: &Self) -> Self {
+        match (self, earlier) {
+            (Self::OutOfTime { index, in_record }, Self::OutOfTime { index: same, in_record: before })
+                if index == *same =>
+            {
+                Self::OutOfTime { index, in_record: in_record + *before }
+            }
+            (scanned, _) => scanned,
+        }
+    }
+}
+
 /// Why a record was not accepted.
 enum Objection {
     Invalid(Fault, String),
@@ -143,7 +157,7 @@ impl BatchCheck<'_> {
         drop(quick);
         if matches!(scanned, Scanned::OutOfTime { .. }) {
             let _slow = acquire(&permits::SLOW_LANE, deadline).await?;
-            scanned = off_workers(|| scan(Effort::Heavy, TimeLimit::until(deadline)))?;
+            scanned = off_workers(|| scan(Effort::Heavy, TimeLimit::until(deadline)))?.after(&scanned);
         }
         match scanned {
             Scanned::Verdict(verdict) => Ok(verdict),
