@@ -50,6 +50,8 @@ pub struct World {
     is_tiered: bool,
     is_name_taken: bool,
     is_rehearsed: bool,
+    /// Whether a group reads only the copy, so that it can miss records.
+    has_local_reader: bool,
     /// The segment that each manifest in the store describes.
     manifests: RefCell<BTreeMap<String, Arc<RemoteSegment>>>,
     scheduler: Scheduler,
@@ -118,6 +120,7 @@ impl Run for World {
             is_tiered: options.seed.is_multiple_of(2),
             is_name_taken: options.seed % 5 < 2,
             is_rehearsed: options.seed % 3 < 2,
+            has_local_reader: false,
             manifests: RefCell::default(),
             scheduler,
             link,

@@ -35,7 +35,8 @@ impl World {
             self.write(1)?;
         }
         self.let_uploads_run()?;
-        if self.random.chance(1, 4) {
+        let is_purged = self.random.chance(1, 4);
+        if is_purged {
             // As Kafka Streams purges a repartition topic.
             for cluster in [copy, source] {
                 let end = self.until("the topic accepts records", |world| world.produce(cluster, 0, None))?;
@@ -57,6 +58,11 @@ impl World {
         }
         (0..self.random.range(0, 4)).try_for_each(|_| self.disturb())?;
         self.settle()?;
+        // The group has missed what the source got and purged meanwhile. Until that is accepted, a promotion waits.
+        if is_purged && self.has_local_reader && self.image(copy).partition_mirror(TOPIC, 0).loss().is_some()
+        {
+            self.act(Action::Resume { truncate: false, accept_loss: true })?;
+        }
         let start = self.leader_log(copy, 0).expect("it has settled").ends.log_start.0;
         let offset = self.committed(copy)?;
         if offset > progress.max(start) {

@@ -169,6 +169,7 @@ impl World {
         let before = self.leader_log(1, 0).expect("it has settled").ends.log_end.0;
         let has_reader = self.random.chance(1, 3);
         if has_reader {
+            self.has_local_reader = true;
             self.until("the copy accepts a commit", |world| world.commit_as("local", 1, before))?;
         }
         self.end_transaction()?;

@@ -167,7 +167,6 @@ impl World {
         self.write(RELAYED);
         self.truncated = self.in_flight.pop().map(|write| write.record);
         self.pass_ms(260)?;
-        self.relaying().store.delay_puts(0);
         for replicas in [[2, 1, 3], [1, 2, 3]] {
             self.order(Order::reassign(RELAYED, 0, Some(replicas.into())))?;
             let request =
@@ -175,6 +174,8 @@ impl World {
             self.order(Order::new(&Request::ElectLeaders(request), 2, String::new()))?;
             assert_eq!(self.partition(RELAYED).leader.0, replicas[0]);
         }
+        // Any earlier, a repetition of the upload could end within its epoch.
+        self.relaying().store.delay_puts(0);
         self.write(RELAYED);
         self.await_acks()?;
         self.truncated = None;
