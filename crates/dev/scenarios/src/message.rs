@@ -19,6 +19,8 @@ use protocol::{Message, each_message, messages};
 pub use fill::fill;
 pub use show::{Form, show};
 
+const FIRST_EXTENSION_TAG: u32 = 10_000;
+
 /// An API and the schemas of its messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Definition {
@@ -78,8 +80,10 @@ struct Elements {
 impl Elements {
     /// Returns the layout of elements with these fields in a version.
     fn new(fields: &'static [Field], version: i16) -> Option<Self> {
-        let present = |version: i16| fields.iter().filter(move |field| field.is_in(version));
-        let is_pair = fields.iter().all(|field| present(field.versions.0).count() == 2);
+        // Kafka's clients skip the tagged fields that only Ottla has.
+        let known = || fields.iter().filter(|field| field.tag.is_none_or(|tag| tag < FIRST_EXTENSION_TAG));
+        let present = |version: i16| known().filter(move |field| field.is_in(version));
+        let is_pair = known().all(|field| present(field.versions.0).count() == 2);
         // Some structs start with an error code or message, which is no key.
         let names = |field: &Field| !matches!(field.kind, Kind::Error) && field.name != "ErrorMessage";
         let key = present(version).find(|field| names(field))?;

@@ -38,7 +38,7 @@ async fn everyday_jobs_take_at_most_five_clicks() {
     testkit::long_test!(Console);
     let (platform, console, _) = start().await;
     let Some(output) = testkit::compat("console/run", &["jobs", &console, &platform.kafka]) else { return };
-    assert_eq!(output.matches(": ok").count(), 10, "{output}");
+    assert_eq!(output.matches(": ok").count(), 11, "{output}");
 }
 
 #[tokio::test]
