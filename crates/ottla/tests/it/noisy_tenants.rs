@@ -6,7 +6,9 @@ use base::error_code::ErrorCode;
 use bytes::Bytes;
 use protocol::api::ApiKey;
 use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse};
-use testkit::{Cluster, eventually};
+use testkit::Cluster;
+#[cfg(feature = "services")]
+use testkit::eventually;
 use wire::builder::BatchBuilder;
 use wire::compress::Compression;
 
