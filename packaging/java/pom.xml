@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla</groupId>
   <artifactId>ottla-junit</artifactId>
-  <version>1.1.0</version>
+  <version>1.2.0</version>
   <description>A temporary Kafka-compatible cluster for JUnit 5, run by the ottla binary</description>
   <licenses>
     <license>
