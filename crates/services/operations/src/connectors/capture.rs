@@ -16,6 +16,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// PostgreSQL's limit for the name of a slot.
 const SLOT_BYTES_MAX: usize = 63;
 
+/// The regular expressions for the databases that a capture of MySQL reads.
+const DATABASE_LIST: &str = "database.include.list";
+
 /// How the names of the settings begin that a URL gives, apart from the database.
 const CONNECTION_SETTINGS: [&str; 5] =
     ["database.hostname", "database.port", "database.user", "database.password", "database.ssl"];
@@ -117,8 +120,7 @@ impl Capture {
     pub async fn keep_settings(&mut self, session: &Session) -> Result<()> {
         let existing = super::describe(session, &self.name).await?.config;
         let mut config: BTreeMap<String, String> = serde_json::from_value(existing).unwrap_or_default();
-        let is_same = |name: &str| config.get(name) == self.config.get(name);
-        if !is_same("connector.class") || !is_same("database.dbname") {
+        if !self.has_database_of(&config) {
             return Err(Error::invalid(format!(
                 "The connector {} does not capture this database.",
                 self.name
@@ -129,6 +131,22 @@ impl Capture {
         config.extend(std::mem::take(&mut self.config).into_iter().filter(|(name, _)| is_connection(name)));
         self.config = config;
         Ok(())
+    }
+
+    fn has_database_of(&self, existing: &BTreeMap<String, String>) -> bool {
+        let is_same = |name: &str| existing.get(name) == self.config.get(name);
+        // A user may have added other databases to MySQL's list, or replaced it.
+        let is_listed = match (self.config.get(DATABASE_LIST), existing.get(DATABASE_LIST)) {
+            (Some(escaped), Some(patterns)) => {
+                let database = escaped.replace('\\', "");
+                patterns.split(',').any(|pattern| {
+                    regex::Regex::new(&format!("^(?i:{})$", pattern.trim()))
+                        .is_ok_and(|pattern| pattern.is_match(&database))
+                })
+            }
+            _ => true,
+        };
+        is_same("connector.class") && is_same("database.dbname") && is_listed
     }
 
     /// Replaces the configuration of the existing connector, which continues from its offsets.
@@ -186,7 +204,7 @@ impl Capture {
 
     fn use_mysql(&mut self, class: &str, database: &str) {
         self.set("connector.class", class);
-        self.set("database.include.list", regex::escape(database));
+        self.set(DATABASE_LIST, regex::escape(database));
         self.set("include.schema.changes", "false");
         self.set("bigint.unsigned.handling.mode", "precise");
     }
@@ -258,5 +276,17 @@ mod tests {
             let error = Capture::plan(url, None, variable).unwrap_err().to_string();
             assert!(!error.contains("secret"), "{error}");
         }
+    }
+
+    #[test]
+    fn only_a_url_of_a_captured_database_replaces_the_login() {
+        let plan =
+            |database: &str| Capture::plan(&format!("mysql://db/{database}"), Some("a"), |_| None).unwrap();
+        let mut existing = plan("my.shop").config;
+        assert!(plan("my.shop").has_database_of(&existing));
+        assert!(!plan("my-shop").has_database_of(&existing));
+        existing.insert(DATABASE_LIST.to_owned(), "crm, shop_.*".to_owned());
+        assert!(plan("shop_1").has_database_of(&existing));
+        assert!(!plan("crm_old").has_database_of(&existing));
     }
 }
