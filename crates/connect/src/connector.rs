@@ -156,6 +156,20 @@ pub trait SinkTask: Send {
         false
     }
 
+    /// Returns whether the sink keeps a copy of a table, from which records delete rows. If so, a recreated topic is a finding
+    /// until the offsets are reset, or until [`Self::has_rows`] is false.
+    fn applies_deletes(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the destination of this record exists, and may have rows.
+    ///
+    /// # Errors
+    /// An error counts as true.
+    async fn has_rows(&mut self, _record: &SinkRecord) -> Result<bool> {
+        Ok(true)
+    }
+
     /// Returns whether JSON is read with the schema that its record's header names. A sink that writes JSON or text returns false, and
     /// gets dates and decimals as the topic has them. The worker asks once, after `start`.
     fn uses_schemas(&self) -> bool {

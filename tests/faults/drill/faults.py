@@ -309,6 +309,9 @@ def deleted_topic_of_view(pipe):
     pipe.ottla("topic", "delete", "view.public.totals", "--yes", "--internal")
     yield Expect("view totals", "view_stopped", "view.public.totals was deleted", ("connector warehouse",))
     pipe.sql(f"DROP MATERIALIZED VIEW totals; {TOTALS}")
+    until("the divergence", lambda: codes(pipe) == ["table_diverged"], seconds=LIMIT, pause=2)
+    pipe.target.sql("TRUNCATE totals")
+    pipe.start_over("warehouse")
 
 
 @fault

@@ -40,6 +40,8 @@ struct State {
     inherited_period: Skips,
     failure: Option<Failure>,
     missing_topic: Option<(i64, MissingTopic)>,
+    /// The topics that were created again under a sink's copy, and since when.
+    recreated_topics: Option<(i64, Vec<String>)>,
     is_paused: bool,
     heart: Option<Arc<Heart>>,
 }
@@ -79,6 +81,7 @@ impl Flow {
         let mut state = self.0.lock();
         state.progress.advance(now_ms);
         state.obstacle = None;
+        state.recreated_topics = None;
         if let Some(failure) = &mut state.failure {
             failure.restart = Restart::BegunAt(now_ms);
         }
@@ -151,6 +154,12 @@ impl Flow {
         self.0.lock().inputs.get(&problem).map(|report| report.cause.clone())
     }
 
+    pub(super) fn set_recreated_topics(&self, topics: Vec<String>, now_ms: i64) {
+        let mut state = self.0.lock();
+        let since_ms = state.recreated_topics.as_ref().map_or(now_ms, |(since_ms, _)| *since_ms);
+        state.recreated_topics = (!topics.is_empty()).then_some((since_ms, topics));
+    }
+
     pub(super) fn set_missing_topic(&self, topic: Option<MissingTopic>, now_ms: i64) {
         let mut state = self.0.lock();
         if state.missing_topic.as_ref().map(|(_, known)| known) != topic.as_ref() {
@@ -199,6 +208,7 @@ impl Flow {
             let mut inputs = state.input_findings(&new, now_ms).into_iter();
             all.extend(inputs.next().or_else(|| state.lacks_topic(&new, now_ms)));
             all.extend(inputs.filter(|finding| finding.code == Code::TableDiverged));
+            all.extend(state.diverged_copy(&new));
         }
         let skipped = state.skipped(&new, warnings, now_ms);
         if all.iter().all(|finding| finding.code != Code::ConnectorRejecting) {
@@ -270,6 +280,21 @@ impl State {
             finding.has_lasted(patience_ms, now_ms).then_some(finding)
         });
         findings.collect()
+    }
+
+    fn diverged_copy(&self, new: NewFinding<'_>) -> Option<Finding> {
+        let (since_ms, topics) = self.recreated_topics.as_ref()?;
+        let cause = format!(
+            "its copy may keep deleted rows, because its topic was deleted and created again: {}",
+            topics.join(", ")
+        );
+        let finding = new(Code::TableDiverged, &cause).since(*since_ms);
+        let name = finding.subject.quoted_name();
+        let remedy = format!(
+            "Run `ottla connector stop {name}`, empty or drop the table that it writes, and run `ottla connector reset {name}` and \
+             `ottla connector resume {name}`."
+        );
+        Some(finding.with_remedy(remedy))
     }
 
     fn lacks_topic(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {

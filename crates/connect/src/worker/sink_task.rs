@@ -3,6 +3,7 @@
 //! The rebalance listener is called during a poll, so it shares the sink with the loop ([`Core`]). Invariant:
 //! an offset is committed only after its records went through `put` and then `pre_commit`.
 
+mod copies;
 mod new_destinations;
 mod positions;
 mod progress;
@@ -66,6 +67,7 @@ struct Core {
     has_failed_flush: bool,
     topics_checked_at: Instant,
     tombstones: tombstones::TombstoneWatch,
+    copies: copies::CopyWatch,
 }
 
 /// The poll timeout. `put` is called even without records, so that a sink can act on elapsed time.
@@ -119,6 +121,7 @@ pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
         has_failed_flush: false,
         topics_checked_at: Instant::now(),
         tombstones: tombstones::TombstoneWatch::default(),
+        copies: copies::CopyWatch::default(),
     };
     let core = Arc::new(Mutex::new(core));
     consumer.on_rebalance(Listener(core.clone()))?;
@@ -380,6 +383,7 @@ impl Core {
         &mut self,
         retry: Option<(Instant, Instant, u32)>,
     ) -> Result<Option<(Instant, Instant, u32)>> {
+        self.check_copies().await?;
         let offered = self.batch.len() as u64;
         let rejected_before = self.task.setup.flow.rejected();
         let result = self.task.heart.call("put", self.sink.put(&self.batch)).await;

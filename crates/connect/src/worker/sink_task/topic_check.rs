@@ -11,6 +11,14 @@ use crate::topic_identity::TopicIdentity;
 
 const TOPIC_ID: &str = "topic_id";
 
+pub(super) fn topic_entry(identity: &TopicIdentity) -> OffsetMap {
+    OffsetMap::from_iter([(TOPIC_ID.to_owned(), identity.to_string().into())])
+}
+
+pub(super) fn stored_identity(entry: &OffsetMap) -> Option<TopicIdentity> {
+    entry.get(TOPIC_ID)?.as_str().map(TopicIdentity::from)
+}
+
 /// Fails if `ottla restore` has marked an entry.
 fn check_not_restored(entry: Option<OffsetMap>) -> Result<Option<OffsetMap>> {
     if entry.as_ref().is_some_and(|entry| entry.contains_key("restored")) {
@@ -36,11 +44,12 @@ impl Core {
         for topic in partitions.iter().map(|partition| &*partition.topic).collect::<BTreeSet<_>>() {
             let identity = TopicIdentity::fetch(consumer.cluster(), topic).await?;
             self.context.set_topic_identity(topic, identity.clone());
+            if self.sink.applies_deletes() {
+                self.copies.watch(topic, identity.clone());
+            }
             let Some(stored) = &stored else { continue };
             let key = OffsetMap::from_iter([("sink_topic".to_owned(), topic.into())]);
-            match check_not_restored(stored.get(&key))?
-                .and_then(|offset| offset.get(TOPIC_ID)?.as_str().map(TopicIdentity::from))
-            {
+            match check_not_restored(stored.get(&key))?.as_ref().and_then(stored_identity) {
                 Some(earlier) if earlier.is_same_log(&identity) => {}
                 Some(earlier) => {
                     return Err(Error::fatal(format!(
@@ -49,10 +58,7 @@ impl Core {
                          connector and reset its offsets"
                     )));
                 }
-                None => {
-                    let value = OffsetMap::from_iter([(TOPIC_ID.to_owned(), identity.to_string().into())]);
-                    store.store(connector, vec![(key.into(), Some(value))]).await?;
-                }
+                None => store.store(connector, vec![(key.into(), Some(topic_entry(&identity)))]).await?,
             }
         }
         Ok(())

@@ -270,6 +270,30 @@ async fn replacing_the_sink_of_a_view_keeps_the_ids_that_its_table_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_table_with_rows_of_an_earlier_topic_is_a_finding_until_it_is_dropped() {
+    let lake = Lake::start().await;
+    let create = || lake.platform.tool("topic create users --config cleanup.policy=compact", "").unwrap();
+    create();
+    lake.send("users", &[("ann", r#"{"age":1}"#), ("bob", r#"{"age":2}"#)]).await;
+    lake.iceberg("users");
+    lake.await_totals("users", &[("total-records", "2")]).await;
+
+    lake.platform.tool("topic delete users --yes", "").unwrap();
+    create();
+    lake.send("users", &[("cy", r#"{"age":3}"#)]).await;
+    lake.await_totals("users", &[("total-records", "3")]).await;
+    lake.platform.tool("connector restart iceberg-users", "").unwrap();
+    lake.send("users", &[("di", r#"{"age":4}"#)]).await;
+    lake.await_totals("users", &[("total-records", "4")]).await;
+    lake.await_status("table_diverged", true).await;
+
+    lake.tables.lock().remove("users");
+    lake.platform.tool("connector restart iceberg-users", "").unwrap();
+    lake.await_totals("users", &[("total-records", "2")]).await;
+    lake.await_status("table_diverged", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_corrected_sink_writes_the_records_that_were_dead_letters() {
     let lake = Lake::start().await;
     lake.send("logs", &[("k", "hello 1"), ("k", "hello 2")]).await;

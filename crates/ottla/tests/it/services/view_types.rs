@@ -1,4 +1,4 @@
-//! The JDBC sink gets the types and the key of a view from its topic.
+//! The JDBC sink gets the types and the key of a view from its topic, and notices a view that was created again.
 
 use serde_json::{Value, json};
 use testkit::servers::{PASSWORD, Server};
@@ -95,4 +95,60 @@ async fn a_view_with_an_empty_or_a_null_key_is_copied_or_names_a_remedy() {
     until("a|2", async || copied("TABLE tolerant").await).await;
     execute("INSERT INTO sales VALUES (4, 'a')").await;
     until("0", async || copied("SELECT count(*) FROM total").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_of_a_view_that_was_created_again_is_a_finding_until_it_is_rebuilt() {
+    let Some(server) = start() else { return };
+    let database = open(server.port, "postgres").await;
+    let platform = Platform::start(&["num.partitions=3"]).await;
+    let execute = async |sql: &str| platform.execute_standard(sql).await;
+    let recreate = async |condition: &str| {
+        execute("DROP MATERIALIZED VIEW IF EXISTS v").await;
+        execute(&format!("CREATE MATERIALIZED VIEW v AS SELECT id FROM t WHERE {condition}")).await;
+    };
+    let await_copy = async |expected: &str| {
+        until(expected, async || rows(&database, "SELECT id FROM routed ORDER BY 1").await.join(" ")).await;
+    };
+    let await_finding = async |is_shown: bool| {
+        let status = async || platform.try_tool("status").1;
+        let is_reached = |status: &String| {
+            let is_checked = status.contains("checked: 1 connector") && !status.contains("connector_failed");
+            is_checked && status.contains("may keep deleted rows") == is_shown
+        };
+        testkit::eventually_async(&format!("the finding is shown: {is_shown}"), status, is_reached).await
+    };
+    execute("CREATE TABLE t (id int PRIMARY KEY)").await;
+    execute("INSERT INTO t VALUES (1), (2), (3)").await;
+    recreate("true").await;
+    let mut config = sink(&server, "v", "${topic}");
+    let routing = json!({
+        "tasks.max": 3, "transforms": "route", "transforms.route.type": "RegexRouter",
+        "transforms.route.regex": ".*", "transforms.route.replacement": "routed"
+    });
+    config.as_object_mut().unwrap().extend(routing.as_object().unwrap().clone());
+    platform.connector("copy", config.clone()).await;
+    await_copy("1 2 3").await;
+
+    recreate("id > 1").await;
+    assert!(await_finding(true).await.contains("ottla connector reset copy"));
+    platform.tool("connector restart copy", "").unwrap();
+    execute("INSERT INTO t VALUES (4)").await;
+    await_copy("1 2 3 4").await;
+    await_finding(true).await;
+
+    platform.tool("connector stop copy", "").unwrap();
+    until(true, async || platform.try_tool("connector reset copy --yes").0).await;
+    database.batch_execute("TRUNCATE routed").await.unwrap();
+    platform.tool("connector resume copy", "").unwrap();
+    await_copy("2 3 4").await;
+    await_finding(false).await;
+
+    // A new table needs no reset, and two of the three tasks get no record.
+    platform.tool("connector delete copy --yes", "").unwrap();
+    recreate("id = 1").await;
+    database.batch_execute("DROP TABLE routed").await.unwrap();
+    platform.connector("copy", config).await;
+    await_copy("1").await;
+    await_finding(false).await;
 }

@@ -36,6 +36,10 @@ impl WriteMode {
         Self { upserts: config.boolean("iceberg.tables.upsert-mode-enabled"), cdc_field }
     }
 
+    pub(super) fn applies_deletes(&self) -> bool {
+        self.upserts || self.cdc_field.is_some()
+    }
+
     /// Returns `None` for a tombstone of a table that is only appended to. An insert replaces any row with its id, because a source can repeat it.
     pub(super) fn operation(&self, value: &Value) -> Result<Option<Operation>> {
         let operation = match &self.cdc_field {

@@ -159,11 +159,6 @@ impl Offsets {
         }
     }
 
-    /// Whether the table has records of an earlier topic with this name.
-    pub(super) fn has_earlier_topic(&self, partition: &TopicPartition, identity: &TopicIdentity) -> bool {
-        matches!(self.entries.get(&key(partition)), Some((_, Some(other))) if !identity.is_same_log(&other.as_str().into()))
-    }
-
     pub(super) fn advance(&mut self, partition: &TopicPartition, identity: &TopicIdentity, next: i64) {
         self.entries.insert(key(partition), (next, Some(identity.to_string())));
         self.is_recovering = false;

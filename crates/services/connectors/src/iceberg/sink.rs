@@ -512,6 +512,23 @@ impl SinkTask for IcebergTask {
         self.commit_if_due().await
     }
 
+    fn applies_deletes(&self) -> bool {
+        self.mode.applies_deletes()
+    }
+
+    async fn has_rows(&mut self, record: &SinkRecord) -> Result<bool> {
+        let targets = self.targets(record)?;
+        for name in targets.iter().map(|name| &**name) {
+            if !self.tables.contains_key(name) {
+                self.open_table(name).await?;
+            }
+            if self.tables.get(name).is_some_and(Table::has_rows) {
+                return Ok(true);
+            }
+        }
+        Ok(targets.is_empty())
+    }
+
     fn destinations(&self) -> Vec<(&str, &str)> {
         self.tables.iter().map(|(name, table)| (name.as_str(), table.uuid())).collect()
     }

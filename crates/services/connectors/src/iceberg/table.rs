@@ -239,17 +239,6 @@ impl Table {
         catalog: &mut Catalog,
     ) -> Result<Vec<TopicPartition>> {
         let stored = self.reload(catalog).await?;
-        let has_ids = self.is_cdc || catalog.config.boolean("iceberg.tables.upsert-mode-enabled");
-        if has_ids
-            && let Some(partition) = partitions
-                .iter()
-                .find(|partition| stored.has_earlier_topic(partition, &self.identity(partition)))
-        {
-            self.warnings.lost(
-                &format!("the rows of {}", self.name),
-                format_args!("{} was created again, and the table also keeps the rows of the earlier topic. Drop the table, and it is written again", partition.topic),
-            );
-        }
         Ok(partitions
             .iter()
             .filter(|partition| stored.written(partition, &self.identity(partition)).next == 0)
@@ -322,6 +311,10 @@ impl Table {
         current.schema.field_id_to_name_map().iter().any(|(id, name)| {
             self.layout.schema.field_id_by_name(name).map_or(has_dropped_fields, |own| own != *id)
         })
+    }
+
+    pub(super) fn has_rows(&self) -> bool {
+        self.loaded.history.current.as_ref().is_some_and(|current| current.summary()["total-records"] != "0")
     }
 
     pub(super) fn uuid(&self) -> &str {

@@ -25,7 +25,7 @@ use connect::{
 };
 
 use super::Connecting;
-use super::database::Database;
+use super::database::{Database, Query};
 use auto_create_evolve::Structure;
 use batch::Batches;
 use fields_and_primary_key::{Columns, KeyMode};
@@ -189,6 +189,25 @@ impl SinkTask for JdbcSinkTask {
         self.columns.key_mode == KeyMode::Kafka
     }
 
+    fn applies_deletes(&self) -> bool {
+        self.columns.deletes
+    }
+
+    async fn has_rows(&mut self, record: &SinkRecord) -> Result<bool> {
+        let table = self.structure.table_of(&record.record.topic);
+        let sql = format!("SELECT 1 AS one FROM {} LIMIT 1", self.structure.writing().table(&table));
+        let database = connected(&mut self.database, self.connecting.as_ref()).await?;
+        if database.columns(&table).await?.is_empty() {
+            return Ok(false);
+        }
+        let mut rows = database.select(Query { sql, ..Query::default() }).await?;
+        let mut has_rows = false;
+        while let Some(batch) = rows.batches.recv().await {
+            has_rows |= !batch?.is_empty();
+        }
+        Ok(has_rows)
+    }
+
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
         let connecting = Connecting::of(config)?;
         let database = connecting.patiently().await?;
@@ -236,16 +255,22 @@ impl SinkTask for JdbcSinkTask {
     }
 }
 
+async fn connected<'a>(
+    database: &'a mut Option<Box<dyn Database>>,
+    connecting: Option<&Connecting>,
+) -> Result<&'a mut Box<dyn Database>> {
+    match database {
+        Some(database) => Ok(database),
+        none => {
+            let connecting = connecting.ok_or_else(|| Error::fatal("the task was not started"))?;
+            Ok(none.insert(connecting.once().await?))
+        }
+    }
+}
+
 impl JdbcSinkTask {
     async fn attempt(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let database = match &mut self.database {
-            Some(database) => database,
-            none => {
-                let connecting =
-                    self.connecting.as_ref().ok_or_else(|| Error::fatal("the task was not started"))?;
-                none.insert(connecting.once().await?)
-            }
-        };
+        let database = connected(&mut self.database, self.connecting.as_ref()).await?;
         let mut batches = Batches::default();
         for record in records {
             batches.add(record, &self.columns, &mut self.structure, &mut **database).await?;

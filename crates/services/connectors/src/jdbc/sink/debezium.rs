@@ -213,6 +213,17 @@ impl SinkTask for DebeziumSinkTask {
         self.sink.identifies_output_by_offsets()
     }
 
+    fn applies_deletes(&self) -> bool {
+        self.sink.applies_deletes()
+    }
+
+    async fn has_rows(&mut self, record: &SinkRecord) -> Result<bool> {
+        match self.unwrap(record)? {
+            Some(row) => self.sink.has_rows(&row).await,
+            None => Ok(true),
+        }
+    }
+
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         let mut rows = Vec::with_capacity(records.len());
         for record in records {
