@@ -298,7 +298,7 @@ fn schema_of(columns: &BTreeSet<usize>, input: &[Type]) -> Schema {
 }
 
 enum Output {
-    Copied(usize),
+    Copied { index: usize, is_last_use: bool },
     Computed(Arc<dyn PhysicalExpr>, Type),
 }
 
@@ -329,12 +329,18 @@ impl Evaluator {
         let mut outputs = Vec::new();
         for (expression, kind) in expressions.iter().zip(results) {
             outputs.push(match expression.copied_column(input, kind) {
-                Some(index) => Output::Copied(index),
+                Some(index) => Output::Copied { index, is_last_use: false },
                 None => Output::Computed(
                     create_physical_expr(&expression.build()?, &names, &properties, &Default::default())?,
                     kind.clone(),
                 ),
             });
+        }
+        let mut copied = BTreeSet::new();
+        for output in outputs.iter_mut().rev() {
+            if let Output::Copied { index, is_last_use } = output {
+                *is_last_use = copied.insert(*index);
+            }
         }
         Ok(Self {
             outputs,
@@ -356,28 +362,81 @@ impl Evaluator {
         }
     }
 
+    /// Replaces each row with its values. That allocates less than [`Self::evaluate`].
+    ///
+    /// # Errors
+    /// The error of any row. Then none has changed.
+    pub fn replace<'a>(&self, rows: impl Iterator<Item = &'a mut Vec<Value>>) -> Result<()> {
+        let rows = Vec::from_iter(rows);
+        let computed = self.computed_columns(&Vec::from_iter(rows.iter().map(|row| &row[..])))?;
+        let mut computed = Vec::from_iter(computed.into_iter().map(Vec::into_iter));
+        let width = self.outputs.len();
+        // Each result gets the allocation of the row before it, unless that is too small or much larger.
+        let mut result = Vec::new();
+        for row in rows {
+            if !(width..=2 * width).contains(&result.capacity()) {
+                result = Vec::with_capacity(width);
+            }
+            let mut columns = computed.iter_mut();
+            result.extend(self.outputs.iter().map(|output| match output {
+                Output::Copied { index, is_last_use: true } => std::mem::take(&mut row[*index]),
+                Output::Copied { index, is_last_use: false } => row[*index].clone(),
+                Output::Computed(..) => {
+                    columns.next().and_then(Iterator::next).expect("each row has a value")
+                }
+            }));
+            std::mem::swap(row, &mut result);
+            result.clear();
+        }
+        Ok(())
+    }
+
+    /// Returns for each row whether its only expression is true.
+    ///
+    /// # Errors
+    /// The error of any row.
+    pub fn test(&self, rows: &[&[Value]]) -> Result<Vec<bool>> {
+        let is_true = |value: &Value| matches!(value, Value::Boolean(true));
+        Ok(match &self.outputs[..] {
+            [Output::Copied { index, .. }] => rows.iter().map(|row| is_true(&row[*index])).collect(),
+            [Output::Computed(..)] => self.computed_columns(rows)?.iter().flatten().map(is_true).collect(),
+            _ => vec![false; rows.len()],
+        })
+    }
+
     fn evaluate_all(&self, rows: &[&[Value]]) -> Result<Vec<Vec<Value>>> {
-        let arrays =
-            self.used.iter().map(|(index, kind)| kind.array(rows.iter().map(|row| &row[*index]).collect()));
-        let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
-        let batch =
-            RecordBatch::try_new_with_options(self.schema.clone(), arrays.collect::<Result<_>>()?, &options)?;
+        let mut computed = self.computed_columns(rows)?.into_iter();
         let mut results: Vec<_> = rows.iter().map(|_| Vec::with_capacity(self.outputs.len())).collect();
         for output in &self.outputs {
             let column = match output {
-                Output::Copied(index) => rows.iter().map(|row| row[*index].clone()).collect(),
-                Output::Computed(expression, kind) => {
-                    let array =
-                        values::cast(&expression.evaluate(&batch)?.into_array(rows.len())?, &kind.arrow())?;
-                    check_digits(&array)?;
-                    values::values(&array, Times::Stored)?
-                }
+                Output::Copied { index, .. } => rows.iter().map(|row| row[*index].clone()).collect(),
+                Output::Computed(..) => computed.next().expect("each computed output has a column"),
             };
             for (result, value) in results.iter_mut().zip(column) {
                 result.push(value);
             }
         }
         Ok(results)
+    }
+
+    /// Returns the values of each computed output.
+    fn computed_columns(&self, rows: &[&[Value]]) -> Result<Vec<Vec<Value>>> {
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        let arrays =
+            self.used.iter().map(|(index, kind)| kind.array(rows.iter().map(|row| &row[*index]).collect()));
+        let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
+        let batch =
+            RecordBatch::try_new_with_options(self.schema.clone(), arrays.collect::<Result<_>>()?, &options)?;
+        let mut columns = Vec::new();
+        for output in &self.outputs {
+            let Output::Computed(expression, kind) = output else { continue };
+            let array = values::cast(&expression.evaluate(&batch)?.into_array(rows.len())?, &kind.arrow())?;
+            check_digits(&array)?;
+            columns.push(values::values(&array, Times::Stored)?);
+        }
+        Ok(columns)
     }
 }
 

@@ -373,8 +373,20 @@ impl<'a> Context<'a> {
         checked.collect()
     }
 
+    /// Replaces each row with the operator's expressions. It leaves out those for which that fails.
+    fn project(&mut self, mut deltas: Vec<Delta>) -> Result<Vec<Delta>> {
+        if self.evaluator().replace(deltas.iter_mut().map(|delta| &mut delta.row)).is_ok() {
+            return Ok(deltas);
+        }
+        let results = self.evaluate(&deltas)?.into_iter().zip(deltas);
+        Ok(results.filter_map(|(row, delta)| Some(Delta { row: row?, ..delta })).collect())
+    }
+
     /// Returns whether the operator's condition is true for each row.
     pub(super) fn test(&mut self, deltas: &[Delta]) -> Result<Vec<bool>> {
+        if let Ok(holds) = self.evaluator().test(&Vec::from_iter(deltas.iter().map(|delta| &delta.row[..]))) {
+            return Ok(holds);
+        }
         Ok(self
             .evaluate(deltas)?
             .iter()
@@ -437,11 +449,7 @@ impl<'a> Context<'a> {
                     .map(|(delta, _)| delta)
                     .collect();
             }
-            Step::Project(_) => {
-                let results = self.evaluate(&deltas)?.into_iter().zip(deltas);
-                self.emitted =
-                    results.filter_map(|(row, delta)| Some(Delta { row: row?, ..delta })).collect();
-            }
+            Step::Project(_) => self.emitted = self.project(deltas)?,
             Step::Unnest(columns) => deltas.iter().try_for_each(|delta| self.unnest(columns, delta))?,
             Step::Aggregate(calls) => aggregate::apply(self, calls, deltas)?,
             Step::Join(join) => join::apply(self, join, side, deltas)?,

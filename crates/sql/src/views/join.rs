@@ -92,12 +92,15 @@ pub(super) fn forget(context: &mut Context<'_>, side: usize, times: &Range<Value
     Ok(())
 }
 
-/// Encodes what the join keeps of a row.
-fn encode_row(delta: &Delta, reference: Option<&Reference>) -> Vec<u8> {
-    let Some(reference) = reference else { return codec::encode(&delta.row) };
+/// Appends what the join keeps of a row.
+fn put_row(key: &mut Vec<u8>, delta: &Delta, reference: Option<&Reference>) {
+    let Some(reference) = reference else {
+        return delta.row.iter().for_each(|value| codec::put(key, value));
+    };
     let table_key = delta.table_key.clone().expect("filters and projections pass the key on");
     let computed = delta.row.iter().zip(&reference.columns).filter(|(_, copied)| copied.is_none());
-    codec::encode(&Vec::from_iter(computed.map(|(value, _)| value.clone()).chain([Value::Bytes(table_key)])))
+    computed.for_each(|(value, _)| codec::put(key, value));
+    codec::put(key, &Value::Bytes(table_key));
 }
 
 fn decode_row(context: &Context<'_>, side: usize, bytes: &[u8]) -> Result<Vec<Value>> {
@@ -155,9 +158,9 @@ impl Joiner<'_, '_> {
             let entry = state::key(self.context.id, TIME_SECTIONS[self.side], [&second]);
             self.context.store.write([&entry, &prefix[KEY_HEADER_BYTES..]].concat(), &[Value::Integer(1)])?;
         }
-        let own_prefix = state::key(self.context.id, SECTIONS[self.side], values.chain(time));
-        let reference = self.context.operator().reference(self.side);
-        let mut key = Some([own_prefix, encode_row(&delta, reference)].concat());
+        let mut key = state::key(self.context.id, SECTIONS[self.side], values.chain(time));
+        put_row(&mut key, &delta, self.context.operator().reference(self.side));
+        let mut key = Some(key);
         // For EXISTS, equal right rows count once, so only the first and the last of them visit the left rows.
         if let Some(key) = key.take_if(|_| !self.join.kind.returns_pairs() && self.side != LEFT) {
             let before = self.context.store.count(key, delta.count, Value::Null)?;

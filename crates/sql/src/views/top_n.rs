@@ -17,6 +17,8 @@ use crate::data::value::Value;
 use crate::error::Result;
 
 pub(super) const ROWS: u8 = b'n';
+/// Enough for most keys.
+const KEY_CAPACITY: usize = 128;
 
 /// One copy of a row. They sort in the order of the result.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -76,14 +78,18 @@ pub(super) fn apply(context: &mut Context<'_>, top: &TopN, deltas: Vec<Delta>) -
     added.iter().try_for_each(|winner| emit(context, top, winner, 1))
 }
 
-/// Returns the key of a row's entry, and where the row starts in it.
-fn key_of(top: &TopN, prefix: &[u8], row: &[Value]) -> (Vec<u8>, usize) {
-    let mut key = Vec::with_capacity(prefix.len() + 12 * (top.order.len() + row.len()));
+/// Makes `key` the start of a row's key, which is all but the row itself.
+fn start_key(key: &mut Vec<u8>, top: &TopN, prefix: &[u8], row: &[Value]) {
+    key.clear();
     key.extend_from_slice(prefix);
-    state::put_sort_keys(&mut key, top.order.iter().copied(), row);
+    state::put_sort_keys(key, top.order.iter().copied(), row);
+}
+
+/// Completes a key, and returns where the row starts in it.
+fn finish_key(key: &mut Vec<u8>, row: &[Value]) -> usize {
     let row_start = key.len();
-    key.extend(codec::encode(row));
-    (key, row_start)
+    row.iter().for_each(|value| codec::put(key, value));
+    row_start
 }
 
 /// Stores all changes of a partition, and returns its new winners.
@@ -94,7 +100,9 @@ fn keep_all(
     deltas: Vec<Delta>,
 ) -> Result<BTreeSet<Winner>> {
     for Delta { row, count, .. } in deltas {
-        let (key, row_start) = key_of(top, prefix, &row);
+        let mut key = Vec::with_capacity(KEY_CAPACITY);
+        start_key(&mut key, top, prefix, &row);
+        let row_start = finish_key(&mut key, &row);
         context.store.count(key, count, Value::Bigint(row_start as i64))?;
     }
     Ok(winners(top, &first_entries(context, top, prefix)?))
@@ -109,21 +117,27 @@ fn keep_winners(
     stored: &Entries,
 ) -> Result<BTreeSet<Winner>> {
     let mut entries = stored.clone();
+    let mut key = Vec::with_capacity(KEY_CAPACITY);
     for Delta { row, count, .. } in deltas {
-        let (key, row_start) = key_of(top, prefix, &row);
-        let entry = entries.entry(key.into()).or_insert(Entry { count: 0, row_start });
+        start_key(&mut key, top, prefix, &row);
+        if entries.len() == top.limit && entries.last_key_value().is_some_and(|(last, _)| **last < *key) {
+            continue;
+        }
+        let row_start = finish_key(&mut key, &row);
+        let entry = entries.entry(Bytes::copy_from_slice(&key)).or_insert(Entry { count: 0, row_start });
         entry.count = state::plus(entry.count, count)?.min(top.limit as i64);
+        if entries.len() > top.limit {
+            entries.pop_last();
+        }
     }
     let new = winners(top, &entries);
-    for (key, entry) in entries {
-        let before = stored.get(&key);
-        let wins = new.last().is_some_and(|last| key <= last.key);
-        if wins && before != Some(&entry) {
-            let values = [Value::Bigint(entry.count), Value::Bigint(entry.row_start as i64)];
-            context.store.write(key.to_vec(), &values)?;
-        } else if !wins && before.is_some() {
-            context.store.put(key.to_vec(), None)?;
-        }
+    let wins = |key: &Bytes| new.last().is_some_and(|last| *key <= last.key);
+    for (key, entry) in entries.iter().filter(|(key, entry)| wins(key) && stored.get(*key) != Some(entry)) {
+        let values = [Value::Bigint(entry.count), Value::Bigint(entry.row_start as i64)];
+        context.store.write(key.to_vec(), &values)?;
+    }
+    for key in stored.keys().filter(|key| !wins(key)) {
+        context.store.put(key.to_vec(), None)?;
     }
     Ok(new)
 }

@@ -1,5 +1,6 @@
 //! Lowers GROUP BY, DISTINCT and DISTINCT ON.
 
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::DFSchema;
 use datafusion::functions::core::expr_fn::named_struct;
 use datafusion::logical_expr::expr::{AggregateFunction, AggregateFunctionParams, Sort};
@@ -8,6 +9,7 @@ use datafusion::logical_expr::{self as logical, Expr, ExprSchemable, lit, when};
 
 use super::windows::positive_constant;
 use super::{Id, Lowering, sort_keys, types_of, without_alias};
+use crate::arithmetic::{AVERAGED, WIDEN};
 use crate::error::Result;
 use crate::views::{Aggregate, Call, List, Step, refused};
 
@@ -85,7 +87,22 @@ fn aggregate_call(call: &AggregateFunction, schema: &DFSchema) -> Result<(Call, 
         }
         (name, _) => name,
     };
-    scalar_call(name, &params.args, params.distinct, params.filter.as_deref(), schema)
+    let arguments = match (name, &params.args[..]) {
+        ("sum" | "avg", [argument]) => without_widening(argument, schema)?,
+        (_, arguments) => arguments,
+    };
+    scalar_call(name, arguments, params.distinct, params.filter.as_deref(), schema)
+}
+
+/// The planner converts a bigint to a decimal, so that its sum cannot overflow. The sum of a group becomes one only when it must.
+fn without_widening<'a>(argument: &'a Expr, schema: &DFSchema) -> Result<&'a [Expr]> {
+    if let Expr::ScalarFunction(conversion) = argument
+        && [WIDEN, AVERAGED].contains(&conversion.name())
+        && conversion.args[0].get_type(schema)? == DataType::Int64
+    {
+        return Ok(&conversion.args);
+    }
+    Ok(std::slice::from_ref(argument))
 }
 
 impl Lowering<'_> {
