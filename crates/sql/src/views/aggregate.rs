@@ -12,7 +12,7 @@ use analytics::views::{Aggregate, Call};
 
 use super::dataflow::{Context, Delta};
 use super::lists;
-use super::state::{self, FastMap, KEY_HEADER_BYTES, number, plus};
+use super::state::{self, number, plus};
 use super::totals::{OUT_OF_RANGE, Total, canonical};
 use crate::data::sort_key::{self, Order};
 use crate::data::value::Value;
@@ -76,24 +76,10 @@ fn update_total<'a>(
 
 pub(super) fn apply(context: &mut Context<'_>, calls: &[Call], deltas: Vec<Delta>) -> Result<()> {
     let key_count = context.operator().types.len() - calls.len();
-    let mut groups: FastMap<Vec<u8>, Vec<Delta>> = FastMap::default();
-    let mut key = state::key(context.id, GROUPS, []);
-    if key_count == 0 {
-        groups.insert(key.clone(), Vec::new());
+    let mut groups = context.by_partition(GROUPS, &Vec::from_iter(0..key_count), deltas);
+    if key_count == 0 && groups.is_empty() {
+        groups.push((state::key(context.id, GROUPS, []), Vec::new()));
     }
-    for delta in deltas {
-        key.truncate(KEY_HEADER_BYTES);
-        for value in context.expiry_time(0, &delta.row).into_iter().chain(&delta.row[..key_count]) {
-            sort_key::put(&mut key, value);
-        }
-        match groups.get_mut(&key) {
-            Some(group) => group.push(delta),
-            None => drop(groups.insert(key.clone(), vec![delta])),
-        }
-    }
-    // In the order of the store, neighbors share its pages.
-    let mut groups = Vec::from_iter(groups);
-    groups.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     for (key, deltas) in groups {
         let values = Vec::from_iter((0..key_count).map(|column| canonical(&deltas[0].row[column])));
         Group { calls, values: &values }.update(context, key, &deltas)?;

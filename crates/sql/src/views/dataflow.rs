@@ -3,7 +3,6 @@
 //! Invariant: after every single change that an operator emits, no row has a negative count and no two rows have the same key. So an
 //! operator retracts a row before it adds the replacement.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use analytics::views::{Aggregate, Evaluator, Operator, Plan, Step};
@@ -12,10 +11,11 @@ use client::ConsumerRecord;
 
 use super::input::{Feed, Reader};
 use super::output::Output;
-use super::state::{self, Cursor, Store};
+use super::state::{self, Cursor, FastMap, KEY_HEADER_BYTES, Store};
 use super::watermark::{self, Activity};
 use super::{View, aggregate, clock, errors, hold, join, recent, table_versions, top_n, window};
 use crate::analytics_errors::from_analytics;
+use crate::data::sort_key;
 use crate::data::value::{Value, memory_size};
 use crate::error::{Error, Result};
 
@@ -290,20 +290,28 @@ impl<'a> Context<'a> {
         self.operator().expiry(side).map(|expiry| &row[expiry.column])
     }
 
-    /// Groups changes by the prefix of their partition's keys.
+    /// Groups changes by the prefix of their partition's keys, in the order of the store, where neighbors share pages.
     pub(super) fn by_partition(
         &self,
         section: u8,
         columns: &[usize],
         deltas: Vec<Delta>,
-    ) -> BTreeMap<Vec<u8>, Vec<Delta>> {
-        let mut partitions = BTreeMap::<_, Vec<_>>::new();
+    ) -> Vec<(Vec<u8>, Vec<Delta>)> {
+        let mut partitions = FastMap::<Vec<u8>, Vec<Delta>>::default();
+        let mut prefix = state::key(self.id, section, []);
         for delta in deltas {
+            prefix.truncate(KEY_HEADER_BYTES);
             let values = columns.iter().map(|column| &delta.row[*column]);
-            let prefix =
-                state::key(self.id, section, self.expiry_time(0, &delta.row).into_iter().chain(values));
-            partitions.entry(prefix).or_default().push(delta);
+            for value in self.expiry_time(0, &delta.row).into_iter().chain(values) {
+                sort_key::put(&mut prefix, value);
+            }
+            match partitions.get_mut(&prefix) {
+                Some(partition) => partition.push(delta),
+                None => drop(partitions.insert(prefix.clone(), vec![delta])),
+            }
         }
+        let mut partitions = Vec::from_iter(partitions);
+        partitions.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         partitions
     }
 

@@ -5,7 +5,7 @@
 //! ```
 //! If partitions expire, `partition` starts with their time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use analytics::views::TopN;
 use bytes::Bytes;
@@ -22,8 +22,8 @@ const KEY_CAPACITY: usize = 128;
 
 /// One copy of a row. They sort in the order of the result.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Winner {
-    key: Bytes,
+struct Winner<'a> {
+    key: &'a [u8],
     row_start: usize,
     /// Its position if that is part of the result, or else the number of the copy.
     number: usize,
@@ -47,12 +47,13 @@ fn first_entries(context: &Context<'_>, top: &TopN, prefix: &[u8]) -> Result<Ent
     Ok(entries)
 }
 
-fn winners(top: &TopN, entries: &Entries) -> BTreeSet<Winner> {
-    let mut winners = BTreeSet::new();
+/// Returns them in their order.
+fn winners<'a>(top: &TopN, entries: &'a Entries) -> Vec<Winner<'a>> {
+    let mut winners = Vec::with_capacity(entries.len());
     for (key, entry) in entries {
         for copy in 0..(top.limit - winners.len()).min(entry.count as usize) {
             let number = if top.is_numbered { winners.len() + 1 } else { copy };
-            winners.insert(Winner { key: key.clone(), row_start: entry.row_start, number });
+            winners.push(Winner { key, row_start: entry.row_start, number });
         }
     }
     winners
@@ -64,18 +65,21 @@ pub(super) fn apply(context: &mut Context<'_>, top: &TopN, deltas: Vec<Delta>) -
     let mut added = Vec::new();
     for (prefix, deltas) in partitions {
         let stored = first_entries(context, top, &prefix)?;
-        let old = winners(top, &stored);
-        let new = if context.input(0).only_appends {
+        let entries = if context.input(0).only_appends {
             keep_winners(context, top, &prefix, deltas, &stored)?
         } else {
             keep_all(context, top, &prefix, deltas)?
         };
-        for winner in old.difference(&new) {
-            emit(context, top, winner, -1)?;
+        let old = winners(top, &stored);
+        let new = winners(top, &entries);
+        for winner in old.iter().filter(|winner| new.binary_search(winner).is_err()) {
+            context.emit(row_of(top, winner)?, -1)?;
         }
-        added.extend(new.into_iter().filter(|winner| !old.contains(winner)));
+        for winner in new.iter().filter(|winner| old.binary_search(winner).is_err()) {
+            added.push(row_of(top, winner)?);
+        }
     }
-    added.iter().try_for_each(|winner| emit(context, top, winner, 1))
+    added.into_iter().try_for_each(|row| context.emit(row, 1))
 }
 
 /// Makes `key` the start of a row's key, which is all but the row itself.
@@ -92,20 +96,15 @@ fn finish_key(key: &mut Vec<u8>, row: &[Value]) -> usize {
     row_start
 }
 
-/// Stores all changes of a partition, and returns its new winners.
-fn keep_all(
-    context: &mut Context<'_>,
-    top: &TopN,
-    prefix: &[u8],
-    deltas: Vec<Delta>,
-) -> Result<BTreeSet<Winner>> {
+/// Stores all changes of a partition, and returns its new first entries.
+fn keep_all(context: &mut Context<'_>, top: &TopN, prefix: &[u8], deltas: Vec<Delta>) -> Result<Entries> {
     for Delta { row, count, .. } in deltas {
         let mut key = Vec::with_capacity(KEY_CAPACITY);
         start_key(&mut key, top, prefix, &row);
         let row_start = finish_key(&mut key, &row);
         context.store.count(key, count, Value::Bigint(row_start as i64))?;
     }
-    Ok(winners(top, &first_entries(context, top, prefix)?))
+    first_entries(context, top, prefix)
 }
 
 /// Replaces the `stored` entries of a partition that only grows with those of its new winners, and returns these.
@@ -115,7 +114,7 @@ fn keep_winners(
     prefix: &[u8],
     deltas: Vec<Delta>,
     stored: &Entries,
-) -> Result<BTreeSet<Winner>> {
+) -> Result<Entries> {
     let mut entries = stored.clone();
     let mut key = Vec::with_capacity(KEY_CAPACITY);
     for Delta { row, count, .. } in deltas {
@@ -130,8 +129,8 @@ fn keep_winners(
             entries.pop_last();
         }
     }
-    let new = winners(top, &entries);
-    let wins = |key: &Bytes| new.last().is_some_and(|last| *key <= last.key);
+    let last_winner = winners(top, &entries).pop();
+    let wins = |key: &Bytes| last_winner.as_ref().is_some_and(|last| **key <= *last.key);
     for (key, entry) in entries.iter().filter(|(key, entry)| wins(key) && stored.get(*key) != Some(entry)) {
         let values = [Value::Bigint(entry.count), Value::Bigint(entry.row_start as i64)];
         context.store.write(key.to_vec(), &values)?;
@@ -139,13 +138,13 @@ fn keep_winners(
     for key in stored.keys().filter(|key| !wins(key)) {
         context.store.put(key.to_vec(), None)?;
     }
-    Ok(new)
+    Ok(entries)
 }
 
-fn emit(context: &mut Context<'_>, top: &TopN, winner: &Winner, count: i64) -> Result<()> {
+fn row_of(top: &TopN, winner: &Winner<'_>) -> Result<Vec<Value>> {
     let mut row = state::decode(&winner.key[winner.row_start..])?;
     if top.is_numbered {
         row.push(Value::Bigint(winner.number as i64));
     }
-    context.emit(row, count)
+    Ok(row)
 }
