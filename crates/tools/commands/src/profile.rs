@@ -304,15 +304,17 @@ impl Connection {
 /// Fails soon if every broker refuses connections. The client would retry until its timeout.
 pub(crate) async fn check_reachable(target: &Target) -> Result<()> {
     let servers = &target.kafka().bootstrap_servers;
+    let address = |server: &String| server.replace("localhost", "127.0.0.1").parse::<SocketAddr>();
+    let is_local =
+        servers.iter().all(|server| address(server).is_ok_and(|address| address.ip().is_loopback()));
     let refuses = |server: &String| {
-        let address = server.replace("localhost", "127.0.0.1").parse::<SocketAddr>();
-        address.is_ok_and(|address| {
+        address(server).is_ok_and(|address| {
             TcpStream::connect_timeout(&address, Duration::from_millis(200))
                 .is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
         })
     };
     // A local node may have been started by the line before.
-    for _ in (0..20).take_while(|_| *servers == [LOCAL_SERVERS] && servers.iter().all(refuses)) {
+    for _ in (0..40).take_while(|_| is_local && servers.iter().all(refuses)) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     if servers.iter().all(refuses) {
@@ -373,5 +375,20 @@ pub(crate) fn run(command: Command, connection: &Connection, output: &Output) ->
             }
             output.done(json!({"name": name}), &format!("Deleted profile {name}."))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_local_node_that_is_still_starting_is_awaited() {
+        let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let mut properties = Properties::from([(SERVERS.to_owned(), address.to_string())]);
+        let target = Target::take(&mut properties).unwrap();
+        let start = async { std::net::TcpListener::bind(address).unwrap() };
+        let (checked, _listener) = tokio::join!(biased; check_reachable(&target), start);
+        checked.unwrap();
     }
 }
