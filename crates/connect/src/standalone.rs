@@ -3,8 +3,9 @@
 //! Connectors come from files and over REST, and are not persisted. Source offsets are stored in
 //! `offset.storage.file.filename`.
 
+use std::fs::File;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use service::http::Access;
@@ -33,6 +34,8 @@ pub struct Worker {
     rest: JoinHandle<std::io::Result<()>>,
     /// The group membership task of a distributed worker.
     pub(crate) membership: Option<(watch::Sender<bool>, JoinHandle<()>)>,
+    /// See [`lock_offsets`].
+    _offsets_lock: Option<File>,
 }
 
 impl Worker {
@@ -84,9 +87,10 @@ pub(crate) async fn start_on(
             "Missing required configuration \"offset.storage.file.filename\" which has no default value.",
         )
     })?);
+    let lock = lock_offsets(&file);
     let endpoint = match endpoint {
         Some(endpoint) => endpoint,
-        None => listen(&config).await?,
+        None => listen_or_move(&config, lock.is_some()).await?,
     };
     let worker_id = endpoint.worker_id.clone();
     let cluster_id = cluster_id(&config).await?;
@@ -114,7 +118,26 @@ pub(crate) async fn start_on(
         exactly_once: None,
         assignment: watch::channel(assignment).1,
     };
-    Ok(run(parts, endpoint, cluster_id, surroundings.levels))
+    Ok(Worker { _offsets_lock: lock, ..run(parts, endpoint, cluster_id, surroundings.levels) })
+}
+
+/// Returns `None` if another worker has these offsets, or if that is unknown.
+fn lock_offsets(file: &Path) -> Option<File> {
+    let lock = File::create(file.with_added_extension("lock")).ok()?;
+    lock.try_lock().is_ok().then_some(lock)
+}
+
+/// A node's own worker has the default port. A second start with the same offsets must still fail, because it would repeat all records.
+async fn listen_or_move(config: &WorkerConfig, has_own_offsets: bool) -> Result<Endpoint> {
+    let error = match listen(config).await {
+        Err(error) if has_own_offsets && !config.originals().contains_key("listeners") => error,
+        result => return result,
+    };
+    let mut properties = config.originals().clone();
+    properties.insert("listeners".to_owned(), "http://127.0.0.1:0".to_owned());
+    let endpoint = listen(&WorkerConfig::parse(&properties)?).await?;
+    tracing::warn!("this worker's REST API is at {}, because {error}", endpoint.url());
+    Ok(endpoint)
 }
 
 /// Starts a worker's parts.
@@ -134,7 +157,7 @@ pub(crate) fn run(
         rest::router(service),
         access.open_to_all(rest::is_signed),
     ));
-    Worker { herder, address, scheme, running, rest, membership: None }
+    Worker { herder, address, scheme, running, rest, membership: None, _offsets_lock: None }
 }
 
 /// Adds a connector from a file.
@@ -215,7 +238,9 @@ pub(crate) async fn listen(config: &WorkerConfig) -> Result<Endpoint> {
     urls.sort_by_key(|url| !url.to_lowercase().starts_with(&advertised));
     let (urls, mut access) = (urls.join(","), rest::load_access(config)?);
     let failed = |error: &dyn std::fmt::Display| {
-        Error::config(format!("the REST API cannot listen on {urls}: {error}"))
+        Error::config(format!(
+            "the REST API cannot listen on {urls}: {error}. A node's own worker may have that port. The setting listeners chooses another"
+        ))
     };
     let listener = access.listen(&urls).map_err(|error| failed(&error))?;
     Endpoint::bound(config, TcpListener::from_std(listener).map_err(|error| failed(&error))?, access).await
@@ -247,6 +272,26 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_worker_with_its_own_offsets_and_no_listeners_leaves_a_taken_port() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("connect.offsets");
+        let lock = lock_offsets(&file);
+        assert!(lock.is_some() && lock_offsets(&file).is_none());
+
+        let _default = std::net::TcpListener::bind("127.0.0.1:8083");
+        let given = [
+            ("bootstrap.servers", "127.0.0.1:9092"),
+            ("key.converter", "org.apache.kafka.connect.storage.StringConverter"),
+            ("value.converter", "org.apache.kafka.connect.storage.StringConverter"),
+        ];
+        let mut given = Properties::from_iter(given.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let moved = listen_or_move(&WorkerConfig::parse(&given).unwrap(), true).await.unwrap();
+
+        given.insert("listeners".to_owned(), moved.url());
+        assert!(listen_or_move(&WorkerConfig::parse(&given).unwrap(), true).await.is_err());
+    }
 
     #[tokio::test]
     async fn a_listener_without_a_host_is_every_address() {
