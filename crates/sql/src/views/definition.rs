@@ -123,6 +123,9 @@ pub(crate) struct Materialized {
     /// Whether its records have a [`TypeHeader`](super::TypeHeader). Those of a view of 1.1 keep the types that its sinks have inferred.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) writes_types: bool,
+    /// How many offsets of each input topic had been deleted when it got its query, if any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) deleted_offsets: BTreeMap<String, i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -31,6 +31,8 @@ pub(crate) struct Options {
     pub(crate) topic: Option<String>,
     pub(crate) skips_errors: Option<bool>,
     pub(crate) lateness: Option<Lateness>,
+    /// Whether OR REPLACE may lose what the view has computed from deleted records.
+    pub(crate) accepts_loss: bool,
 }
 
 pub(crate) struct Create {
@@ -345,13 +347,14 @@ impl Parser<'_> {
             match (&*name, &*value.to_lowercase()) {
                 ("kafka_topic", _) => options.topic = Some(value),
                 ("on_error", choice @ ("skip" | "fail")) => options.skips_errors = Some(choice == "skip"),
+                ("accept_loss", choice @ ("true" | "false")) => options.accepts_loss = choice == "true",
                 ("lateness", length) if let Some(micros) = Lateness::parse_length(length) => {
                     options.lateness = Some(Lateness { micros, emits_on_close: false })
                 }
                 _ => {
                     return Err(Error::new(
                         "22023",
-                        "the options are kafka_topic, on_error = 'fail' or 'skip', and lateness, such as '5 seconds'",
+                        "the options are kafka_topic, on_error = 'fail' or 'skip', accept_loss, and lateness, such as '5 seconds'",
                     ));
                 }
             }
@@ -424,7 +427,8 @@ impl Parser<'_> {
         } else if self.take("resume") {
             Alteration::Resume
         } else if self.take("set")
-            && let Options { topic: None, skips_errors: Some(skips), lateness: None } = self.options()?
+            && let Options { topic: None, skips_errors: Some(skips), lateness: None, accepts_loss: false } =
+                self.options()?
         {
             Alteration::SkipErrors(skips)
         } else {

@@ -149,6 +149,7 @@ fn plan_with(sql: &str, lateness: Option<Lateness>) -> analytics::Result<View> {
         column_comments: BTreeMap::new(),
         inputs: sources.map(|source| Input::Source(Box::new(StoredSource::of(source, None)))).collect(),
         body: Body::Materialized(Materialized {
+            deleted_offsets: BTreeMap::new(),
             plan,
             topic: "v".to_owned(),
             topic_ids: None,

@@ -348,9 +348,10 @@ impl Execution<'_> {
             }
             Some(plan) => {
                 self.check_materializable(id, &plan, &planned.references.scanned).await?;
+                let deleted_offsets = self.deleted_offsets(&planned.references.scanned).await?;
                 let topic = match &replaced {
                     Some(view) => {
-                        self.warn_of_lost_history(view, &planned.references.scanned).await?;
+                        self.check_lost_history(view, &deleted_offsets, create.options.accepts_loss).await?;
                         self.keep_topic(view, create, &plan)?
                     }
                     None => {
@@ -366,6 +367,7 @@ impl Execution<'_> {
                     resumes: 0,
                     replacements: 0,
                     writes_types: true,
+                    deleted_offsets,
                 };
                 (planned.references.scanned, Body::Materialized(body))
             }
@@ -442,8 +444,9 @@ impl Execution<'_> {
         Ok(())
     }
 
-    /// A view keeps what it has computed from deleted records, and its replacement cannot.
-    async fn warn_of_lost_history(&mut self, replaced: &View, inputs: &[Input]) -> Result<()> {
+    /// Returns how many offsets have been deleted from the start of each topic that has lost any.
+    async fn deleted_offsets(&self, inputs: &[Input]) -> Result<BTreeMap<String, i64>> {
+        let mut by_topic = BTreeMap::new();
         for input in inputs {
             let topic = match input {
                 Input::Source(source) => source.topic.clone(),
@@ -452,11 +455,48 @@ impl Execution<'_> {
             let ranges = topics::ranges(&self.server.0.admin, &topic).await?;
             let deleted: i64 = ranges.values().map(|range| range.start).sum();
             if deleted > 0 {
-                self.notices.push(format!(
-                    "The first {deleted} offsets of {topic} have been deleted. {} and its copies lose what it has computed from them.",
-                    replaced.name
-                ));
+                by_topic.insert(topic, deleted);
             }
+        }
+        Ok(by_topic)
+    }
+
+    /// A view keeps what it has computed from deleted records, and its replacement cannot.
+    async fn check_lost_history(
+        &mut self,
+        replaced: &View,
+        deleted_offsets: &BTreeMap<String, i64>,
+        accepts_loss: bool,
+    ) -> Result<()> {
+        let Some(body) = replaced.materialized() else { return Ok(()) };
+        // Its result may not depend on old records.
+        let follows_clock = body
+            .plan
+            .operators
+            .iter()
+            .any(|operator| matches!(operator.step, Step::Recent { .. } | Step::Clock(_)));
+        for (topic, deleted) in deleted_offsets {
+            let was_read = replaced.inputs.iter().any(|input| match input {
+                Input::Source(source) => source.topic == *topic,
+                Input::View { id, .. } => self.views.get(*id).is_ok_and(|view| view.topic() == *topic),
+            });
+            let lost = deleted - body.deleted_offsets.get(topic).unwrap_or(&0);
+            if !was_read || lost <= 0 {
+                continue;
+            }
+            let loss = format!(
+                "{lost} offsets of {topic} have been deleted since {} began, so it and its copies lose what it has computed from them",
+                replaced.name
+            );
+            // Compaction alone deletes no current row.
+            let policy = topics::config(&self.server.0.admin, topic, "cleanup.policy").await?;
+            if policy.contains("delete") && !follows_clock && !accepts_loss {
+                return refuse(
+                    "55000",
+                    format!("{loss}. To accept that, add WITH (accept_loss = true) before AS"),
+                );
+            }
+            self.notices.push(format!("{loss}."));
         }
         Ok(())
     }

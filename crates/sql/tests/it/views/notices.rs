@@ -26,9 +26,12 @@ async fn create_names_what_grows_what_one_change_costs_and_what_a_replacement_lo
     member.client.rows(total).await;
     assert!(!notices(&format!("{total} WHERE n > 0")).await.contains("deleted"));
     admin(&node).await.delete_records(&[(TopicPartition::new("t", 0), Offset(2))].into()).await.unwrap();
-    let told = notices(&format!("BEGIN; {total}; ROLLBACK")).await;
-    assert!(told.contains("The first 2 offsets of t have been deleted"), "{told}");
+    member.client.expect_error(total, "55000", "2 offsets of t have been deleted since").await;
     member.client.expect("SELECT * FROM total", "6").await;
+    let told = notices(&total.replace(" AS ", " WITH (accept_loss = true) AS ")).await;
+    assert!(told.contains("2 offsets of t have been deleted since"), "{told}");
+    member.client.expect("SELECT * FROM total", "3").await;
+    assert!(!notices(total).await.contains("deleted"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
