@@ -157,17 +157,17 @@ pub trait SinkTask: Send {
     }
 
     /// Returns whether the sink keeps a copy of a table, from which records delete rows. If so, a recreated topic is a finding
-    /// until the offsets are reset, or until [`Self::has_rows`] is false.
+    /// until the offsets are reset, or until the destination is empty.
     fn applies_deletes(&self) -> bool {
         false
     }
 
-    /// Returns whether the destination of this record exists, and may have rows.
+    /// Tells what the destination of this record holds. The worker asks a sink that applies deletes, before it writes from a new topic.
     ///
     /// # Errors
-    /// An error counts as true.
-    async fn has_rows(&mut self, _record: &SinkRecord) -> Result<bool> {
-        Ok(true)
+    /// An error counts as [`DestinationContent::Unknown`].
+    async fn destination_content(&mut self, _record: &SinkRecord) -> Result<DestinationContent> {
+        Ok(DestinationContent::Unknown)
     }
 
     /// Returns whether JSON is read with the schema that its record's header names. A sink that writes JSON or text returns false, and
@@ -242,4 +242,18 @@ pub trait SinkTask: Send {
 
     /// Stops the task.
     async fn stop(&mut self) {}
+}
+
+/// What a sink's destination holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DestinationContent {
+    /// The sink cannot tell.
+    Unknown,
+    /// It has no rows, or does not exist.
+    Empty,
+    /// It has rows from anywhere.
+    Rows,
+    /// It has rows that this connector has written from a topic with this identity, and with the name of the record's.
+    RowsOf(crate::TopicIdentity),
 }

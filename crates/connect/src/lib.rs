@@ -51,8 +51,8 @@ pub use base::config::tiered_storage::{Azure, Gcs};
 pub use config::{Config, ConfigKey, Importance, Properties, Type, Validation, Validator};
 pub use config_providers::Providers;
 pub use connector::{
-    CapturedTable, Connector, ConnectorContext, DeliveryListener, ErrantRecordReporter, OffsetChanges,
-    Progress, RepairStep, SinkOffsets, SinkTask, SinkTaskContext, SourceReports, SourceTask,
+    CapturedTable, Connector, ConnectorContext, DeliveryListener, DestinationContent, ErrantRecordReporter,
+    OffsetChanges, Progress, RepairStep, SinkOffsets, SinkTask, SinkTaskContext, SourceReports, SourceTask,
     SourceTaskContext, StoredOffsets, Sweep, SweepOutcome, TopicState,
 };
 pub use data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};

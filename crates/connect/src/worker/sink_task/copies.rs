@@ -11,22 +11,26 @@ use tokio::time::Instant;
 
 use super::Core;
 use super::topic_check::{stored_identity, topic_entry};
+use crate::connector::DestinationContent;
 use crate::error::Result;
 use crate::record::OffsetMap;
+use crate::release::Release;
 use crate::topic_identity::TopicIdentity;
 
 const READ_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct CopyWatch {
-    /// The topics that have another id than the stored one, or have yet to be compared.
-    recreated: BTreeMap<String, Recreated>,
+    /// The topics whose ids are not known to be the stored ones.
+    topics: BTreeMap<String, Watched>,
     /// When the stored ids were last read.
     read_at: Option<Instant>,
 }
 
-struct Recreated {
+struct Watched {
     identity: TopicIdentity,
+    /// Whether another id is stored. Otherwise none is.
+    is_recreated: bool,
     is_destination_checked: bool,
 }
 
@@ -37,7 +41,8 @@ fn key(topic: &str) -> OffsetMap {
 
 impl CopyWatch {
     pub(super) fn watch(&mut self, topic: &str, identity: TopicIdentity) {
-        self.recreated.insert(topic.to_owned(), Recreated { identity, is_destination_checked: false });
+        let watched = Watched { identity, is_recreated: false, is_destination_checked: false };
+        self.topics.insert(topic.to_owned(), watched);
         self.read_at = None;
     }
 }
@@ -45,62 +50,101 @@ impl CopyWatch {
 impl Core {
     /// Call it before each `put`.
     pub(super) async fn check_copies(&mut self) -> Result<()> {
-        if self.copies.recreated.is_empty() {
+        if self.copies.topics.is_empty() {
             return Ok(());
         }
-        if self.copies.read_at.is_none_or(|read_at| read_at.elapsed() >= READ_INTERVAL) {
+        let is_waiting = self.copies.topics.values().any(|watched| watched.is_recreated);
+        if self.copies.read_at.is_none_or(|read_at| is_waiting && read_at.elapsed() >= READ_INTERVAL) {
             self.compare_stored_ids().await?;
         }
-        self.adopt_empty_destinations().await?;
-        let topics = Vec::from_iter(self.copies.recreated.keys().cloned());
-        self.task.setup.flow.set_recreated_topics(topics, now_ms());
+        let contents = self.check_destinations_of_batch().await;
+        if !contents.is_empty() {
+            // The rows may be those that another task has just written.
+            self.compare_stored_ids().await?;
+        }
+        for (topic, content) in contents {
+            self.follow_content(&topic, content).await?;
+        }
+        let recreated = self.copies.topics.iter().filter(|(_, watched)| watched.is_recreated);
+        self.task
+            .setup
+            .flow
+            .set_recreated_topics(recreated.map(|(topic, _)| topic.clone()).collect(), now_ms());
         Ok(())
     }
 
     async fn compare_stored_ids(&mut self) -> Result<()> {
         let stored = self.task.setup.offsets.read(&self.task.setup.id.connector).await?;
         self.copies.read_at = Some(Instant::now());
-        for topic in Vec::from_iter(self.copies.recreated.keys().cloned()) {
-            match stored.get(&key(&topic)).as_ref().and_then(stored_identity) {
-                None => self.adopt(&topic).await?,
-                Some(earlier) if earlier.is_same_log(&self.copies.recreated[&topic].identity) => {
-                    self.copies.recreated.remove(&topic);
+        // A connector of an earlier release has written its rows without storing an id.
+        let is_older = self.task.config.created_by() < Release::V1_2;
+        let mut unstored = Vec::new();
+        self.copies.topics.retain(|topic, watched| {
+            match stored.get(&key(topic)).as_ref().and_then(stored_identity) {
+                Some(earlier) => {
+                    watched.is_recreated = !earlier.is_same_log(&watched.identity);
+                    watched.is_recreated
                 }
-                Some(_) => {}
+                None if is_older => {
+                    unstored.push((topic.clone(), watched.identity.clone()));
+                    false
+                }
+                None => true,
             }
+        });
+        for (topic, identity) in unstored {
+            self.store_id(&topic, &identity).await?;
         }
         Ok(())
     }
 
     /// Only a record tells the destination, because a transform may route it.
-    async fn adopt_empty_destinations(&mut self) -> Result<()> {
-        let mut empty = Vec::new();
-        for (topic, recreated) in &mut self.copies.recreated {
-            if recreated.is_destination_checked {
-                continue;
-            }
-            let Some(record) = self.batch.iter().find(|record| *record.origin.topic == **topic) else {
+    async fn check_destinations_of_batch(&mut self) -> Vec<(String, DestinationContent)> {
+        let mut contents = Vec::new();
+        for run in self.batch.chunk_by(|one, other| one.origin.topic == other.origin.topic) {
+            let topic = &*run[0].origin.topic;
+            let Some(watched) = self.copies.topics.get_mut(topic).filter(|one| !one.is_destination_checked)
+            else {
                 continue;
             };
-            match self.task.heart.call("put", self.sink.has_rows(record)).await {
-                Ok(true) => recreated.is_destination_checked = true,
-                Ok(false) => empty.push(topic.clone()),
+            let content = match self.task.heart.call("put", self.sink.destination_content(&run[0])).await {
+                Ok(content) => content,
+                // The `put` will meet the same error, and be retried.
+                Err(error) if error.is_retriable() => break,
                 Err(error) => {
-                    recreated.is_destination_checked = !error.is_retriable();
-                    tracing::info!(task = %self.task.setup.id, %error, "the sink cannot tell whether its destination has rows");
+                    tracing::info!(task = %self.task.setup.id, %error, "the sink cannot tell what its destination holds");
+                    DestinationContent::Unknown
                 }
-            }
+            };
+            watched.is_destination_checked = true;
+            contents.push((topic.to_owned(), content));
         }
-        for topic in empty {
-            self.adopt(&topic).await?;
-        }
-        Ok(())
+        contents
     }
 
-    /// Stores that the copy has only rows of the current topic.
-    async fn adopt(&mut self, topic: &str) -> Result<()> {
-        let recreated = self.copies.recreated.remove(topic).expect("the topic is watched");
-        let entry = (key(topic).into(), Some(topic_entry(&recreated.identity)));
+    async fn follow_content(&mut self, topic: &str, content: DestinationContent) -> Result<()> {
+        let Some(watched) = self.copies.topics.get_mut(topic) else { return Ok(()) };
+        match content {
+            DestinationContent::Empty => {}
+            _ if watched.is_recreated => return Ok(()),
+            DestinationContent::RowsOf(earlier) if !earlier.is_same_log(&watched.identity) => {
+                watched.is_recreated = true;
+                return self.store_id(topic, &earlier).await;
+            }
+            DestinationContent::Rows => self.task.config.warnings().warn(
+                topic,
+                "its table already had rows, and keeps those that the topic lacks. For an exact copy, stop the connector, empty the \
+                 table, and reset the offsets",
+            ),
+            DestinationContent::RowsOf(_) | DestinationContent::Unknown => {}
+        }
+        let identity = watched.identity.clone();
+        self.copies.topics.remove(topic);
+        self.store_id(topic, &identity).await
+    }
+
+    async fn store_id(&mut self, topic: &str, identity: &TopicIdentity) -> Result<()> {
+        let entry = (key(topic).into(), Some(topic_entry(identity)));
         self.task.setup.offsets.store(&self.task.setup.id.connector, vec![entry]).await
     }
 }

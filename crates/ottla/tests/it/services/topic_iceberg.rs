@@ -291,6 +291,13 @@ async fn a_table_with_rows_of_an_earlier_topic_is_a_finding_until_it_is_dropped(
     lake.platform.tool("connector restart iceberg-users", "").unwrap();
     lake.await_totals("users", &[("total-records", "2")]).await;
     lake.await_status("table_diverged", false).await;
+
+    // The table outlives the cluster.
+    let fresh = Lake { platform: Platform::start(&["num.partitions=1"]).await, ..lake };
+    fresh.platform.tool("topic create users --config cleanup.policy=compact", "").unwrap();
+    fresh.send("users", &[("cy", r#"{"age":5}"#)]).await;
+    fresh.iceberg("users");
+    fresh.await_status("table_diverged", true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -137,6 +137,9 @@ async fn the_copy_of_a_view_that_was_created_again_is_a_finding_until_it_is_rebu
     await_copy("1 2 3 4").await;
     await_finding(true).await;
 
+    assert!(
+        platform.tool("connector reset copy --yes", "").unwrap_err().contains("`ottla connector stop copy`")
+    );
     platform.tool("connector stop copy", "").unwrap();
     until(true, async || platform.try_tool("connector reset copy --yes").0).await;
     database.batch_execute("TRUNCATE routed").await.unwrap();
@@ -148,7 +151,10 @@ async fn the_copy_of_a_view_that_was_created_again_is_a_finding_until_it_is_rebu
     platform.tool("connector delete copy --yes", "").unwrap();
     recreate("id = 1").await;
     database.batch_execute("DROP TABLE routed").await.unwrap();
-    platform.connector("copy", config).await;
+    platform.connector("copy", config.clone()).await;
     await_copy("1").await;
-    await_finding(false).await;
+    assert!(!await_finding(false).await.contains("already had rows"));
+
+    platform.connector("second", config).await;
+    until(true, async || platform.try_tool("status").1.contains("its table already had rows")).await;
 }

@@ -159,6 +159,14 @@ impl Offsets {
         }
     }
 
+    pub(super) fn identity(&self, topic: &str) -> Option<TopicIdentity> {
+        let mut own = self
+            .entries
+            .iter()
+            .filter(|(key, _)| key.rsplit_once(':').is_some_and(|(name, _)| name == topic));
+        own.find_map(|(_, (_, identity))| identity.as_deref().map(TopicIdentity::from))
+    }
+
     pub(super) fn advance(&mut self, partition: &TopicPartition, identity: &TopicIdentity, next: i64) {
         self.entries.insert(key(partition), (next, Some(identity.to_string())));
         self.is_recovering = false;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use client::TopicPartition;
 use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
 use connect::{
-    Connector, Error, ErrorKind, OffsetChanges, Plugin, Result, SinkOffsets, SinkRecord, SinkTask,
-    SinkTaskContext, Tasks, async_trait,
+    Connector, DestinationContent, Error, ErrorKind, OffsetChanges, Plugin, Result, SinkOffsets, SinkRecord,
+    SinkTask, SinkTaskContext, Tasks, async_trait,
 };
 use formats::regex::Regex;
 use tokio::time::Instant;
@@ -516,17 +516,18 @@ impl SinkTask for IcebergTask {
         self.mode.applies_deletes()
     }
 
-    async fn has_rows(&mut self, record: &SinkRecord) -> Result<bool> {
+    async fn destination_content(&mut self, record: &SinkRecord) -> Result<DestinationContent> {
         let targets = self.targets(record)?;
         for name in targets.iter().map(|name| &**name) {
             if !self.tables.contains_key(name) {
                 self.open_table(name).await?;
             }
-            if self.tables.get(name).is_some_and(Table::has_rows) {
-                return Ok(true);
+            if let Some(table) = self.tables.get(name).filter(|table| table.has_rows()) {
+                let identity = table.written_identity(&record.origin.topic)?;
+                return Ok(identity.map_or(DestinationContent::Rows, DestinationContent::RowsOf));
             }
         }
-        Ok(targets.is_empty())
+        Ok(if targets.is_empty() { DestinationContent::Unknown } else { DestinationContent::Empty })
     }
 
     fn destinations(&self) -> Vec<(&str, &str)> {

@@ -317,6 +317,11 @@ impl Table {
         self.loaded.history.current.as_ref().is_some_and(|current| current.summary()["total-records"] != "0")
     }
 
+    /// Returns the identity of the topic with this name from which the connector has written rows.
+    pub(super) fn written_identity(&self, topic: &str) -> Result<Option<TopicIdentity>> {
+        Ok(Offsets::read(&self.loaded, &self.connector)?.identity(topic))
+    }
+
     pub(super) fn uuid(&self) -> &str {
         self.loaded.metadata["table-uuid"].as_str().unwrap_or_default()
     }

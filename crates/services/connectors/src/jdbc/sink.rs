@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Importance, Properties, Type, Validation, Validator, Width};
 use connect::{
-    Connector, Error, OffsetChanges, Plugin, Result, SinkRecord, SinkTask, SinkTaskContext, Tasks,
-    async_trait,
+    Connector, DestinationContent, Error, OffsetChanges, Plugin, Result, SinkRecord, SinkTask,
+    SinkTaskContext, Tasks, async_trait,
 };
 
 use super::Connecting;
@@ -193,19 +193,19 @@ impl SinkTask for JdbcSinkTask {
         self.columns.deletes
     }
 
-    async fn has_rows(&mut self, record: &SinkRecord) -> Result<bool> {
+    async fn destination_content(&mut self, record: &SinkRecord) -> Result<DestinationContent> {
         let table = self.structure.table_of(&record.record.topic);
         let sql = format!("SELECT 1 AS one FROM {} LIMIT 1", self.structure.writing().table(&table));
         let database = connected(&mut self.database, self.connecting.as_ref()).await?;
         if database.columns(&table).await?.is_empty() {
-            return Ok(false);
+            return Ok(DestinationContent::Empty);
         }
         let mut rows = database.select(Query { sql, ..Query::default() }).await?;
         let mut has_rows = false;
         while let Some(batch) = rows.batches.recv().await {
             has_rows |= !batch?.is_empty();
         }
-        Ok(has_rows)
+        Ok(if has_rows { DestinationContent::Rows } else { DestinationContent::Empty })
     }
 
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {

@@ -2,8 +2,8 @@
 
 use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
 use connect::{
-    Connector, Error, OffsetChanges, Plugin, Result, Schema, SchemaAndValue, SinkRecord, SinkTask,
-    SinkTaskContext, Struct, Tasks, Value, async_trait,
+    Connector, DestinationContent, Error, OffsetChanges, Plugin, Result, Schema, SchemaAndValue, SinkRecord,
+    SinkTask, SinkTaskContext, Struct, Tasks, Value, async_trait,
 };
 
 use super::JdbcSinkTask;
@@ -217,10 +217,10 @@ impl SinkTask for DebeziumSinkTask {
         self.sink.applies_deletes()
     }
 
-    async fn has_rows(&mut self, record: &SinkRecord) -> Result<bool> {
+    async fn destination_content(&mut self, record: &SinkRecord) -> Result<DestinationContent> {
         match self.unwrap(record)? {
-            Some(row) => self.sink.has_rows(&row).await,
-            None => Ok(true),
+            Some(row) => self.sink.destination_content(&row).await,
+            None => Ok(DestinationContent::Unknown),
         }
     }
 
