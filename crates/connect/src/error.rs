@@ -27,6 +27,7 @@ pub struct Error {
     code: Option<ErrorCode>,
     depends_on_external_state: bool,
     remedy: Option<&'static str>,
+    needs_reset: bool,
 }
 
 /// The result type of this crate.
@@ -36,7 +37,7 @@ impl Error {
     /// Creates an error of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let message = without_logins(message.into());
-        Self { kind, message, code: None, depends_on_external_state: false, remedy: None }
+        Self { kind, message, code: None, depends_on_external_state: false, remedy: None, needs_reset: false }
     }
 
     /// Creates a retriable error.
@@ -88,6 +89,16 @@ impl Error {
     /// Adds a sentence that says how to remove the cause. `ottla status` shows it if the error fails the task.
     pub fn with_remedy(self, remedy: &'static str) -> Self {
         Self { remedy: Some(remedy), ..self }
+    }
+
+    /// Marks an error that only a reset of the connector's offsets ends. `ottla status` then shows those commands.
+    #[must_use]
+    pub fn needing_reset(self) -> Self {
+        Self { needs_reset: true, ..self }
+    }
+
+    pub(crate) fn needs_reset(&self) -> bool {
+        self.needs_reset
     }
 
     pub(crate) fn remedy(&self) -> Option<&'static str> {

@@ -243,6 +243,14 @@ impl State {
                 format!("It restarts by itself, or at once with {restart}.")
             }
         };
+        if failure.error.needs_reset() {
+            let name = finding.subject.quoted_name();
+            let remedy = format!(
+                "Do what the cause says. To reset the offsets, run `ottla connector stop {name}`, `ottla connector reset {name}` and \
+                 `ottla connector resume {name}`."
+            );
+            return Some(finding.with_remedy(remedy));
+        }
         let remedy = failure.error.remedy().unwrap_or("Remove the cause.");
         Some(finding.with_remedy(format!("{remedy} {sequel}")))
     }

@@ -108,7 +108,7 @@ impl Decoder {
         {
             return Err(Error::statement(format!(
                 "The record at {topic}-{partition} offset {offset} does not fit the columns that were inferred from other \
-                 records: {reason}. Declare the columns with CREATE STREAM, and create the topic's views again."
+                 records: {reason}. Declare the columns with CREATE STREAM in `ottla sql`, and create the topic's views again."
             )));
         }
         if let Some(omissions) = &self.omissions {

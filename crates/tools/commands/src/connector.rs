@@ -259,7 +259,13 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             )? {
                 return Ok(());
             }
-            connectors::set_offsets(session, &name, None).await?;
+            if let Err(error) = connectors::set_offsets(session, &name, None).await {
+                if connectors::describe(session, &name).await?.summary.state == "STOPPED" {
+                    return Err(error);
+                }
+                let message = format!("{name} must be stopped first. Run `ottla connector stop {name}`.");
+                return Err(Error::new(error.kind, message));
+            }
             output.done(json!({"name": name}), &format!("Reset the offsets of {name}."))
         }
         Command::Resume { name } => control(&name, "resume", "Resumed").await,

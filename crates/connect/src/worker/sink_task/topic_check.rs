@@ -25,7 +25,7 @@ fn check_not_restored(entry: Option<OffsetMap>) -> Result<Option<OffsetMap>> {
         return Err(Error::fatal(
             "the cluster was restored from a backup, so new records may have the same offsets as others in this sink's output, \
              which may be their only copy. Choose another destination, and then stop the connector and reset its offsets",
-        ));
+        ).needing_reset());
     }
     Ok(entry)
 }
@@ -56,7 +56,7 @@ impl Core {
                         "the topic {topic} was recreated: its id has changed from {earlier} to {identity}. Its offsets would collide with \
                          those in this sink's earlier output. Remove that output or choose another destination, and then stop the \
                          connector and reset its offsets"
-                    )));
+                    )).needing_reset());
                 }
                 None => store.store(connector, vec![(key.into(), Some(topic_entry(&identity)))]).await?,
             }
@@ -78,7 +78,7 @@ impl Core {
                 Some(_) if !self.sink.fills_new_destinations() => {
                     return Err(Error::fatal(format!(
                         "{name} was recreated, and lacks the earlier records. To write them again, stop the connector, empty {name}, and reset the offsets"
-                    )));
+                    )).needing_reset());
                 }
                 _ => store.store(connector, vec![(key.into(), Some(value))]).await?,
             }

@@ -123,7 +123,7 @@ impl Running {
                 Resumption::Gap(reason) => {
                     return Err(Error::fatal(format!(
                         "{reason}. To take a new snapshot, set snapshot.mode=when_needed or reset the connector's offsets"
-                    )));
+                    )).needing_reset());
                 }
             }
             self.resume = None;

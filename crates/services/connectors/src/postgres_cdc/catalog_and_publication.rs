@@ -131,9 +131,24 @@ impl Session {
         if self.settings.selection.has_table_topics {
             super::replica_identity::apply(self, &self.tables_where("true").await?).await?;
             self.leave_out_tables_without_identity().await?;
+            if !continues {
+                self.warn_of_generated_columns().await?;
+            }
         }
         let tables = self.tables().await?;
         self.publish_tables(tables, continues).await
+    }
+
+    async fn warn_of_generated_columns(&self) -> Result<()> {
+        let condition = "EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped AND attgenerated <> '')";
+        let tables = self.tables_where(condition).await?;
+        if !tables.is_empty() {
+            self.settings.selection.warnings.warn(
+                &table_list(&tables),
+                "generated columns are left out, because PostgreSQL does not stream them",
+            );
+        }
+        Ok(())
     }
 
     /// Warns of them, and takes them out of a publication that the connector maintains.
@@ -146,7 +161,7 @@ impl Session {
             }
             warnings.warn(
                 &name,
-                "it is not captured, because its replica identity is neither a primary key nor FULL. Add one, or exclude the table",
+                "it is not captured, because its replica identity is neither a primary key nor FULL. Add a primary key, which SQL needs too, or exclude the table",
             );
             if self.settings.publish == "filtered" {
                 let sql =

@@ -75,7 +75,7 @@ impl Slot {
         if let Some(reason) = mismatch.as_ref().filter(|_| !settings.tolerates_gap) {
             return Err(Error::fatal(format!(
                 "{reason}. Delete the connector's offsets or set snapshot.mode=when_needed to take a new snapshot"
-            )));
+            )).needing_reset());
         }
         let resume = resume.filter(|_| mismatch.is_none());
         let position = resume.and_then(super::source::position_of);
@@ -101,7 +101,7 @@ impl Slot {
                     "the replication slot {} is gone, and with it the changes since the connector's last offset. Delete the offsets \
                      of the connector to begin with a snapshot again",
                     settings.slot
-                )));
+                )).needing_reset());
             }
             None => 0,
         };

@@ -10,6 +10,7 @@ use crate::syntax::standard::{
 
 const OTHER_CHANGE: &str = "The PostgreSQL port changes only tables, views, schemas and connectors. For ksqlDB's statements, use `ottla sql` \
     or the REST API.";
+const TRUNCATE: &str = "TRUNCATE is not supported. DELETE empties a table with a primary key. Drop another, and create it again.";
 const SHOW_TABLES: &str = "SELECT table_schema AS schema, table_name AS name FROM information_schema.tables \
     WHERE table_type = 'BASE TABLE' AND table_schema NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2";
 
@@ -85,7 +86,9 @@ impl<'a> Words<'a> {
             format!("SELECT {} FROM {table}", self.parenthesized().unwrap_or("*"))
         });
         if !(self.take("to") && self.take("stdout")) {
-            return unsupported("Only COPY … TO STDOUT is supported. In psql, \\copy writes it to a file.");
+            return unsupported(
+                "Only COPY … TO STDOUT is supported. In psql, \\copy writes it to a file. `ottla produce TOPIC --file` loads one.",
+            );
         }
         Ok(Command::Standard(query, Destination::Copy(CopyFormat::parse(&mut self)?)))
     }
@@ -164,7 +167,8 @@ pub(super) fn parse(text: &str) -> Result<Command> {
         verb @ ("fetch" | "move") => words.fetch(verb == "move"),
         "close" if words.take("all") => Ok(Command::Close(None)),
         "close" => Ok(Command::Close(Some(words.last_name()?))),
-        "alter" | "create" | "drop" | "merge" | "truncate" => Err(Failure::new("25006", OTHER_CHANGE)),
+        "truncate" => Err(Failure::new("25006", TRUNCATE)),
+        "alter" | "create" | "drop" | "merge" => Err(Failure::new("25006", OTHER_CHANGE)),
         _ => command::parse_uncataloged(sql, Vec::new()),
     }
 }

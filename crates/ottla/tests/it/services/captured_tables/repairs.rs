@@ -401,3 +401,23 @@ async fn a_topic_that_is_deleted_during_the_first_snapshot_is_filled_again() {
     shop.await_same("SELECT count(*) FROM @z").await;
     shop.await_same("SELECT * FROM @t ORDER BY id").await;
 }
+
+#[tokio::test]
+async fn the_status_names_generated_columns_and_the_commands_for_a_lost_slot() {
+    testkit::long_test!(Connect);
+    let Some(shop) = Shop::start(Flavor::Postgres, &[]).await else { return };
+    shop.source("CREATE TABLE t (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (2 * id) STORED); INSERT INTO t VALUES (1)");
+    shop.capture("");
+    shop.await_finding("generated columns are left out");
+    shop.source("INSERT INTO t VALUES (2)");
+    shop.await_same("SELECT id FROM @t ORDER BY 1").await;
+
+    shop.platform.tool("connector stop shop", "").unwrap();
+    let drop_slot = || shop.client("shop", "SELECT pg_drop_replication_slot('ottla_shop')").output().unwrap();
+    testkit::eventually("the slot is dropped", drop_slot, |output| output.status.success());
+    shop.platform.tool("connector resume shop", "").unwrap();
+    let status = || shop.platform.try_tool("status").1;
+    testkit::eventually("the remedy is shown", status, |status| {
+        status.contains("`ottla connector reset shop`")
+    });
+}
