@@ -88,6 +88,8 @@ struct Runner {
     count: u64,
     /// The latest unwritten status of each connector and task. They are written in one batch.
     said: Said,
+    /// The last status that it has tried to write for each of its connectors and tasks.
+    told: Said,
 }
 
 #[derive(Default)]
@@ -121,6 +123,7 @@ pub(super) async fn run(
         restarts,
         count: 0,
         said: Said::default(),
+        told: Said::default(),
     };
     loop {
         let (now, mine) = (configs.borrow_and_update().clone(), assignment.borrow_and_update().clone());
@@ -138,6 +141,7 @@ pub(super) async fn run(
             Ok(()) = configs.changed() => {}
             Ok(()) = assignment.changed() => {}
             () = runner.herder.owners().refreshed() => {}
+            () = runner.status_overwritten() => {}
             () = tokio::time::sleep_until(again) => {}
             () = async { drop(ended.wait_for(|ended| *ended).await) } => break,
         }
@@ -191,6 +195,7 @@ impl Runner {
                 if now.target(&id.connector) == Target::Started { Wanted::Run } else { Wanted::Pause };
             self.start_task(id, made_of, wanted, mine.generation);
         }
+        self.repeat_overwritten();
         // Write statuses now: once this returns, revoked work may start elsewhere, and that status must come
         // last.
         self.tell().await;
@@ -519,7 +524,7 @@ impl Runner {
             }
             Order::Warned(id, number) => {
                 if self.tasks.get(&id).is_some_and(|entry| entry.number == number)
-                    && let Some(status) = self.herder.shared.statuses.task(&id)
+                    && let Some(status) = self.told.tasks.get(&id).cloned()
                 {
                     self.said.tasks.entry(id).or_insert(status);
                 }

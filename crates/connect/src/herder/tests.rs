@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::store::{Log, MemoryLog};
 use crate::worker::OffsetStore;
-use crate::{Config, Connector, Error, OffsetMap, Release, Tasks, async_trait};
+use crate::{Config, Connector, Error, OffsetMap, Release, State, Status, Tasks, async_trait};
 
 struct OneTask;
 
@@ -99,6 +99,27 @@ async fn a_connector_without_its_tasks_says_why() {
     until("b", "cannot generate the task configs: the database is down; retrying").await;
     IS_REACHABLE.store(true, Ordering::Relaxed);
     until("a", "none").await;
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_worker_restores_the_status_that_its_predecessor_has_overwritten() {
+    let leader = |_, _, _| -> Forwarded { Box::pin(async { Ok(()) }) };
+    let (herder, running) = Herder::start(parts(), Arc::new(leader));
+    let statuses = &herder.shared.statuses;
+    let await_running = async || {
+        let shown = async {
+            while statuses.connector("a").is_none_or(|status| status.state != State::Running) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), shown).await.unwrap();
+    };
+    herder.create("a", properties(&[("connector.class", "OneTask")]), None).await.unwrap();
+    await_running().await;
+    let late = Status { worker_id: "paused".to_owned(), ..herder.status("a", State::Unassigned, None, 0) };
+    statuses.set([("a".to_owned(), Some(late))].into(), Default::default()).await.unwrap();
+    await_running().await;
     running.stop().await;
 }
 

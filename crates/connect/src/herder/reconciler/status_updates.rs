@@ -1,4 +1,8 @@
 //! Collects the statuses of this worker's connectors and tasks, and writes them in one batch, with their warnings and findings.
+//!
+//! A worker that was paused writes its last statuses after those of its successor. So the worker that has the work writes its own again.
+
+use std::time::Duration;
 
 use findings::Finding;
 
@@ -8,7 +12,50 @@ use crate::status::{State, TaskId};
 use crate::store::Remarks;
 use crate::worker::is_about_data;
 
+const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
+
 impl Runner {
+    /// Returns its statuses that the store does not have.
+    fn overwritten(&self) -> Said {
+        let mut overwritten = Said::default();
+        if !self.herder.shared.lease.is_held() {
+            return overwritten;
+        }
+        let statuses = &self.herder.shared.statuses;
+        for (name, own) in &self.told.connectors {
+            if self.connectors.contains_key(name) && statuses.connector(name).as_ref() != Some(own) {
+                overwritten.connectors.insert(name.clone(), own.clone());
+            }
+        }
+        for (id, own) in &self.told.tasks {
+            if self.tasks.contains_key(id) && statuses.task(id).as_ref() != Some(own) {
+                overwritten.tasks.insert(id.clone(), own.clone());
+            }
+        }
+        overwritten
+    }
+
+    /// Completes when [`Self::repeat_overwritten`] has something to do.
+    pub(super) async fn status_overwritten(&self) {
+        loop {
+            tokio::time::sleep(COMPARE_INTERVAL).await;
+            let Said { connectors, tasks } = self.overwritten();
+            if !connectors.is_empty() || !tasks.is_empty() {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn repeat_overwritten(&mut self) {
+        let Said { connectors, tasks } = self.overwritten();
+        for (name, status) in connectors {
+            self.said.connectors.entry(name).or_insert(status);
+        }
+        for (id, status) in tasks {
+            self.said.tasks.entry(id).or_insert(status);
+        }
+    }
+
     /// Shows in the status of a running connector why its tasks are missing or outdated, or removes that trace.
     pub(super) fn say_retrying(&mut self, name: &str, error: Option<Error>) {
         let herder = &self.herder.shared;
@@ -63,6 +110,10 @@ impl Runner {
             self.remaining.clear();
             return;
         }
+        self.told.connectors.extend(connectors.clone());
+        self.told.connectors.retain(|name, _| self.connectors.contains_key(name));
+        self.told.tasks.extend(tasks.clone());
+        self.told.tasks.retain(|id, _| self.tasks.contains_key(id));
         let now = self.herder.shared.configs.now();
         let connectors = connectors.into_iter().map(|(name, status)| {
             let status = now.connectors.contains_key(&name).then(|| (status, self.connector_remarks(&name)));
