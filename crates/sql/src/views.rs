@@ -42,4 +42,4 @@ pub(crate) use dataflow::Dataflow;
 pub(crate) use definition::{Body, ColumnRule, Input, Materialized, Table, TopicIds, View, ViewId};
 pub(crate) use input::{Feed, unreadable_row};
 pub(crate) use stored_source::StoredSource;
-pub(crate) use type_header::TypeHeader;
+pub(crate) use type_header::{HeaderBuffers, TypeHeader};

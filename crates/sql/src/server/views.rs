@@ -24,6 +24,7 @@ mod table_writes;
 mod task;
 mod topics;
 mod transaction;
+mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

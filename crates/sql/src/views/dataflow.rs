@@ -23,6 +23,8 @@ pub(super) const BATCH_ROWS: usize = 1024;
 pub(super) const BATCH_BYTES: usize = 4 << 20;
 /// An operator that reads whole groups collects its changes up to this size. The other aggregates of a view share as much.
 const DEFERRED_BYTES_MAX: usize = 16 << 20;
+/// More would save few updates of the first rows, and no longer fit into the CPU's cache.
+const TOP_N_DEFERRED_BYTES: usize = 512 << 10;
 
 /// Adds copies of a row, or retracts them if the count is negative.
 #[derive(Clone)]
@@ -88,11 +90,12 @@ fn reads_whole_groups(step: &Step) -> bool {
     }
 }
 
-/// The more changes an aggregate applies at once, the fewer results it stores and passes on.
+/// The more changes such an operator applies at once, the fewer results it stores and passes on.
 fn deferred_bytes_max(step: &Step, aggregates: usize) -> Option<usize> {
     match step {
         _ if reads_whole_groups(step) => Some(DEFERRED_BYTES_MAX),
         Step::Aggregate(_) => Some((DEFERRED_BYTES_MAX / aggregates).min(BATCH_BYTES)),
+        Step::TopN(_) => Some(TOP_N_DEFERRED_BYTES),
         _ => None,
     }
 }

@@ -2,6 +2,7 @@
 
 use analytics::views::{Type, TypedColumn};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use bytes::BytesMut;
 use client::RecordHeader;
 use formats::captured::{SCHEMA_HEADER, SchemaEntry, VIEW_SCHEMA_NAME};
 use formats::schema_id::Part;
@@ -24,6 +25,13 @@ pub(crate) struct TypeHeader {
     /// Unless the key is no part of the row.
     key: Option<Schema>,
     value: Schema,
+}
+
+/// A header uses the memory of the one before it, if that has been sent.
+#[derive(Default)]
+pub(crate) struct HeaderBuffers {
+    text: String,
+    bytes: BytesMut,
 }
 
 fn named(kind: &str, name: &str) -> Json {
@@ -100,17 +108,26 @@ impl TypeHeader {
         self.key.iter().chain([&self.value])
     }
 
-    /// Returns the header of a record, unless neither part has a schema.
-    pub(crate) fn header(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Option<RecordHeader> {
-        let mut header = String::new();
+    /// Returns the headers of a record, which are none if neither part has a schema.
+    pub(crate) fn headers(
+        &self,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        buffers: &mut HeaderBuffers,
+    ) -> Vec<RecordHeader> {
+        let HeaderBuffers { text, bytes: shared } = buffers;
+        text.clear();
         for (part, schema, bytes) in
             [(Part::Key, self.key.as_ref(), key), (Part::Value, Some(&self.value), value)]
         {
             if let Some((schema, bytes)) = schema.zip(bytes) {
-                SchemaEntry::new(true, &schema.hash, crc_fast::crc32_iscsi(bytes))
-                    .append_to(&mut header, part);
+                SchemaEntry::new(true, &schema.hash, crc_fast::crc32_iscsi(bytes)).append_to(text, part);
             }
         }
-        (!header.is_empty()).then(|| RecordHeader { key: SCHEMA_HEADER.into(), value: Some(header.into()) })
+        if text.is_empty() {
+            return Vec::new();
+        }
+        shared.extend_from_slice(text.as_bytes());
+        vec![RecordHeader { key: SCHEMA_HEADER.into(), value: Some(shared.split().freeze()) }]
     }
 }

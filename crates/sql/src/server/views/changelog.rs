@@ -22,18 +22,17 @@ use super::inputs::{Positions, has_other_id};
 use super::status::Status;
 use super::task::Task;
 use super::topics::TOMBSTONE_RETENTION_MS;
+use super::unsent::Unsent;
 use super::{changelog_topic, schemas};
 use crate::clock_and_random::now;
 use crate::error::{Error, Result};
 use crate::server::topics;
 use crate::throttle::record_size;
-use crate::views::TypeHeader;
-use crate::views::state::{self, FastMap, Store, inconsistent};
+use crate::views::state::{self, Store, inconsistent};
+use crate::views::{HeaderBuffers, TypeHeader};
 
 pub(super) const RECORD_BYTES_MAX: usize = 32 << 20;
 const UNSENT_BYTES_MAX: usize = 8 << 20;
-/// What an unsent record costs besides its key and value.
-const RECORD_OVERHEAD_BYTES: usize = 128;
 /// One record can change millions of rows. A successor does not wait for this: it aborts the transaction.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
 const SCHEMAS_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -59,9 +58,8 @@ pub(super) struct Changelog<'a> {
     producer: TransactionalProducer,
     changelog: Destination,
     output: Destination,
-    unsent_changes: FastMap<Vec<u8>, Option<Vec<u8>>>,
-    unsent_output: Vec<(Option<Bytes>, Option<Bytes>)>,
-    unsent_bytes: usize,
+    unsent_changes: Unsent,
+    unsent_output: Unsent,
     checkpoint_due_at: Instant,
     /// Whether results are kept in the store, instead of being written to the topic. See [`super::replacement`].
     pub(super) is_replacing: bool,
@@ -120,13 +118,15 @@ impl Destination {
             }
             let mut transaction = producer.current().expect("it has begun");
             let mut bytes = 0;
+            let mut buffers = HeaderBuffers::default();
             // Otherwise the producer reads the clock for each record.
             let timestamp = Some(now());
             for (key, value) in records {
                 bytes += record_size(key.as_ref(), value.as_ref());
-                let header =
-                    self.types.as_ref().and_then(|types| types.header(key.as_deref(), value.as_deref()));
-                let headers = Vec::from_iter(header);
+                let headers = match &self.types {
+                    Some(types) => types.headers(key.as_deref(), value.as_deref(), &mut buffers),
+                    None => Vec::new(),
+                };
                 let record =
                     Record { key, value, headers, timestamp, ..Record::new(self.topic.clone()).partition(0) };
                 self.last_delivery = Some(transaction.send(record).await.map_err(write_failed)?);
@@ -190,9 +190,8 @@ impl<'a> Changelog<'a> {
             producer,
             changelog,
             output,
-            unsent_changes: FastMap::default(),
-            unsent_output: Vec::new(),
-            unsent_bytes: 0,
+            unsent_changes: Unsent::default(),
+            unsent_output: Unsent::default(),
             is_replacing: false,
             schemas_due_at: task.body.writes_types.then(Instant::now),
             checkpoint_due_at: Instant::now() + CHECKPOINT_INTERVAL_MIN,
@@ -252,18 +251,16 @@ impl<'a> Changelog<'a> {
     }
 
     fn send(&mut self) -> Result<()> {
-        self.unsent_bytes = 0;
-        self.output.send(self.task, &mut self.producer, self.unsent_output.drain(..))?;
-        self.changelog.send(
-            self.task,
-            &mut self.producer,
-            self.unsent_changes.drain().map(|(key, value)| (Some(key.into()), value.map(Bytes::from))),
-        )
+        self.output.send(self.task, &mut self.producer, self.unsent_output.drain())?;
+        self.changelog.send(self.task, &mut self.producer, self.unsent_changes.drain())
     }
 
-    fn add_unsent(&mut self, bytes: usize) -> Result<()> {
-        self.unsent_bytes += bytes + RECORD_OVERHEAD_BYTES;
-        if self.unsent_bytes > UNSENT_BYTES_MAX { self.send() } else { Ok(()) }
+    fn send_if_full(&mut self) -> Result<()> {
+        if self.unsent_changes.size() + self.unsent_output.size() > UNSENT_BYTES_MAX {
+            self.send()
+        } else {
+            Ok(())
+        }
     }
 
     /// Ends the transaction of a task that has stopped. It would hold back the readers of both topics until its timeout.
@@ -333,9 +330,9 @@ impl Store for Changelog<'_> {
     }
 
     fn put(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<()> {
-        let bytes = key.len() + value.as_ref().map_or(0, Vec::len);
         self.store.put(&key, value.as_deref()).map_err(disk_failed)?;
-        if self.unsent_changes.insert(key, value).is_some() { Ok(()) } else { self.add_unsent(bytes) }
+        self.unsent_changes.fold(&key, value.as_deref());
+        self.send_if_full()
     }
 
     fn range(&self, from: &[u8], to: &[u8], count: usize) -> Result<Vec<(Bytes, Bytes)>> {
@@ -347,9 +344,7 @@ impl Store for Changelog<'_> {
             let key = key.expect("a view that only appends is never replaced");
             return self.put(super::replacement::staged_key(key.as_bytes()), value.map(String::into_bytes));
         }
-        let [key, value] = [key, value].map(|text| text.map(Bytes::from));
-        let bytes = record_size(key.as_ref(), value.as_ref());
-        self.unsent_output.push((key, value));
-        self.add_unsent(bytes)
+        self.unsent_output.push(key.as_ref().map(String::as_bytes), value.as_ref().map(String::as_bytes));
+        self.send_if_full()
     }
 }

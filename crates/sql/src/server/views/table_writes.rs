@@ -13,7 +13,7 @@ use crate::server::query_dispatch::StandardRequest;
 use crate::server::session::{Session, WrittenRows};
 use crate::throttle::record_size;
 use crate::views::statement::{Action, Statement, Write};
-use crate::views::{Table, TypeHeader, View, ViewId};
+use crate::views::{HeaderBuffers, Table, View, ViewId};
 
 /// The most memory in the records of one transaction.
 const TRANSACTION_BYTES_MAX: usize = 64 << 20;
@@ -168,12 +168,14 @@ impl Server {
         let mut warnings = Vec::new();
         for query in &queries {
             let mut results = self.select(request.of_query(query, true), session).await?;
+            let mut buffers = HeaderBuffers::default();
             while let Some(found) = results.rows.recv().await {
                 let found = found.map_err(|error| results.rejection(error))?;
                 let mut record = record(&view, table, &write.action, &found.values)?;
-                let header =
-                    |types: &TypeHeader| types.header(record.key.as_deref(), record.value.as_deref());
-                record.headers = Vec::from_iter(types.as_ref().and_then(header));
+                if let Some(types) = &types {
+                    record.headers =
+                        types.headers(record.key.as_deref(), record.value.as_deref(), &mut buffers);
+                }
                 rows.bytes += size_of::<Record>() + record_size(record.key.as_ref(), record.value.as_ref());
                 if earlier_bytes + rows.bytes > TRANSACTION_BYTES_MAX {
                     let message = format!("a transaction can write {} MiB", TRANSACTION_BYTES_MAX >> 20);
