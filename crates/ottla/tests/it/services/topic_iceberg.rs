@@ -301,6 +301,17 @@ async fn a_table_with_rows_of_an_earlier_topic_is_a_finding_until_it_is_dropped(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_warning_of_a_field_without_a_type_ends_when_it_has_a_column() {
+    let lake = Lake::start().await;
+    lake.send("web", &[("k", r#"{"id":1,"items":[]}"#)]).await;
+    lake.iceberg("web");
+    lake.await_status("has no column for it", true).await;
+    lake.send("web", &[("k", r#"{"id":2,"items":[{"s":"a"}]}"#)]).await;
+    lake.await_totals("web", &[("total-records", "2")]).await;
+    lake.await_status("has no column for it", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_corrected_sink_writes_the_records_that_were_dead_letters() {
     let lake = Lake::start().await;
     lake.send("logs", &[("k", "hello 1"), ("k", "hello 2")]).await;

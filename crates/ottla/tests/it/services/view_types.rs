@@ -98,6 +98,22 @@ async fn a_view_with_an_empty_or_a_null_key_is_copied_or_names_a_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_copy_of_a_view_is_widened_instead_of_rounded() {
+    let Some(server) = start() else { return };
+    let database = open(server.port, "postgres").await;
+    database.batch_execute("CREATE TABLE narrow (id int PRIMARY KEY, total numeric(10, 2))").await.unwrap();
+    let platform = Platform::start(&[]).await;
+    let execute = async |sql: &str| platform.execute_standard(sql).await;
+    execute("CREATE TABLE t (id int PRIMARY KEY, price numeric(14, 4))").await;
+    execute("INSERT INTO t VALUES (1, 1.2345)").await;
+    execute("CREATE MATERIALIZED VIEW v AS SELECT id, sum(price) AS total FROM t GROUP BY 1").await;
+    let mut config = sink(&server, "v", "narrow");
+    config["auto.evolve"] = true.into();
+    platform.connector("copy", config).await;
+    until("1.2345", async || rows(&database, "SELECT trim_scale(total) FROM narrow").await.join(" ")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_copy_of_a_view_that_was_created_again_is_a_finding_until_it_is_rebuilt() {
     let Some(server) = start() else { return };
     let database = open(server.port, "postgres").await;

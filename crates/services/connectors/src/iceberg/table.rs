@@ -348,7 +348,13 @@ impl Table {
         let (mut row, mut unmatched) = convert(self);
         if self.evolves && (row.is_err() || unmatched.is_some()) {
             Box::pin(self.evolve(data, later, catalog)).await?;
+            let lacked = unmatched;
             (row, unmatched) = convert(self);
+            if let Some(name) =
+                lacked.filter(|name| unmatched.as_ref() != Some(name) && self.unwritten.remove(name))
+            {
+                self.warnings.resolve(&format!("{}.{name}", self.name));
+            }
         }
         if let (Some(name), Ok(Value::Struct(row)), false) = (&unmatched, &row, self.evolves)
             && row.values().iter().all(Value::is_null)
@@ -360,7 +366,7 @@ impl Table {
         if let Some(name) =
             unmatched.filter(|name| self.unwritten.len() < 1000 && self.unwritten.insert(name.clone()))
         {
-            self.warnings.warn(
+            self.warnings.caused_by(&format!("{}.{name}", self.name)).warn(
                 &format!("the field {name}"),
                 format_args!("it is not written, because the table {} has no column for it", self.name),
             );

@@ -46,6 +46,8 @@ pub(super) struct Session {
     column_names: HashMap<u32, HashSet<String>>,
     /// The tables whose absence from the publication has been reported.
     reported: HashSet<String>,
+    /// The tables whose generated columns have been reported.
+    with_generated_columns: HashSet<u32>,
 }
 
 impl Session {
@@ -68,6 +70,7 @@ impl Session {
             types: HashMap::new(),
             column_names: HashMap::new(),
             reported: HashSet::new(),
+            with_generated_columns: HashSet::new(),
         })
     }
 
@@ -131,17 +134,16 @@ impl Session {
         if self.settings.selection.has_table_topics {
             super::replica_identity::apply(self, &self.tables_where("true").await?).await?;
             self.leave_out_tables_without_identity().await?;
-            if !continues {
-                self.warn_of_generated_columns().await?;
-            }
+            self.warn_of_generated_columns().await?;
         }
         let tables = self.tables().await?;
         self.publish_tables(tables, continues).await
     }
 
-    async fn warn_of_generated_columns(&self) -> Result<()> {
+    async fn warn_of_generated_columns(&mut self) -> Result<()> {
         let condition = "EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped AND attgenerated <> '')";
-        let tables = self.tables_where(condition).await?;
+        let mut tables = self.tables_where(condition).await?;
+        tables.retain(|(oid, ..)| self.with_generated_columns.insert(*oid));
         if !tables.is_empty() {
             self.settings.selection.warnings.warn(
                 &table_list(&tables),
@@ -278,6 +280,7 @@ impl Session {
     pub(super) async fn follow_publication(&mut self) -> Result<()> {
         if self.settings.selection.has_table_topics {
             self.leave_out_tables_without_identity().await?;
+            self.warn_of_generated_columns().await?;
         }
         let tables = self.tables().await?;
         let mut unpublished = self.unpublished(&tables).await?;

@@ -409,8 +409,9 @@ async fn the_status_names_generated_columns_and_the_commands_for_a_lost_slot() {
     shop.source("CREATE TABLE t (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (2 * id) STORED); INSERT INTO t VALUES (1)");
     shop.capture("");
     shop.await_finding("generated columns are left out");
-    shop.source("INSERT INTO t VALUES (2)");
+    shop.source("INSERT INTO t VALUES (2); CREATE TABLE later (LIKE t INCLUDING ALL)");
     shop.await_same("SELECT id FROM @t ORDER BY 1").await;
+    shop.await_finding(r#""later": generated columns"#);
 
     shop.platform.tool("connector stop shop", "").unwrap();
     let drop_slot = || shop.client("shop", "SELECT pg_drop_replication_slot('ottla_shop')").output().unwrap();

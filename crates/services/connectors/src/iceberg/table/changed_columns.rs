@@ -173,7 +173,7 @@ impl Table {
         let until = if self.is_cdc {
             ", until a repair of the captured table has moved them. Then you can drop that column"
         } else {
-            ""
+            ". Read both with COALESCE"
         };
         for name in planned.replaced {
             self.warnings.warn(

@@ -68,7 +68,8 @@ impl Structure {
 
     /// Returns whether a value of such records that its column cannot hold means that a type has changed.
     pub(super) fn follows_types_of(&self, form: &Form) -> bool {
-        self.follows_types && (form.is_captured() || form.is_inferred() && (self.create || self.evolve))
+        let manages_tables = self.create || self.evolve;
+        self.follows_types && (form.is_captured() || manages_tables && (form.is_view() || form.is_inferred()))
     }
 
     /// Gives a column the type `kind`, or fails the task if it may not. Another task may have changed the column already.

@@ -145,6 +145,11 @@ impl Form {
         matches!(&self.value, Seen::Schema(schema) if schema.name.as_deref().is_some_and(|name| name.ends_with(".Value")))
     }
 
+    /// Whether its records are the rows of a view, with their types.
+    pub(super) fn is_view(&self) -> bool {
+        matches!(&self.value, Seen::Schema(schema) if is_of_view(schema))
+    }
+
     /// Whether its key columns are those of a view.
     pub(super) fn has_view_key(&self) -> bool {
         let is_from_key = |column: &Column| matches!(column.pick, Pick::KeyField(_));
