@@ -118,7 +118,7 @@ fn rewrite_cast(value: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<()
     }
     if from.is_temporal() && to.is_floating() || from.is_integer() && matches!(to, DataType::Timestamp(..)) {
         return Err(
-            Error::new("42846", "a time is not a number: use EXTRACT(EPOCH …) or to_timestamp").into()
+            Error::new("42846", "a time is not a number: use EXTRACT(EPOCH …), or to_timestamp, to_timestamp_millis or to_timestamp_micros").into()
         );
     }
     if json::is_document(&from) && !to.is_nested() {

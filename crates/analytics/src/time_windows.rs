@@ -67,7 +67,7 @@ fn lengths<'a>(
 pub(crate) fn check_call(call: &mut ScalarFunction, schema: &DFSchema) -> Result<()> {
     let (time, intervals) = call.args.split_first_mut().ok_or_else(|| invalid("a window needs a time"))?;
     if !matches!(time.get_type(schema)?, DataType::Timestamp(..) | DataType::Date32) {
-        let message = "the time of a window must be a timestamp: convert it in a subquery or a view, as with to_timestamp";
+        let message = "the time of a window must be a timestamp: convert it in a subquery or a view, as with to_timestamp, to_timestamp_millis or to_timestamp_micros";
         return Err(Error::new("42804", message).into());
     }
     for interval in intervals.iter_mut() {

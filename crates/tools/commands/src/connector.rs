@@ -162,7 +162,9 @@ async fn capture(
     }
     let created = capture.create(session).await?;
     if let Some(error) = &created.summary.error {
-        return Err(Error::invalid(format!("The connector {name} was created, but has an error: {error}")));
+        return Err(Error::invalid(format!(
+            "The connector {name} was created, but has an error: {error}. `ottla status` has the remedy."
+        )));
     }
     for task in &created.task_details {
         for warning in task["warnings"].as_array().into_iter().flatten() {
