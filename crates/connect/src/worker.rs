@@ -35,6 +35,7 @@ pub use converter_choice::LEGACY_PREFIX;
 pub(crate) use flow::{Flow, is_about_data};
 pub use metrics::TaskMetrics;
 pub use offset_store::{OffsetStore, SourceOffset};
+pub(crate) use sink_task::copies::entry_after_reset;
 pub(crate) use table_topics::{end_capture, has_table_topics};
 
 pub(crate) use client_configs::{

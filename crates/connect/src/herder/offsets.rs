@@ -16,7 +16,7 @@ use crate::path_policy::check_key_files;
 use crate::plugin::Plugin;
 use crate::record::OffsetMap;
 use crate::store::Target;
-use crate::worker::{OffsetStore, admin_options, group_of};
+use crate::worker::{OffsetStore, admin_options, entry_after_reset, group_of};
 
 type Result<T> = std::result::Result<T, Refusal>;
 
@@ -152,10 +152,11 @@ impl Herder {
                 self.alter_group(name, offsets).await?;
                 let topic_ids = self.shared.offsets.read(name).await?.all();
                 if is_reset && !topic_ids.is_empty() {
-                    self.shared
-                        .offsets
-                        .store(name, topic_ids.into_iter().map(|(key, _)| (key.into(), None)).collect())
-                        .await?;
+                    let entries = topic_ids.into_iter().map(|(key, _)| {
+                        let entry = entry_after_reset(&key);
+                        (key.into(), entry)
+                    });
+                    self.shared.offsets.store(name, entries.collect()).await?;
                 }
             }
         }

@@ -3,7 +3,7 @@
 //! The rebalance listener is called during a poll, so it shares the sink with the loop ([`Core`]). Invariant:
 //! an offset is committed only after its records went through `put` and then `pre_commit`.
 
-mod copies;
+pub(super) mod copies;
 mod new_destinations;
 mod positions;
 mod progress;

@@ -17,6 +17,7 @@ use crate::record::OffsetMap;
 use crate::release::Release;
 use crate::topic_identity::TopicIdentity;
 
+const KEY_FIELD: &str = "sink_copy";
 const READ_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -36,7 +37,12 @@ struct Watched {
 
 /// `ottla restore` leaves this entry alone, because a copy does not depend on offsets.
 fn key(topic: &str) -> OffsetMap {
-    OffsetMap::from_iter([("sink_copy".to_owned(), topic.into())])
+    OffsetMap::from_iter([(KEY_FIELD.to_owned(), topic.into())])
+}
+
+/// Returns what a reset leaves of a sink's entry. That of a copy stays without an id, because the rows in its table are still its own.
+pub(crate) fn entry_after_reset(key: &OffsetMap) -> Option<OffsetMap> {
+    key.contains_key(KEY_FIELD).then(OffsetMap::new)
 }
 
 impl CopyWatch {
@@ -76,7 +82,7 @@ impl Core {
     async fn compare_stored_ids(&mut self) -> Result<()> {
         let stored = self.task.setup.offsets.read(&self.task.setup.id.connector).await?;
         self.copies.read_at = Some(Instant::now());
-        // A connector of an earlier release has written its rows without storing an id.
+        // A connector of an earlier release has written its rows without storing an id. A reset leaves an entry without one.
         let is_older = self.task.config.created_by() < Release::V1_2;
         let mut unstored = Vec::new();
         self.copies.topics.retain(|topic, watched| {
@@ -85,7 +91,7 @@ impl Core {
                     watched.is_recreated = !earlier.is_same_log(&watched.identity);
                     watched.is_recreated
                 }
-                None if is_older => {
+                None if is_older || stored.get(&key(topic)).is_some() => {
                     unstored.push((topic.clone(), watched.identity.clone()));
                     false
                 }

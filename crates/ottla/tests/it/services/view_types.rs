@@ -163,6 +163,14 @@ async fn the_copy_of_a_view_that_was_created_again_is_a_finding_until_it_is_rebu
     await_copy("2 3 4").await;
     await_finding(false).await;
 
+    // After a reset, the rows in the table are no surprise.
+    platform.tool("connector stop copy", "").unwrap();
+    until(true, async || platform.try_tool("connector reset copy --yes").0).await;
+    platform.tool("connector resume copy", "").unwrap();
+    execute("INSERT INTO t VALUES (5)").await;
+    await_copy("2 3 4 5").await;
+    assert!(!platform.tool("connector describe copy", "").unwrap().contains("already had rows"));
+
     // A new table needs no reset, and two of the three tasks get no record.
     platform.tool("connector delete copy --yes", "").unwrap();
     recreate("id = 1").await;
