@@ -94,7 +94,8 @@ async fn a_table_that_lacks_a_partition_asks_for_all_of_it() {
 
     let mut task = lake.start("c/2", &settings).await.unwrap();
     assert_eq!(task.unwritten(&partitions).await.unwrap(), partitions);
-    assert!(task.config.warnings().list()[0].message.contains("t was created again"));
+    let content = task.destination_content(&record(0, &[])).await.unwrap();
+    assert_eq!(content, DestinationContent::RowsOf("c/1".into()));
 }
 
 #[tokio::test]
