@@ -11,10 +11,14 @@ use broker::remote::{TieredStorage, TieringWorker};
 use net::clock::SystemClock;
 use operations::{Session, Target};
 use recovery::{Backup, ObjectStorage};
+use rustix::process::{getpriority_process, setpriority_process};
 use tokio::runtime::Runtime;
 
 use super::worker_thread::WorkerThread;
 use crate::error::StartError;
+
+/// How far the threads that use a bucket yield to those that serve clients.
+const NICE_INCREMENT: i32 = 10;
 
 /// Tiered storage on this machine.
 pub struct RemoteThreads {
@@ -32,21 +36,9 @@ impl RemoteThreads {
     /// The remote storage or its runtime cannot be set up.
     pub fn open(settings: RemoteSettings) -> Result<(Self, Arc<TieredStorage>), StartError> {
         settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let threads =
-            std::thread::available_parallelism().map_or(1, |cores| (usize::from(cores) / 2).clamp(1, 4));
         let is_bucket = !matches!(settings.backend, Backend::Directory(_));
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(threads)
-            .thread_name("remote-io")
-            .on_thread_start(move || {
-                service::panics::unwind_on_this_thread();
-                if is_bucket {
-                    yield_to_clients();
-                }
-            })
-            .enable_all()
-            .build()
-            .map_err(StartError::spawning("the tiered storage threads"))?;
+        let priority = if is_bucket { priority_below_clients() } else { None };
+        let runtime = runtime(priority).map_err(StartError::spawning("the tiered storage threads"))?;
         let store = ObjectStorage::open(&settings, runtime.handle().clone())
             .map_err(|error| StartError::ObjectStore(error.into()))?;
         let own = Self {
@@ -118,9 +110,44 @@ async fn back_up(backup: Backup, target: Target, interval: Duration, broker: Arc
     }
 }
 
-/// Lowers the thread's priority: request signing and TLS are CPU-heavy. Only Linux has per-thread priorities.
-fn yield_to_clients() {
-    if !base::platform::is_portable() {
-        let _ = rustix::process::nice(10);
+/// Returns the nice value for requests to a bucket, whose signing and TLS are CPU-heavy. Only Linux has per-thread priorities.
+fn priority_below_clients() -> Option<i32> {
+    if base::platform::is_portable() {
+        return None;
+    }
+    getpriority_process(None).ok().map(|own| own + NICE_INCREMENT)
+}
+
+/// `priority` is absolute, because a thread inherits that of the thread that starts it.
+fn runtime(priority: Option<i32>) -> io::Result<Runtime> {
+    let threads =
+        std::thread::available_parallelism().map_or(1, |cores| (usize::from(cores) / 2).clamp(1, 4));
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_name("remote-io")
+        .on_thread_start(move || {
+            service::panics::unwind_on_this_thread();
+            if let Some(priority) = priority {
+                let _ = setpriority_process(None, priority);
+            }
+        })
+        .enable_all()
+        .build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// At the lowest priority, a busy machine would starve the backup.
+    #[test]
+    fn a_blocking_thread_has_the_priority_of_the_worker_that_starts_it() {
+        let own_priority = || getpriority_process(None).unwrap();
+        let runtime = runtime(priority_below_clients()).unwrap();
+        let both =
+            runtime.spawn(async move { (own_priority(), tokio::task::spawn_blocking(own_priority).await) });
+        let (worker, blocking) = runtime.block_on(both).unwrap();
+        assert_eq!(worker, priority_below_clients().map_or(own_priority(), |priority| priority.min(19)));
+        assert_eq!(blocking.unwrap(), worker);
     }
 }
