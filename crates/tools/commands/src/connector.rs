@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use operations::{Error, Result, Service, Session, connectors, status};
+use operations::{Error, ErrorKind, Result, Service, Session, connectors, status};
 use serde_json::{Value as Json, json};
 
 use crate::output::{DryRun, Output, fields, printable, table, warn};
@@ -262,7 +262,9 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                 return Ok(());
             }
             if let Err(error) = connectors::set_offsets(session, &name, None).await {
-                if connectors::describe(session, &name).await?.summary.state == "STOPPED" {
+                if error.kind != ErrorKind::Invalid
+                    || connectors::describe(session, &name).await?.summary.state == "STOPPED"
+                {
                     return Err(error);
                 }
                 let message = format!("{name} must be stopped first. Run `ottla connector stop {name}`.");

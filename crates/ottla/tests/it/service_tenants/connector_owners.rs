@@ -215,3 +215,21 @@ async fn only_a_reader_of_the_input_sees_its_values_in_a_status() {
         async || node.connect_as("alice", "GET /connectors/c/status", Value::Null).await.1.to_string();
     eventually_async("a reader sees the value", status, |status| status.contains("salary")).await;
 }
+
+#[tokio::test]
+async fn a_denied_reset_names_the_permission_instead_of_the_state() {
+    let node = Node::start("");
+    node.add_alice();
+    node.acl("--add --operation Describe --operation DescribeConfigs --cluster");
+    assert_eq!(node.connect("PUT /connectors/c/config", sink("alice", "out")).await.0, 201);
+    let offsets = async || node.connect_as("alice", "GET /connectors/c/offsets", Value::Null).await.0;
+    eventually_async("alice can read the offsets", offsets, |status| *status == 200).await;
+    let reset_as = |user: &str| {
+        let login =
+            format!("--connect-url http://{} -X basic.auth.user.info={user}:{PASSWORD}", node.connect);
+        node.try_sh(&format!("ottla connector reset c --yes {login} @admin")).unwrap_err()
+    };
+    let denial = reset_as("alice");
+    assert!(denial.contains("ALTER") && !denial.contains("stopped"), "{denial}");
+    assert!(reset_as("admin").contains("c must be stopped first"));
+}
