@@ -41,7 +41,7 @@ def await_clear_status(site):
     """Only the warnings remain that the run has earned: about the refused records, and the columns that it has changed."""
     def check():
         if findings := [one for one in site.findings() if one["code"] not in ("invalid_records", "connector_warning")]:
-            raise Wrong(findings)
+            raise Wrong("".join(f"\n  {one['code']} {one['subject']['name']}: {one['cause']}" for one in findings))
 
     until("a status without findings", check)
 
