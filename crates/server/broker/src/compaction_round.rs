@@ -12,9 +12,11 @@
 //! `an_absent_replica_still_gets_tombstones`.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use base::config::BrokerConfig;
+use base::sync::Mutex;
 use base::time::Now;
 use storage::compaction::{CleanError, CleanJob, CleanMemory, CleanRound, Cleanable, UnsyncedSegment};
 use storage::log::Log;
@@ -84,8 +86,16 @@ impl<F: FnMut()> Cleaning<'_, F> {
     /// # Errors
     /// The log has changed, or the disk failed.
     pub fn swap(&mut self, segment: UnsyncedSegment) -> Result<(), CleanError> {
-        let cleaned = segment.sync()?;
-        self.with_log(move |log, now| log.swap(cleaned, now))?.then_some(()).ok_or(CleanError::Aborted)
+        let offered = Arc::new(Mutex::new(Some(segment.sync()?)));
+        let shared = offered.clone();
+        let is_swapped = self.with_log(move |log, now| {
+            let cleaned = shared.lock().take_if(|cleaned| log.can_swap(cleaned));
+            cleaned.map_or(Ok(false), |cleaned| log.swap(cleaned, now))
+        });
+        // Dropping an unused segment deletes its files, for which the shard must not wait.
+        let unused = offered.lock().take();
+        drop(unused);
+        is_swapped?.then_some(()).ok_or(CleanError::Aborted)
     }
 
     /// Advances the first dirty offset and persists the cleaner checkpoint.

@@ -1,6 +1,7 @@
 //! The log owner's side of a compaction: creates the job and swaps in its output. Renames, but never fsyncs.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -65,23 +66,29 @@ impl Log {
     /// An I/O operation failed: the log is permanently offline.
     pub fn swap(&mut self, cleaned: CleanedSegment, now: Now) -> Result<bool, Error> {
         self.check_online()?;
-        let segments = self.segments();
-        let first = segments.iter().position(|segment| Arc::ptr_eq(segment, &cleaned.sources[0]));
-        let end = first.unwrap_or(0) + cleaned.sources.len();
-        let same = first.is_some_and(|first| {
-            end < segments.len()
-                && segments[first..end]
-                    .iter()
-                    .zip(&cleaned.sources)
-                    .all(|(one, other)| Arc::ptr_eq(one, other))
-        });
-        if !same || cleaned.cancelled.get() || !self.cleaning.is(&cleaned.cancelled) {
-            return Ok(false);
-        }
-        let mut replaced = segments.to_vec();
-        replaced.splice(end - cleaned.sources.len()..end, [cleaned.segment.clone()]);
+        let Some(sources) = self.sources_of(&cleaned) else { return Ok(false) };
+        let mut replaced = self.segments().to_vec();
+        replaced.splice(sources, [cleaned.segment.clone()]);
         self.try_swap(cleaned, replaced, now).map_err(|error| self.fail(error))?;
         Ok(true)
+    }
+
+    /// Returns whether [`Log::swap`] would use the segment, instead of deleting it.
+    pub fn can_swap(&self, cleaned: &CleanedSegment) -> bool {
+        !self.offline && self.sources_of(cleaned).is_some()
+    }
+
+    /// Returns the positions of the segments that `cleaned` replaces, unless they have changed or its job was cancelled.
+    fn sources_of(&self, cleaned: &CleanedSegment) -> Option<Range<usize>> {
+        if cleaned.cancelled.get() || !self.cleaning.is(&cleaned.cancelled) {
+            return None;
+        }
+        let segments = self.segments();
+        let first = segments.iter().position(|segment| Arc::ptr_eq(segment, &cleaned.sources[0]))?;
+        let end = first + cleaned.sources.len();
+        let are_same = end < segments.len()
+            && segments[first..end].iter().zip(&cleaned.sources).all(|(one, other)| Arc::ptr_eq(one, other));
+        are_same.then_some(first..end)
     }
 
     /// Advances the first dirty offset after a job's last swap. Returns false if the job was cancelled.
