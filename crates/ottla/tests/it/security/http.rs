@@ -96,7 +96,7 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
             include_str!("../../../../sql/src/server/rest.rs"),
             &sql,
             15,
-            "/ /info /healthcheck /v1/metadata /v1/metadata/id /chc/ready /chc/live",
+            "/ /info /healthcheck /findings /v1/metadata /v1/metadata/id /chc/ready /chc/live",
         ),
         (
             include_str!("../../../src/node/http.rs"),
@@ -107,10 +107,12 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
     ];
     for (source, base, at_least, harmless) in routers {
         let source = source
+            .replace("(findings::ROUTE", &format!("({:?}", findings::ROUTE))
             .replace("(STATUS_PATH", "(\"/v1/peer/status\"")
             .replace("(PAGE_PATH", "(\"/v1/peer/page\"");
-        let routes: Vec<_> =
-            source.split(".route(").skip(1).map(|rest| rest.split('"').nth(1).unwrap()).collect();
+        let path_of = |call| str::trim_start(call).strip_prefix('"')?.split('"').next();
+        let routes: Option<Vec<_>> = source.split(".route(").skip(1).map(path_of).collect();
+        let routes = routes.expect("each route is a literal, or a constant that is replaced above");
         assert!(routes.len() >= at_least);
         let url_of = |route: &&str| {
             let path: Vec<_> = route
