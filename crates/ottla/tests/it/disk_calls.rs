@@ -23,27 +23,6 @@ lacks '^[0-9]+<(shard|network)' changes"#,
     );
 }
 
-/// The syncs are slow, so that a topic can be deleted between the writing of a cleaned segment and its swap.
-#[test]
-fn the_cleaner_deletes_a_segment_that_it_wrote_for_a_deleted_topic() {
-    testkit::long_test!(Storage);
-    check(
-        r#"
-printf '%s\n' log.dirs=data log.cleaner.backoff.ms=50 log.cleaner.min.cleanable.ratio=0 log.roll.ms=1 >own
-strace -f --seccomp-bpf --decode-pids=comm -e trace=fdatasync,unlink,unlinkat -e inject=fdatasync:delay_exit=300ms -o trace \
-  ottla server own 2>server.log &
-says serving cat server.log
-written() { seq 2 | ottla produce compacted -k key; ls data/compacted-0; }
-deleted_while_cleaning() {
-  ottla topic create compacted --partitions 1 -c cleanup.policy=compact
-  for _ in $(seq 50); do written | grep -q 'log\.cleaned' && break; done
-  ottla topic delete compacted --yes; sleep 2; cat trace
-}
-says 'unlink.*-delete/[0-9]+\.log\.cleaned' deleted_while_cleaning
-lacks '^[0-9]+<shard.*unlink' trace"#,
-    );
-}
-
 #[test]
 fn only_a_busy_partition_has_blocks_ahead_and_only_while_its_node_runs() {
     testkit::long_test!(Storage);

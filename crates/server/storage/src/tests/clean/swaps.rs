@@ -44,8 +44,10 @@ fn a_swap_is_rejected_after_the_log_changed() {
         let mut log = log(&disk, small());
         let (cleaned, round) = ready(&mut log);
         assert!(!temporary(&disk).is_empty());
+        assert!(log.can_swap(&cleaned), "{name}");
         change(&mut log);
         let before = listed(&log);
+        assert!(!log.can_swap(&cleaned), "{name}");
         assert!(!log.swap(cleaned, now(51)).unwrap(), "{name}");
         assert_eq!(temporary(&disk), Vec::<PathBuf>::new(), "{name}");
         assert_eq!(listed(&log), before, "{name}");
