@@ -96,7 +96,7 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
             include_str!("../../../../sql/src/server/rest.rs"),
             &sql,
             15,
-            "/ /info /healthcheck /findings /v1/metadata /v1/metadata/id /chc/ready /chc/live",
+            "/ /info /healthcheck /findings /views /v1/metadata /v1/metadata/id /chc/ready /chc/live",
         ),
         (
             include_str!("../../../src/node/http.rs"),
