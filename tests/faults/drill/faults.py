@@ -499,7 +499,10 @@ def drill(pipe, inject):
     is_clear = {"the status": lambda: not pipe.status()["findings"], "the console": lambda: not pipe.in_console(), "the metrics": lambda: not pipe.in_metrics()}
     cleared = seconds_until("the repair", is_clear)
     pipe.await_flow()
-    assert all(agrees() for agrees in is_clear.values()), "a finding has returned"
+    assert not (returned := pipe.status()["findings"] + pipe.in_console()), f"a finding has returned: {shown(returned)}"
+    assert (expect.subject, expect.code) not in pipe.in_metrics(), "the finding has returned to the metrics"
+    # The metrics have the findings about groups from a periodic check, which may have begun before the repair.
+    seconds_until("the end of the fault's consequences", {"the metrics": is_clear["the metrics"]})
     print(f"{inject.__name__}: named after {named:.0f} s, clear after {cleared:.0f} s. {shown([seen])[0][:240]}")
 
 
