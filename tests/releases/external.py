@@ -28,6 +28,8 @@ CATALOG = {
 }
 # The archive gets older, so nothing in it may expire.
 NO_EXPIRY = ["log.retention.ms=-1", "offsets.retention.minutes=2147483647"]
+# Later ones also record `ottla connector capture` and its copy in Iceberg.
+RELEASES_WITHOUT_CAPTURE = ("81e394ad", "39fa3469", "7bde5034")
 
 
 def succeeds(*command):
@@ -68,12 +70,40 @@ def values(topic):
     return [json.dumps(record["value"]) if isinstance(record["value"], dict) else str(record["value"]) for record in consume(topic)]
 
 
-def lake_rows():
+def lake_table(name):
     # Without a region, PyIceberg asks AWS for it.
     catalog = RestCatalog("lake", **CATALOG, **{"s3.region": "us-east-1"})
     with suppress(NoSuchTableError):
-        return sorted(catalog.load_table("db.visits").scan().to_arrow()["id"].to_pylist())
+        return catalog.load_table(name).scan().to_arrow().to_pylist()
     return []
+
+
+def lake_rows():
+    return sorted(row["id"] for row in lake_table("db.visits"))
+
+
+def change_stock(statement, expected):
+    """Waits until the copy in Iceberg has these counts by id, and no other rows."""
+    run(*PSQL, statement)
+    until(f"the copy of {statement}", lambda: sorted((row["id"], row["count"]) for row in lake_table("db.stock")) == expected, pause=0.5)
+
+
+def record_capture():
+    """The update and the deletion become position deletes."""
+    run(*PSQL, "CREATE TABLE stock (id INT PRIMARY KEY, count INT); INSERT INTO stock VALUES (1, 10), (2, 20)")
+    run(OTTLA, "connector", "capture", "postgres://root@127.0.0.1/postgres", "--name", "depot", "--config=table.include.list=public.stock")
+    settings = [f"--config=iceberg.catalog.{name}={value}" for name, value in CATALOG.items() if name != "uri"]
+    run(OTTLA, "topic", "iceberg", "depot.public.stock", "--table", "db.stock", "--catalog", CATALOG["uri"], *settings,
+        "--config=iceberg.control.commit.interval-ms=300")
+    change_stock("INSERT INTO stock VALUES (3, 30)", [(1, 10), (2, 20), (3, 30)])
+    change_stock("UPDATE stock SET count = 11 WHERE id = 1; DELETE FROM stock WHERE id = 2", [(1, 11), (3, 30)])
+
+
+def check_capture():
+    """The repair after TRUNCATE must delete the rows that the release wrote."""
+    change_stock("UPDATE stock SET count = 31 WHERE id = 3", [(1, 11), (3, 31)])
+    assert "42" in run(OTTLA, "sql", "--execute", "SELECT sum(count) FROM depot_public.stock")
+    change_stock("TRUNCATE stock; INSERT INTO stock VALUES (4, 40)", [(4, 40)])
 
 
 def expect(what, read, expected):
@@ -91,7 +121,7 @@ def change(operation, number, column="name"):
     return operation, {"id": number, column: f"item {number}"}
 
 
-def record(archive):
+def record(archive, has_capture):
     subprocess.run([POSTGRES / "initdb", "-Atrust", "-Uroot", "-EUTF8", "--locale=C", "--wal-segsize=1", "-Dpostgres"], check=True, capture_output=True, user="postgres")
     run("mariadb-install-db", *MARIADB_FILES, "--auth-root-authentication-method=normal", "--skip-test-db")
     Path("seaweed").mkdir()
@@ -111,6 +141,8 @@ def record(archive):
     insert(2)
     expect_changes(change("r", 1), change("c", 2))
     expect("the mirror", lambda: values("orders"), ["1", "2"])
+    if has_capture:
+        record_capture()
     # A clean shutdown commits the sources' offsets.
     node.process.terminate()
     node.process.wait()
@@ -133,7 +165,7 @@ def record(archive):
         "--file", archive, "ottla-data", "source", "postgres", "mariadb", "seaweed")
 
 
-def check(archive):
+def check(archive, has_capture):
     run("tar", "--extract", "--file", archive)
     start_other_systems()
     insert(3)
@@ -148,6 +180,8 @@ def check(archive):
     produce("visits", [(number, {"id": number}) for number in range(4, 8)])
     until("the new rows of the table", lambda: set(lake_rows()) == set(range(8)), pause=0.5)
     assert lake_rows() == list(range(8)), lake_rows()
+    if has_capture:
+        check_capture()
 
     expect("the mirror", lambda: values("orders"), ["1", "2", "3", "4"])
     assert not succeeds(OTTLA, "produce", "orders", "refused"), "the copy is read-only"
@@ -165,7 +199,7 @@ def main():
     run("ip", "link", "set", "lo", "up")
     run("hostname", "localhost")
     try:
-        {"record": record, "check": check}[action](archive)
+        {"record": record, "check": check}[action](archive, commit not in RELEASES_WITHOUT_CAPTURE)
     except BaseException:
         for log in HOME.glob("*.log"):
             print(f"--- {log.name}\n{log.read_text(errors='replace')[-1500:]}")

@@ -43,6 +43,19 @@ VIEWS = [
     "CREATE MATERIALIZED VIEW latest AS SELECT id FROM sales ORDER BY id DESC LIMIT 2",
     "CREATE VIEW busy AS SELECT city, n FROM cities WHERE n > 1",
 ]
+TABLES = [
+    "CREATE TABLE staff (id int PRIMARY KEY, boss int, pay numeric(9, 2) NOT NULL DEFAULT 1.25)",
+    "CREATE TABLE clicks (at timestamp)",
+    "CREATE MATERIALIZED VIEW ranks AS SELECT id, rank() OVER (ORDER BY pay DESC) AS place, lag(pay) OVER (ORDER BY id) AS previous FROM staff",
+    "CREATE MATERIALIZED VIEW teams AS SELECT b.id, sum(s.pay) AS pay FROM staff s JOIN staff b ON s.boss = b.id GROUP BY 1",
+    """CREATE MATERIALIZED VIEW minutes WITH (lateness = '5 seconds') AS
+        SELECT window_end, count(*) AS n FROM TUMBLE(clicks, at, INTERVAL '1 minute') GROUP BY window_end EMIT ON WINDOW CLOSE""",
+    "INSERT INTO staff VALUES (1, null, 3.5), (2, 1, 2), (3, 1, 1)",
+    "INSERT INTO clicks VALUES ('2026-01-01 09:00:10'), ('2026-01-01 09:00:40'), ('2026-01-01 09:01:30')",
+    """CREATE OR REPLACE MATERIALIZED VIEW teams AS
+        SELECT b.id, sum(s.pay) AS pay, string_agg(s.id::text, ' ' ORDER BY s.id) AS members, var_pop(s.id) AS spread
+        FROM staff s JOIN staff b ON s.boss = b.id GROUP BY 1""",
+]
 # The test starts its node with the same store, listener names and secret.
 SECURED = """
     listeners=PLAINTEXT://127.0.0.1:9092,SASL_PLAINTEXT://127.0.0.1:9094 sasl.enabled.mechanisms=SCRAM-SHA-256
@@ -128,6 +141,15 @@ def views() -> None:
     until("the top rows", lambda: "[7,8]" in standard_query("SELECT min(id), max(id) FROM latest"))
 
 
+def tables() -> None:
+    """Leaves one window closed and one open, and a view that has been replaced."""
+    for statement in TABLES:
+        assert "error_code" not in standard_query(statement), statement
+    until("the ranks", lambda: "[3]" in standard_query("SELECT place FROM ranks WHERE id = 3"))
+    until("the closed window", lambda: "[2]" in standard_query("SELECT n FROM minutes"))
+    until("the replaced view", lambda: '"2 3"' in standard_query("SELECT * FROM teams"))
+
+
 def validation() -> None:
     run("topic create notes --partitions 1 --config confluent.value.schema.validation=true --config ottla.schema.validation.level=body")
     run("produce notes", '{"n": 1}')
@@ -210,6 +232,8 @@ def record() -> None:
     if COMMIT not in ("8c9d898", "81e394ad"):
         settings += " ottla.log.journal.enable=true"
         steps = [views, validation, journal, *steps]
+    if COMMIT not in ("8c9d898", "81e394ad", "39fa3469", "7bde5034"):
+        steps = [tables, *steps]
     with serving(8088, *overrides(settings.split()), killed=True):
         for step in steps:
             step()

@@ -306,3 +306,80 @@ async fn the_journal_of_7bde5034_is_replayed() {
     platform.restart(&[]).await;
     assert_eq!(consume(&platform, "durable", 3), "a\nb\nc\n");
 }
+
+#[tokio::test]
+async fn the_data_of_5cadd623_continues() {
+    continue_everything("5cadd623").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_5cadd623_is_restored() {
+    restore_backup("5cadd623").await;
+}
+
+#[tokio::test]
+async fn the_credentials_acls_and_quotas_of_5cadd623_apply() {
+    apply_security("5cadd623").await;
+}
+
+#[tokio::test]
+async fn the_views_and_tables_of_5cadd623_continue_from_their_files() {
+    let platform = open("5cadd623", TIERED).await;
+    continue_views(&platform).await;
+    continue_tables(&platform).await;
+}
+
+#[tokio::test]
+async fn the_views_and_tables_of_5cadd623_continue_from_their_topics() {
+    let mut platform = unpack("5cadd623", TIERED);
+    std::fs::remove_dir_all(platform.path("ottla-data-sql")).unwrap();
+    platform.restart(&[]).await;
+    continue_views(&platform).await;
+    continue_tables(&platform).await;
+}
+
+/// The stored watermark makes the first click late, and the stored window has the click at 09:01:30.
+async fn continue_tables(platform: &Platform) {
+    let url = format!("{}/standard-query", platform.sql);
+    let answer = async |statement: &str| request("POST", &url, &[], json!({"sql": statement})).await.1;
+    let rows = async |query: &str| {
+        Vec::from_iter(answer(query).await.lines().filter(|line| line.starts_with('['))).join(" ")
+    };
+    until(r#"["2 3"]"#, async || rows("SELECT members FROM teams;").await).await;
+    for statement in [
+        "INSERT INTO staff VALUES (4, 1, 5);",
+        "INSERT INTO staff (id, boss) VALUES (5, 4);",
+        "UPDATE staff SET pay = 4 WHERE id = 3;",
+        "DELETE FROM staff WHERE id = 2;",
+        "INSERT INTO clicks VALUES ('2026-01-01 09:00:50'), ('2026-01-01 09:01:40'), ('2026-01-01 09:03:00');",
+    ] {
+        let answer = answer(statement).await;
+        assert!(!answer.contains("error_code"), "{statement} {answer}");
+    }
+    for (query, expected) in [
+        (
+            "SELECT id, place, previous::text FROM ranks ORDER BY id;",
+            r#"[1,3,null] [3,2,"3.50"] [4,1,"4.00"] [5,4,"5.00"]"#,
+        ),
+        (
+            "SELECT id, pay::text, members, (spread * 4)::int FROM teams ORDER BY id;",
+            r#"[1,"9.00","3 4",1] [4,"1.25","5",0]"#,
+        ),
+        ("SELECT extract(minute FROM window_end)::int, n FROM minutes ORDER BY 1;", "[1,2] [2,2]"),
+    ] {
+        until(expected, async || rows(query).await).await;
+    }
+}
+
+#[tokio::test]
+async fn the_schema_validation_and_journal_of_5cadd623_apply() {
+    let mut platform = unpack("5cadd623", TIERED);
+    let segment = platform.path("ottla-data/durable-0/00000000000000000000.log");
+    let batches = std::fs::read(&segment).unwrap();
+    std::fs::write(&segment, &batches[..batches.len() / 3]).unwrap();
+    platform.restart(&[]).await;
+    assert_eq!(consume(&platform, "durable", 3), "a\nb\nc\n");
+    continue_registry(&platform).await;
+    let errors = platform.tool("kafka-console-producer --topic notes --sync", "not Avro\n").unwrap_err();
+    assert!(errors.contains("the value has no schema id"), "{errors}");
+}
