@@ -13,7 +13,8 @@ from hosts import now, say
 GROWTH_MAX = {"MiB": 8, "descriptors": 24, "threads": 8}
 #: In seconds. A younger process may still be warming up.
 LIFE_MIN = 300
-#: In seconds. A restarted broker regains its leaderships, and their connections, within `leader.imbalance.check.interval.seconds`.
+#: In seconds. A restarted process has no work at first. A broker regains its leaderships within `leader.imbalance.check.interval.seconds`,
+#: and a worker its tasks within `scheduled.rebalance.max.delay.ms`.
 WARM_UP = 300
 #: In seconds. It exceeds a consumer's session timeout plus the interval of the Iceberg sink.
 DELAY_MAX = 75
@@ -58,7 +59,7 @@ class Monitor:
     def leaks(self):
         found = []
         for (name, _), samples in list(self.samples.items()):
-            if name.endswith("broker") and name.startswith(("node-2", "node-3")):
+            if name.startswith(("node-2", "node-3")):
                 samples = [one for one in samples if one[0] >= samples[0][0] + WARM_UP] or samples[-1:]
             times, *series = zip(*samples, strict=True)
             if (life := times[-1] - times[0]) >= LIFE_MIN:
