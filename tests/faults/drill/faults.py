@@ -500,8 +500,10 @@ def drill(pipe, inject):
     cleared = seconds_until("the repair", is_clear)
     pipe.await_flow()
     assert not (returned := pipe.status()["findings"] + pipe.in_console()), f"a finding has returned: {shown(returned)}"
-    assert (expect.subject, expect.code) not in pipe.in_metrics(), "the finding has returned to the metrics"
     # The metrics have the findings about groups from a periodic check, which may have begun before the repair.
+    late = pipe.in_metrics()
+    assert (expect.subject, expect.code) not in late, "the finding has returned to the metrics"
+    assert {name for name, _ in late} <= {expect.subject, *expect.stale, *expect.others}, f"the metrics have an unrelated finding: {late}"
     seconds_until("the end of the fault's consequences", {"the metrics": is_clear["the metrics"]})
     print(f"{inject.__name__}: named after {named:.0f} s, clear after {cleared:.0f} s. {shown([seen])[0][:240]}")
 
