@@ -69,7 +69,7 @@ impl MemoryPool for Pool {
         };
         let grown = self
             .used
-            .fetch_update(Relaxed, Relaxed, |used| used.checked_add(bytes).filter(|total| *total <= limit));
+            .try_update(Relaxed, Relaxed, |used| used.checked_add(bytes).filter(|total| *total <= limit));
         grown.map(drop).map_err(|_| {
             DataFusionError::ResourcesExhausted(format!("{} does not fit into {self}", consumer.name()))
         })

@@ -7,14 +7,13 @@ const C2: u64 = 0x4cf5_ad43_2745_937f;
 /// Returns both halves of the hash, big-endian, as in subscription messages.
 pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
     let (mut h1, mut h2) = (SEED, SEED);
-    let mut blocks = data.chunks_exact(16);
-    for block in &mut blocks {
+    let (blocks, rest) = data.as_chunks::<16>();
+    for block in blocks {
         h1 ^= mix1(half(&block[..8]));
         h1 = h1.rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);
         h2 ^= mix2(half(&block[8..]));
         h2 = h2.rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
-    let rest = blocks.remainder();
     let (low, high) = rest.split_at(rest.len().min(8));
     h2 ^= mix2(half(high));
     h1 ^= mix1(half(low));

@@ -14,5 +14,5 @@ pub(crate) fn golden(name: &str) -> Bytes {
 /// Decodes a hexadecimal string.
 pub(crate) fn unhex(hex: &str) -> Vec<u8> {
     let digit = |digit: u8| (digit as char).to_digit(16).expect("hexadecimal digits") as u8;
-    hex.as_bytes().chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
+    hex.as_bytes().as_chunks().0.iter().map(|&[high, low]| digit(high) << 4 | digit(low)).collect()
 }

@@ -27,7 +27,7 @@ impl Transcript {
         let mut line = oldest.unwrap_or_default();
         line.clear();
         line.write_fmt(text).expect("a String accepts any text");
-        for byte in line.bytes().chain([b'\n']) {
+        for byte in line.bytes().chain(*b"\n") {
             // FNV-1a.
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }

@@ -46,7 +46,7 @@ impl Admission {
             .find_map(|layer| layer.get(&setting)?.trim().parse().ok());
         let is_protected =
             self.listener.is_controller || self.service.protected_listener.as_deref() == Some(name);
-        let rates = [(name, own), ("", Some(config.max_connection_creation_rate).filter(|_| !is_protected))];
+        let rates = [(name, own), ("", (!is_protected).then_some(config.max_connection_creation_rate))];
         let delays = rates.into_iter().filter_map(|(name, rate)| {
             let rate = rate.filter(|rate| *rate < i32::MAX)?;
             Some(

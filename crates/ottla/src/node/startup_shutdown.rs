@@ -359,8 +359,7 @@ struct Serving {
 impl Serving {
     fn new(broker: &Arc<Broker>, node: &NodeConfig, clock: SystemClock, security: Arc<NodeSecurity>) -> Self {
         let config = broker.config();
-        let protected =
-            Some(&node.inter_broker_listener).filter(|_| node.broker_listeners().count() > 1).cloned();
+        let protected = (node.broker_listeners().count() > 1).then(|| node.inter_broker_listener.clone());
         let limits = connection_limits(&config, &broker.layers(), protected.clone());
         let (connections, of_controllers) = (Connections::new(limits.clone()), Connections::new(limits));
         let protected_listener = protected.clone();

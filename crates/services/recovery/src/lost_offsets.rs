@@ -84,7 +84,7 @@ impl LostOffsets {
                     && lost.offsets.start < other.offsets.end
             };
             while late.is_none() && Self::list(admin, &lost.partition.topic).await?.iter().any(overlaps) {
-                late = Some(lost).filter(|_| Instant::now() > deadline);
+                late = (Instant::now() > deadline).then_some(lost);
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
             // A request that stays would also apply to a later loss.

@@ -78,7 +78,8 @@ pub fn record_of(topic: &str, line: &Json) -> Result<Record> {
             timestamp: Some(line["timestamp"].as_i64()?).filter(|timestamp| *timestamp >= 0),
             ..Record::new(topic)
         };
-        Some(record.partition(line["partition"].as_i64()?.try_into().ok()?)).filter(|_| line["ottla"] == 1)
+        let partition = line["partition"].as_i64()?.try_into().ok()?;
+        (line["ottla"] == 1).then(|| record.partition(partition))
     };
     record().ok_or_else(|| Error::invalid("it is not a record of an export of version 1"))
 }

@@ -86,9 +86,9 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
             &in_body
         }
     };
+    let reservation = Reservation::for_json(text).await.map_err(body_error)?;
     // An upload reserves the memory for its file later, and must not hold a reservation while it waits for that.
-    let _decoded = Some(Reservation::for_json(text).await.map_err(body_error)?)
-        .filter(|_| operation != "records.import" && user.is_some());
+    let _decoded = (operation != "records.import" && user.is_some()).then_some(reservation);
     let params = serde_json::from_slice(text);
     let params =
         Params(params.map_err(|error| Error::invalid(format!("The parameters are not JSON: {error}")))?);
@@ -118,7 +118,7 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
             Some(found) => Ok(reply(found)),
             None if options.read_only => Err(read_only()),
             None => {
-                let uploader = Some(&user).filter(|_| operation == "records.import");
+                let uploader = (operation == "records.import").then_some(&user);
                 let result = while_logged_in(
                     console,
                     uploader,

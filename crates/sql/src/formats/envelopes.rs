@@ -80,7 +80,7 @@ impl Enveloped {
         }
         let plain = Encoding {
             envelopes: Envelopes::default(),
-            wrap: Some(true).filter(|_| fields.len() == 1),
+            wrap: (fields.len() == 1).then_some(true),
             ..encoding.clone()
         };
         let outer = codec(&plain, &fields, is_key, topic, schemas)?;

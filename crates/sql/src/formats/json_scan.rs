@@ -75,7 +75,7 @@ pub(crate) enum Match {
 #[inline(always)]
 fn load(bytes: &[u8], at: usize) -> u8x16 {
     let rest = &bytes[at..];
-    u8x16::new(match (rest.first_chunk(), bytes.last_chunk()) {
+    u8x16::from_array(match (rest.first_chunk(), bytes.last_chunk()) {
         (Some(chunk), _) => *chunk,
         (_, Some(last)) => {
             u128::from_le_bytes(*last).unbounded_shr(8 * (16 - rest.len()) as u32).to_le_bytes()
@@ -106,8 +106,9 @@ struct NamePart {
 
 impl NamePart {
     fn of(text: &[u8]) -> Self {
-        let vector =
-            |of: fn(u8) -> u8| u8x16::new(std::array::from_fn(|at| text.get(at).copied().map_or(0, of)));
+        let vector = |of: fn(u8) -> u8| {
+            u8x16::from_array(std::array::from_fn(|at| text.get(at).copied().map_or(0, of)))
+        };
         Self {
             exact: vector(|byte| byte),
             mask: vector(|_| 0xff),
@@ -118,7 +119,7 @@ impl NamePart {
     #[inline(always)]
     fn find_at(&self, bytes: &[u8], at: usize) -> Option<Match> {
         let difference = load(bytes, at) ^ self.exact;
-        let is_equal = |mask: u8x16| (difference & mask).cmp_eq(u8x16::splat(0)).all();
+        let is_equal = |mask: u8x16| (difference & mask).simd_eq(u8x16::splat(0)).all();
         is_equal(self.folding_mask).then_some(if is_equal(self.mask) {
             Match::Exact
         } else {
@@ -378,9 +379,9 @@ impl Scanner<'_> {
         loop {
             // The zeros past the end are control characters.
             let chunk = load(self.text.as_bytes(), self.at);
-            let controls = chunk.min(u8x16::splat(b' ' - 1)).cmp_eq(chunk);
-            let flags =
-                (controls | chunk.cmp_eq(u8x16::splat(b'"')) | chunk.cmp_eq(u8x16::splat(b'\\'))).move_mask();
+            let controls = chunk.min(u8x16::splat(b' ' - 1)).simd_eq(chunk);
+            let flags = (controls | chunk.simd_eq(u8x16::splat(b'"')) | chunk.simd_eq(u8x16::splat(b'\\')))
+                .to_bitmask();
             if flags != 0 {
                 self.at += flags.trailing_zeros() as usize;
                 return self.take(b'"').then_some(());

@@ -143,7 +143,7 @@ impl Server {
         let over = Arc::new(watch::channel(left.load(Ordering::Relaxed) == 0).0);
         let (told, errors) = (over.clone(), sender.clone());
         let deliver = move |Delivered { row, is_gone }: Delivered<'_>| {
-            if left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err() {
+            if left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err() {
                 return;
             }
             let found = Found { values: row.0.clone(), is_gone };

@@ -127,7 +127,7 @@ fn columns(layout: &mut Layout, single_name: &str) -> Vec<Field> {
         kind => (vec![Field { name: single_name.to_owned(), kind }], false),
     };
     let is_default = layout.encoding.is_wrapped(columns.len(), single_name == "ROWKEY") == is_wrapped;
-    layout.encoding.wrap = Some(is_wrapped).filter(|_| !is_default);
+    layout.encoding.wrap = (!is_default).then_some(is_wrapped);
     columns
 }
 

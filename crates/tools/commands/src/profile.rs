@@ -348,9 +348,8 @@ pub(crate) fn run(command: Command, connection: &Connection, output: &Output) ->
             let mut all = if path.exists() { read(&path)? } else { Properties::new() };
             for (setting, value) in connection.given()? {
                 // The profile is used from other directories.
-                let file = Some(&value)
-                    .filter(|_| setting.ends_with(".location"))
-                    .and_then(|file| std::fs::canonicalize(file).ok());
+                let file =
+                    if setting.ends_with(".location") { std::fs::canonicalize(&value).ok() } else { None };
                 all.insert(setting, file.map_or(value, |file| file.display().to_string()));
             }
             let mut unknown = all.clone();

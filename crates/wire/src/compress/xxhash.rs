@@ -8,12 +8,15 @@ const P5: u32 = 0x1656_67b1;
 
 /// The hash of `bytes`.
 pub(super) fn xxh32(bytes: &[u8]) -> u32 {
-    let mut stripes = bytes.chunks_exact(16);
+    let (stripes, rest) = bytes.as_chunks::<16>();
     let mut hash = if bytes.len() >= 16 {
         let mut lanes = [P1.wrapping_add(P2), P2, 0, 0u32.wrapping_sub(P1)];
-        for stripe in &mut stripes {
-            for (lane, word) in lanes.iter_mut().zip(stripe.chunks_exact(4)) {
-                *lane = lane.wrapping_add(le_u32(word).wrapping_mul(P2)).rotate_left(13).wrapping_mul(P1);
+        for stripe in stripes {
+            for (lane, word) in lanes.iter_mut().zip(stripe.as_chunks().0) {
+                *lane = lane
+                    .wrapping_add(u32::from_le_bytes(*word).wrapping_mul(P2))
+                    .rotate_left(13)
+                    .wrapping_mul(P1);
             }
         }
         let [a, b, c, d] = lanes;
@@ -25,20 +28,16 @@ pub(super) fn xxh32(bytes: &[u8]) -> u32 {
         P5
     };
     hash = hash.wrapping_add(bytes.len() as u32);
-    let mut words = stripes.remainder().chunks_exact(4);
-    for word in &mut words {
-        hash = hash.wrapping_add(le_u32(word).wrapping_mul(P3)).rotate_left(17).wrapping_mul(P4);
+    let (words, rest) = rest.as_chunks();
+    for word in words {
+        hash = hash.wrapping_add(u32::from_le_bytes(*word).wrapping_mul(P3)).rotate_left(17).wrapping_mul(P4);
     }
-    for byte in words.remainder() {
+    for byte in rest {
         hash = hash.wrapping_add(u32::from(*byte).wrapping_mul(P5)).rotate_left(11).wrapping_mul(P1);
     }
     hash = (hash ^ (hash >> 15)).wrapping_mul(P2);
     hash = (hash ^ (hash >> 13)).wrapping_mul(P3);
     hash ^ (hash >> 16)
-}
-
-fn le_u32(word: &[u8]) -> u32 {
-    u32::from_le_bytes(*word.first_chunk().expect("chunks of four"))
 }
 
 #[cfg(test)]

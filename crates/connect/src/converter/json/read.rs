@@ -50,8 +50,8 @@ impl<'a> Numbers<'a> {
     fn is_exact(&self, value: f64) -> bool {
         let are_short = self.are_short.get_or_init(|| {
             // Any 15 adjacent bytes include one of these chunks.
-            let mut chunks = self.rest.get().chunks_exact(8);
-            !chunks.any(|chunk| chunk.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.')))
+            let (chunks, _) = self.rest.get().as_chunks::<8>();
+            !chunks.iter().any(|chunk| chunk.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.')))
         });
         *are_short && (1e-7..1e22).contains(&value.abs())
     }

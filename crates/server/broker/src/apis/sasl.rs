@@ -73,7 +73,7 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
         Err(cause) => {
             let response =
                 frame(&call.context, &failure(ErrorCode::SASL_AUTHENTICATION_FAILED, failure_message))?;
-            reject(call, mechanism, &cause, Some(response).filter(|_| !is_raw));
+            reject(call, mechanism, &cause, (!is_raw).then_some(response));
             return Ok(());
         }
     };

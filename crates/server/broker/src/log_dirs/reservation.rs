@@ -24,7 +24,7 @@ impl Reservations {
         let budget = RESERVED_BYTES_MAX.min(spare_bytes / SPARE_DIVISOR);
         let granted = |reserved: u64| budget.saturating_sub(reserved).min(*wanted.end());
         let add = |reserved: u64| wanted.contains(&granted(reserved)).then(|| reserved + granted(reserved));
-        let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        let before = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(Reservation { reserved: self.0.clone(), bytes: granted(before) })
     }
 }

@@ -85,7 +85,8 @@ impl Session {
     pub(super) fn next(&mut self) -> SessionUpdate {
         let is_full = self.epoch == 0;
         if !is_full && self.to_list.is_empty() && self.to_forget.is_empty() {
-            let listed = self.moved.drain(..).collect();
+            // Unlike `mem::take`, this keeps the capacity for the next fetch.
+            let listed = self.moved.split_off(0);
             return SessionUpdate {
                 id: self.id,
                 epoch: self.epoch,

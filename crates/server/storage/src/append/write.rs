@@ -111,8 +111,8 @@ fn parts(staged: &StagedBatches) -> impl Iterator<Item = &[u8]> + Clone {
 
 /// Fills in two slices per batch: the stamped header and the payload.
 fn fill<'a>(slices: &mut [IoSlice<'a>], batches: &'a [StagedBatch]) {
-    for (pair, batch) in slices.chunks_exact_mut(2).zip(batches) {
-        pair[0] = IoSlice::new(batch.header.as_bytes());
-        pair[1] = IoSlice::new(&batch.payload);
+    for ([header, payload], batch) in slices.as_chunks_mut().0.iter_mut().zip(batches) {
+        *header = IoSlice::new(batch.header.as_bytes());
+        *payload = IoSlice::new(&batch.payload);
     }
 }

@@ -86,7 +86,7 @@ fn open(name: &str) -> Result<File> {
             file.seek(SeekFrom::Start(length - 1))?;
             file.read_exact(&mut last)?;
         }
-        Ok(length == 0 || last == [b'\n'])
+        Ok(length == 0 || last == *b"\n")
     };
     let whole = ends().map_err(|error| failed("read", name, &error))?;
     if !whole {

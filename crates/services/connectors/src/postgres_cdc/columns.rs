@@ -432,7 +432,8 @@ fn read_hstore(text: &str) -> Option<Value> {
         }
         items.push(Some(item));
     }
-    let entries = items.chunks_exact(2).map(|pair| Some((pair[0].clone()?, pair[1].clone().into())));
+    let (pairs, _) = items.as_chunks();
+    let entries = pairs.iter().map(|[key, value]| Some((key.clone()?, value.clone().into())));
     Some(serde_json::Value::Object(entries.collect::<Option<_>>()?).to_string().into())
 }
 

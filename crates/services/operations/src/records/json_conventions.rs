@@ -59,7 +59,7 @@ impl JsonConventions {
 
     /// Notes the first new key that the topic's producers would write with other spaces, escapes or order of members.
     pub(super) fn check_key(&mut self, bytes: &[u8], notes: &mut Notes) {
-        let Some((key, text)) = Some(bytes).filter(|_| !self.keys.is_empty()).and_then(parse_key) else {
+        let Some((key, text)) = (!self.keys.is_empty()).then_some(bytes).and_then(parse_key) else {
             return;
         };
         let (layout, signature) = layout(text);

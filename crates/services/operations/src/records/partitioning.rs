@@ -126,7 +126,8 @@ impl Partitioning {
 
     /// Where an unseen key was put before the topic grew.
     pub(super) fn earlier_partition(&self, key: &[u8]) -> Option<i32> {
-        Some(self.partitioner?.partition(key, self.earlier_count?)).filter(|_| self.seen_in(key).is_empty())
+        let partition = self.partitioner?.partition(key, self.earlier_count?);
+        self.seen_in(key).is_empty().then_some(partition)
     }
 
     /// Returns a warning if the partition that [`Self::find`] gives a key is a guess.

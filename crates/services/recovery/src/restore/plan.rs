@@ -269,7 +269,7 @@ impl Restore {
         is_present: bool,
     ) -> Result<(), StoreError> {
         let (saved, mut extents) = (&self.saved.topics[name], BTreeMap::new());
-        let stale_above = Some(saved.leader_epoch).filter(|_| !is_present && !saved.is_in_no_backup);
+        let stale_above = (!is_present && !saved.is_in_no_backup).then_some(saved.leader_epoch);
         for (partition, segments) in &stored.partitions {
             let index = partition.index.0 as usize;
             let start = Offset(saved.partitions.get(index).map_or(0, |saved| saved.start));

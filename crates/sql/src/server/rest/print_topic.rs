@@ -131,7 +131,7 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, ses
     };
     let mut consumer = open().await.map_err(|error| refused(unreachable(error)))?;
     let (sender, response) = streamed("text/plain; charset=utf-8");
-    let (every, mut left) = ((*interval).max(1), limit.map_or(i64::MAX, |limit| limit));
+    let (every, mut left) = ((*interval).max(1), limit.unwrap_or(i64::MAX));
     let catalog = server.read(|state| state.engine.catalog.clone());
     let (schemas, source) = (
         Decoder::new(&catalog.schemas, topic, caller),

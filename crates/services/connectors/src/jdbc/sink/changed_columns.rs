@@ -71,7 +71,7 @@ impl Capacity {
             return None;
         }
         let mut words = kind.split(['(', ',', ')', ' ']);
-        let integer = |bits| Self::Integer(Some(bits).filter(|_| !kind.contains("unsigned")));
+        let integer = |bits| Self::Integer((!kind.contains("unsigned")).then_some(bits));
         Some(match words.next()? {
             "tinyint" => integer(8),
             "smallint" => integer(16),

@@ -62,7 +62,7 @@ pub(super) fn dump_offsets(
     }
     let mut segment = Segment::open(&path.with_extension("log"))?;
     let mut mismatches = BTreeMap::new();
-    for (place, entry) in bytes.chunks_exact(OFFSET_ENTRY).enumerate() {
+    for (place, entry) in bytes.as_chunks::<OFFSET_ENTRY>().0.iter().enumerate() {
         let (offset, position) = (base.plus(be_i32(entry).into()), be_i32(&entry[4..]));
         if offset == base && place > 0 {
             break;
@@ -95,7 +95,7 @@ pub(super) fn dump_times(
     console: &mut Console,
 ) -> Result<()> {
     let bytes = read(path)?;
-    let entry = |entry: &[u8]| (be_i64(entry), base.plus(be_i32(&entry[8..]).into()));
+    let entry = |entry: &[u8; TIME_ENTRY]| (be_i64(entry), base.plus(be_i32(&entry[8..]).into()));
     if sanity_only {
         check_times(path, base, &bytes)?;
         sane(path, console);
@@ -104,7 +104,7 @@ pub(super) fn dump_times(
     let mut batches = Batches::read(&path.with_extension("log"))?;
     let (mut mismatches, mut out_of_order, mut not_found) = (Vec::new(), Vec::new(), Vec::new());
     let mut before = NO_TIMESTAMP;
-    for (place, (timestamp, offset)) in bytes.chunks_exact(TIME_ENTRY).map(entry).enumerate() {
+    for (place, (timestamp, offset)) in bytes.as_chunks().0.iter().map(entry).enumerate() {
         if offset == base && place > 0 {
             break;
         }
@@ -135,7 +135,7 @@ pub(super) fn dump_times(
 fn check_times(path: &Path, base: Offset, bytes: &[u8]) -> Result<()> {
     let file = path.display();
     let corrupt = |why: String| failed(format!("Corrupt time index found, time index file ({file}) {why}"));
-    let entries: Vec<&[u8]> = bytes.chunks_exact(TIME_ENTRY).collect();
+    let (entries, _) = bytes.as_chunks::<TIME_ENTRY>();
     if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
         let (first, last, last_offset) = (be_i64(first), be_i64(last), base.plus(be_i32(&last[8..]).into()));
         if last < first {
@@ -196,7 +196,7 @@ impl Batches {
 /// Prints the aborted transaction index. A missing file is empty, and a partial last entry is ignored.
 pub(super) fn dump_transactions(path: &Path, console: &mut Console) -> Result<()> {
     let bytes = if path.exists() { read(path)? } else { Vec::new() };
-    for entry in bytes.chunks_exact(TRANSACTION_ENTRY) {
+    for entry in bytes.as_chunks::<TRANSACTION_ENTRY>().0 {
         let version = i16::from_be_bytes([entry[0], entry[1]]);
         if version > 0 {
             return failed(format!(
