@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 320
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create namespaces and mounts.
       options: --privileged --init
     steps:
@@ -26,9 +26,9 @@ jobs:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0}
       - uses: actions/setup-go@v5
-        with: {go-version: stable, cache: false}
+        with: {go-version: "1.27", cache: false}
       - uses: actions/setup-node@v4
-        with: {node-version: 20}
+        with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/cache@v4
         with:
@@ -41,7 +41,8 @@ jobs:
           restore-keys: ci-${{ hashFiles('rust-toolchain.toml') }}-
       - run: |
           git config --global --add safe.directory "$PWD"
-          apt-get update && apt-get install -y python3-venv
+          micromamba create -y -p /opt/tools -c conda-forge "python=$(cat .python-version)" openjdk=25 maven
+          echo /opt/tools/bin >>"$GITHUB_PATH"
       # Only a run that passes saves the cache, so the first one needs the time to compile everything.
       - if: github.ref_type == 'branch' && (github.event_name == 'push' || github.event_name == 'pull_request')
         run: .ci/run

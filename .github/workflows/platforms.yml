@@ -28,10 +28,11 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install -y buildah busybox-static kcat python3-venv skopeo
+          sudo apt-get install -y buildah busybox-static kcat skopeo
           python3 -m venv "$RUNNER_TEMP/venv"
           "$RUNNER_TEMP/venv/bin/pip" install pytest testcontainers
       - name: Build the image

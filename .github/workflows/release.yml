@@ -35,6 +35,9 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+      - uses: actions/setup-node@v4
+        with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v2
       - run: |
           micromamba create -y -p "$RUNNER_TEMP/kubernetes" -c conda-forge etcd kubernetes-helm kubernetes-server=1.34
@@ -42,7 +45,7 @@ jobs:
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install -y buildah busybox-static docker-registry kcat libnss-myhostname python3-venv skopeo socat umoci
+          sudo apt-get install -y buildah busybox-static docker-registry kcat libnss-myhostname skopeo socat umoci
           python3 -m venv "$RUNNER_TEMP/venv"
           "$RUNNER_TEMP/venv/bin/pip" install -r packaging/tests/requirements.txt
       - name: Build
@@ -70,6 +73,7 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
       - uses: mamba-org/setup-micromamba@v2
       - run: |
           micromamba create -y -p "$RUNNER_TEMP/mdbook" -c conda-forge kubernetes-helm mdbook
@@ -97,6 +101,10 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with: {name: release, path: release}
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.15"}
+      - uses: actions/setup-node@v4
+        with: {node-version: 26}
       - name: Install it in each way, and make a round trip
         run: |
           OTTLA_DOWNLOAD_URL="file://$PWD/release" OTTLA_INSTALL_DIR="$PWD/bin" sh release/install.sh
@@ -181,7 +189,7 @@ jobs:
       - uses: actions/checkout@v4
       # Its npm can be a trusted publisher.
       - uses: actions/setup-node@v4
-        with: {node-version: 24}
+        with: {node-version: 26}
       - uses: actions/download-artifact@v4
         with: {name: release, path: target/artifacts}
       - env:

@@ -15,11 +15,12 @@ jobs:
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
       - uses: mamba-org/setup-micromamba@v2
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install -y postgresql python3-venv
+          sudo apt-get install -y postgresql
           micromamba create -y -p "$RUNNER_TEMP/weed" -c conda-forge seaweedfs=4.18
       - name: Build
         run: |

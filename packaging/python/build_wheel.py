@@ -20,7 +20,7 @@ Version: {version}
 Summary: Apache Kafka in one binary, with a pytest fixture
 License: Apache-2.0
 Classifier: Framework :: Pytest
-Requires-Python: >=3.9
+Requires-Python: >=3.14
 """
 
 

@@ -9,7 +9,7 @@ sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
 from cluster import COMPAT_HOME
 
 CACHE = COMPAT_HOME / "connectors"
-HADOOP = [f"org.apache.hadoop:hadoop-client-{part}:3.4.1" for part in ("api", "runtime", "minicluster")]
+HADOOP = [f"org.apache.hadoop:hadoop-client-{part}:3.5.0" for part in ("api", "runtime", "minicluster")]
 
 
 def cached(coordinates, download):
@@ -53,22 +53,22 @@ def class_path(*artifacts):
 
 
 def debezium_mysql():
-    return artifact("io.debezium:debezium-connector-mysql:3.2.4.Final:tar.gz:plugin")
+    return artifact("io.debezium:debezium-connector-mysql:3.6.1.Final:tar.gz:plugin")
 
 
 def debezium_postgres():
-    return with_dependencies("io.debezium:debezium-connector-postgres:3.4.3.Final")
+    return with_dependencies("io.debezium:debezium-connector-postgres:3.8.0.Final")
 
 
 def iceberg_connector():
-    modules = [f"org.apache.iceberg:iceberg-{name}:1.9.2" for name in ("kafka-connect", "parquet", "orc", "aws", "aws-bundle")]
+    modules = [f"org.apache.iceberg:iceberg-{name}:1.12.0" for name in ("kafka-connect", "parquet", "orc", "aws", "aws-bundle")]
     return with_dependencies(*modules, *HADOOP[:2])
 
 
 def rest_catalog():
     """Iceberg's own REST server. Before 1.9 it takes only one id in each `remove-snapshots`."""
     modules = [f"org.apache.iceberg:iceberg-{name}" for name in ("open-api:1.8.1:test-fixtures", "core:1.8.1:tests", "core:1.8.1", "aws:1.8.1", "aws-bundle:1.8.1")]
-    others = ["org.eclipse.jetty:jetty-servlet:11.0.24", "org.xerial:sqlite-jdbc:3.49.0.0", "org.assertj:assertj-core:3.27.3"]
+    others = ["org.eclipse.jetty:jetty-servlet:11.0.24", "org.xerial:sqlite-jdbc:3.55.0.0", "org.assertj:assertj-core:3.27.3"]
     return with_dependencies(*modules, *others, *HADOOP[:2])
 
 
@@ -78,11 +78,13 @@ def mini_cluster():
 
 
 def opensearch():
-    return artifact("org.opensearch.distribution.integ-test-zip:opensearch:2.19.1:zip") / "opensearch-2.19.1"
+    return artifact("org.opensearch.distribution.integ-test-zip:opensearch:3.6.0:zip") / "opensearch-3.6.0"
 
 
 def spark_packages():
-    return class_path("org.apache.spark:spark-avro_2.13:4.0.1", "org.apache.iceberg:iceberg-spark-runtime-4.0_2.13:1.10.0", "org.apache.iceberg:iceberg-aws-bundle:1.10.0")
+    """Iceberg has no runtime for a later Spark, and this one's own Hadoop does not run on Java 25."""
+    iceberg = [f"org.apache.iceberg:iceberg-{name}:1.12.0" for name in ("spark-runtime-4.1_2.13", "aws-bundle")]
+    return class_path("org.apache.spark:spark-avro_2.13:4.1.4", *iceberg, *HADOOP[:2])
 
 
 if __name__ == "__main__":

@@ -98,7 +98,8 @@ install_venv() {
   need python3
   stale "$pinned" "$venv/pinned" || return 0
   rm -rf "$venv"
-  python3 -m venv "$venv" || absent "python3 cannot make a virtual environment"
+  # In the repository, so that .python-version applies.
+  (cd "$COMPAT" && python3 -m venv "$venv") || absent "python3 cannot make a virtual environment"
   "$venv/bin/pip" --quiet --disable-pip-version-check install --requirement "$pinned" >&2 || absent "pip cannot install $(head -1 "$pinned")"
   fresh "$pinned" "$venv/pinned"
 }

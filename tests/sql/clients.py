@@ -13,7 +13,7 @@ import psycopg
 import sqlalchemy
 from websockets.sync.client import connect
 
-JDBC = "org.postgresql:postgresql:42.7.7"
+JDBC = "org.postgresql:postgresql:42.7.15"
 SOLD = datetime.datetime.fromisoformat("2026-05-04T09:15:00.500")
 ENDLESS = "SELECT COUNT(*) FROM numbers a JOIN numbers b ON a.n + b.n < 0"
 

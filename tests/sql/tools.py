@@ -1,4 +1,4 @@
-"""Uses the port for standard SQL with psql, dataframe libraries, JDBC and Apache Superset. Needs psql, Java and Maven."""
+"""Uses the port for standard SQL with psql, dataframe libraries, JDBC and Apache Superset. Needs psql, Java, Maven and micromamba."""
 import asyncio
 import datetime
 import io
@@ -114,7 +114,7 @@ def with_polars(server):
 def with_jdbc(server):
     jars = Path(sys.prefix) / "jdbc"
     if not jars.exists():
-        subprocess.run(["mvn", "-q", "dependency:copy", "-Dartifact=org.postgresql:postgresql:42.7.7", f"-DoutputDirectory={jars}"], check=True, cwd=server.home)
+        subprocess.run(["mvn", "-q", "dependency:copy", "-Dartifact=org.postgresql:postgresql:42.7.15", f"-DoutputDirectory={jars}"], check=True, cwd=server.home)
     command = ["java", "-cp", f"{jars}/*", Path(__file__).with_name("JdbcMetadata.java"), f"jdbc:postgresql://127.0.0.1:{server.standard}/ottla"]
     expected = {"getCatalogs": "ottla", "getSchemas": "information_schema pg_catalog public", "getTables": " ".join(TABLES),
                 "getColumns": "text numeric timestamp int4 _text", "getTypeInfo": "true", "getSQLKeywords": "true", "getTablePrivileges": "true",
@@ -128,7 +128,8 @@ def with_superset(server):
     venv, port, home = Path(sys.prefix) / "superset", cluster.free_port(), server.home
     superset, password, headers = venv / "bin/superset", os.urandom(16).hex(), {"Content-Type": "application/json"}
     if not superset.exists():
-        subprocess.run([sys.executable, "-m", "venv", venv], check=True)
+        # Superset's pandas has no build for a later Python.
+        subprocess.run(["micromamba", "create", "-q", "-y", "-p", venv, "-c", "conda-forge", "python=3.12", "pip"], check=True)
         subprocess.run([venv / "bin/pip", "install", "--quiet", "apache-superset", "psycopg2-binary", "rich", "cachetools", "flask-caching<2.4"], check=True)
     (home / "config.py").write_text(f"SECRET_KEY = '{password}'\nWTF_CSRF_ENABLED = False\n")
     os.environ.update(SUPERSET_HOME=str(home), SUPERSET_CONFIG_PATH=str(home / "config.py"), FLASK_APP="superset")

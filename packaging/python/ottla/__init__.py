@@ -1,7 +1,5 @@
 """Runs Ottla, a Kafka-compatible broker, from Python."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import json
 import os
@@ -11,11 +9,9 @@ import subprocess
 import threading
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self
 
 __all__ = ["Cluster", "Node", "executable"]
-
-_Self = TypeVar("_Self", bound="Cluster")
 
 
 def executable() -> Path:
@@ -101,7 +97,7 @@ class Cluster:
         with self._process:
             self._process.terminate()
 
-    def __enter__(self: _Self) -> _Self:  # noqa: PYI019 (typing.Self needs Python 3.11)
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -5,7 +5,7 @@
 
 Both get the framework's driver file kafka-latency.yaml (three replicas, acks=all), 100 partitions, records of 1 KiB, one producer
 and one consumer. Each rate has a new topic and a new client JVM. A broker's ladder ends at the first rate that it does not sustain.
-The defaults take about an hour, and 25 GB in TMPDIR. It needs git, Java 17 and Maven.
+The defaults take about an hour, and 25 GB in TMPDIR. It needs git, Java 25 and Maven.
 """
 import argparse
 import json
@@ -93,7 +93,7 @@ def build(repository: str) -> None:
     pom = shutil.copy(HERE / "openmessaging.xml", FRAMEWORK / "pom.xml")
     run("mvn", "-q", "-f", pom, "dependency:copy-dependencies", f"-DoutputDirectory={FRAMEWORK / 'jars'}", seconds=1800)
     files = [file for module in MODULES for file in (source / module).glob("src/main/java/**/*.java")]
-    run("javac", "-encoding", "UTF-8", "-cp", f"{FRAMEWORK}/jars/*", "-d", FRAMEWORK / "classes", *files)
+    run("javac", "-proc:full", "-encoding", "UTF-8", "-cp", f"{FRAMEWORK}/jars/*", "-d", FRAMEWORK / "classes", *files)
     shutil.copy(source / "benchmark-framework/src/main/resources/log4j2.yaml", FRAMEWORK / "classes")
     (FRAMEWORK / "complete").touch()
 

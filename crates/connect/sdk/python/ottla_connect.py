@@ -1,6 +1,4 @@
-"""The SDK for Ottla connectors in Python 3.9 and later: subclass Source or Sink, and pass it to run()."""
-
-from __future__ import annotations
+"""The SDK for Ottla connectors in Python 3.14 and later: subclass Source or Sink, and pass it to run()."""
 
 import base64
 import json
@@ -12,7 +10,7 @@ import time
 import traceback
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from datetime import time as clock
 from decimal import Decimal
 from functools import cached_property
@@ -24,7 +22,7 @@ Config = dict[str, Any]
 Json = dict[str, Any]
 
 _LOGICAL = "org.apache.kafka.connect.data."
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MS = timedelta(milliseconds=1)
 
 
@@ -165,7 +163,7 @@ def _encode(value: Any, schema: Json | None) -> Any:
     if name == _LOGICAL + "Date" and isinstance(value, date):
         return value.toordinal() - _EPOCH.toordinal()
     if name == _LOGICAL + "Time" and isinstance(value, clock):
-        return (datetime.combine(_EPOCH, value, timezone.utc) - _EPOCH) // _MS
+        return (datetime.combine(_EPOCH, value, UTC) - _EPOCH) // _MS
     if kind == "struct":
         fields = {one["field"]: one for one in schema["fields"]}
         if unknown := value.keys() - fields.keys():
