@@ -1,6 +1,6 @@
 //! Measures query throughput per CPU-second, lookup latency, and the memory of a hundred queries.
 //! `tests/speed/streams.py` runs it beside the same topologies in Kafka Streams.
-//! `cargo build --release -p sql --bench queries` builds it as `target/release/deps/queries-…`.
+//! `cargo bench --no-run -p sql --bench queries` builds it, and prints its path.
 //!
 //! ```text
 //! queries SERVERS fill               writes the sales, once

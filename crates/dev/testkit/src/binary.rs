@@ -20,7 +20,9 @@ static BINARY: LazyLock<Binary> = LazyLock::new(|| {
         return Binary { path: std::path::absolute(named).expect("OTTLA is a path"), newer_source: None };
     }
     let test = std::env::current_exe().expect("the test has a path");
-    let path = test.ancestors().nth(2).expect("tests are in target/PROFILE/deps").join("ottla");
+    let profile = test.ancestors().nth(5).expect("tests are in target/PROFILE/build/PACKAGE/HASH/out");
+    assert!(profile.join("build").is_dir(), "Cargo's layout has changed: {}", test.display());
+    let path = profile.join("ottla");
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("crates/dev/testkit");
     Binary { newer_source: newer_source(&path, workspace), path }
 });
@@ -85,19 +87,22 @@ fn dep_info_files(binary: &Path) -> Vec<PathBuf> {
     if whole.exists() {
         return vec![whole];
     }
-    let deps = binary.with_file_name("deps");
-    let mut files = Vec::new();
-    for entry in fs::read_dir(&deps).into_iter().flatten().flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let Some(unit) = name.strip_suffix(".d") else { continue };
-        let is_library = deps.join(format!("lib{unit}.rlib")).exists();
-        // The binary is a link to its file in `deps`. Other executables there are tests.
-        let is_binary = modified(&deps.join(unit)) == modified(binary);
-        if is_library || is_binary {
-            files.push(entry.path());
-        }
-    }
-    files
+    let units = entries(&binary.with_file_name("build")).flat_map(|package| entries(&package));
+    let outputs = units.flat_map(|unit| entries(&unit.join("out")));
+    outputs.filter(|file| is_dep_info_of_product(file, binary)).collect()
+}
+
+fn is_dep_info_of_product(file: &Path, binary: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let Some(unit) = name.strip_suffix(".d") else { return false };
+    let is_library = file.with_file_name(format!("lib{unit}.rlib")).exists();
+    // The binary is a link to one of the executables. The others are tests.
+    let is_binary = modified(&file.with_file_name(unit)) == modified(binary);
+    is_library || is_binary
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
 /// The first line is a Makefile rule, in which a space within a path is escaped.
@@ -126,17 +131,21 @@ mod tests {
             file.set_modified(UNIX_EPOCH + Duration::from_secs(second)).unwrap();
         };
         let newer = || newer_source(&root.join("target/ottla"), root);
-        fs::create_dir_all(root.join("target/deps")).unwrap();
-        for built in ["ottla", "deps/ottla-1", "deps/libsql-1.rlib"] {
+        for unit in ["ottla/1", "sql/1", "sql/2"] {
+            fs::create_dir_all(root.join(format!("target/build/{unit}/out"))).unwrap();
+        }
+        for built in ["ottla", "build/ottla/1/out/ottla", "build/sql/1/out/libsql-1.rlib"] {
             touch(&format!("target/{built}"), 2);
         }
-        for other in ["target/generated.rs", "target/deps/sql-2", "test.rs"] {
+        for other in ["target/generated.rs", "target/build/sql/2/out/sql-2", "test.rs"] {
             touch(other, 3);
         }
-        fs::write(root.join("target/deps/sql-2.d"), "sql-2: test.rs\n").unwrap();
-        for (dep_info, source) in
-            [("deps/ottla-1.d", "main.rs"), ("deps/sql-1.d", "lib.rs"), ("ottla.d", "a b.rs")]
-        {
+        fs::write(root.join("target/build/sql/2/out/sql-2.d"), "sql-2: test.rs\n").unwrap();
+        for (dep_info, source) in [
+            ("build/ottla/1/out/ottla.d", "main.rs"),
+            ("build/sql/1/out/sql-1.d", "lib.rs"),
+            ("ottla.d", "a b.rs"),
+        ] {
             let rule = format!("output: deleted.rs target/generated.rs {}\n", source.replace(' ', "\\ "));
             fs::write(root.join("target").join(dep_info), rule).unwrap();
             touch(source, 3);

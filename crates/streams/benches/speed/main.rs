@@ -1,6 +1,6 @@
 //! Measures records processed per CPU-second. `testdata/Speed.java` is the Kafka Streams equivalent, and
-//! `tests/speed/streams.py` runs both. `cargo build --release -p streams --bench speed` builds it as
-//! `target/release/deps/speed-…`.
+//! `tests/speed/streams.py` runs both. `cargo bench --no-run -p streams --bench speed` builds it,
+//! and prints its path.
 //!
 //! ```text
 //! speed SERVERS fill               writes the inputs, once
