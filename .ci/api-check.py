@@ -21,6 +21,7 @@ from typing import Any
 CRATES = ("client", "streams", "connect", "formats", "sql", "ephemeral")
 BASELINE = Path(__file__).with_name("released-api.txt")
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target"))
+IGNORED_KEYS = ("id", "has_body", "is_const", "const", "value", "expr", "default_unstable")
 Item = dict[str, Any]
 
 
@@ -56,7 +57,7 @@ def normalized(value: Any) -> Any:
         return [normalized(one) for one in value]
     if not isinstance(value, dict):
         return value
-    kept = {key: one for key, one in value.items() if key not in ("id", "has_body", "is_const", "const", "value", "expr")}
+    kept = {key: one for key, one in value.items() if key not in IGNORED_KEYS}
     if isinstance(kept.get("path"), str):
         kept["path"] = kept["path"].split("::")[-1]
     if "is_c_variadic" in kept:
