@@ -131,9 +131,11 @@ def spark():
     from pyspark.sql import SparkSession
 
     lake = STORE | {"uri": CATALOG, "type": "rest", "io-impl": "org.apache.iceberg.aws.s3.S3FileIO", "s3.path-style-access": "true", "cache-enabled": "false"}
+    # Iceberg's Arrow reader needs it, and on Java 25 Netty turns it off.
+    unsafe = "--sun-misc-unsafe-memory-access=allow -Dio.netty.noUnsafe=false"
     return SparkSession.builder.master("local[1]").config(map={f"spark.sql.catalog.lake.{name}": value for name, value in lake.items()} | {
         "spark.sql.catalog.lake": "org.apache.iceberg.spark.SparkCatalog", "spark.driver.extraClassPath": spark_packages(), "spark.log.level": "ERROR",
-        "spark.driver.extraJavaOptions": f"-XX:TieredStopAtLevel=1 -Djava.io.tmpdir={HOME}", "spark.sql.session.timeZone": "UTC", "spark.ui.showConsoleProgress": "false",
+        "spark.driver.extraJavaOptions": f"-XX:TieredStopAtLevel=1 -Djava.io.tmpdir={HOME} {unsafe}", "spark.sql.session.timeZone": "UTC", "spark.ui.showConsoleProgress": "false",
         "spark.ui.enabled": "false", "spark.driver.host": "127.0.0.1", "spark.sql.warehouse.dir": str(HOME / "warehouse"),
     }).getOrCreate()
 

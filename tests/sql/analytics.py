@@ -16,8 +16,8 @@ import harness
 import psycopg
 from standard import same_rows
 
-# A version whose package has the texts of the TPC-H queries built in.
-DUCKDB_WITH_TPCH = "duckdb==1.1.3"
+# The latest version with a package of the extension that has the texts of the TPC-H queries.
+DUCKDB_WITH_TPCH = ["duckdb==1.5.5", "duckdb-extension-tpch==1.5.5"]
 EVENT_QUERIES = {
     "filter and GROUP BY": "SELECT store, count(*), sum(price), max(units) FROM events WHERE units > 2 GROUP BY store ORDER BY store",
     "self-join": "SELECT count(*), sum(a.units * b.price) FROM events a JOIN events b ON a.id = b.parent",
@@ -32,9 +32,10 @@ def tpch(home, scale):
     subprocess.run([Path(sys.executable).with_name("tpchgen-cli"), "parquet", "-s", str(scale), "--output-dir", home / "tpch"], check=True)
     saved = Path(sys.prefix) / "tpch-queries.json"
     if not saved.exists():
-        subprocess.run([sys.executable, "-m", "pip", "install", "--quiet", "--only-binary=:all:", "--target", home / "old", DUCKDB_WITH_TPCH], check=True)
-        program = "import duckdb, json; print(json.dumps(dict(duckdb.sql('FROM tpch_queries()').fetchall())))"
-        saved.write_bytes(subprocess.check_output([sys.executable, "-c", program], cwd=home / "old"))
+        subprocess.run([sys.executable, "-m", "pip", "install", "--quiet", "--only-binary=:all:", "--target", home / "old", *DUCKDB_WITH_TPCH], check=True)
+        extension = next((home / "old").rglob("tpch.duckdb_extension"))
+        program = "import duckdb, json, sys; duckdb.load_extension(sys.argv[1]); print(json.dumps(dict(duckdb.sql('FROM tpch_queries()').fetchall())))"
+        saved.write_bytes(subprocess.check_output([sys.executable, "-c", program, extension], cwd=home / "old"))
     return {file.stem: f"FROM '{file}'" for file in (home / "tpch").glob("*.parquet")}, json.loads(saved.read_text())
 
 
