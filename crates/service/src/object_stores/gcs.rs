@@ -42,6 +42,8 @@ fn without_quotations(message: &str) -> String {
 fn builder(settings: &Gcs) -> Result<GoogleCloudStorageBuilder, ConfigError> {
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_http_connector(Connector(None))
+        // Batches use the JSON API, which a compatible endpoint may lack. All other requests use the XML API.
+        .with_disable_bulk_delete(true)
         .with_bucket_name(&settings.bucket);
     if let Some(endpoint) = &settings.endpoint {
         builder = builder.with_base_url(endpoint_url("GCS", endpoint)?.as_str().trim_end_matches('/'));
