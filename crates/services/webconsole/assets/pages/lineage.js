@@ -42,7 +42,7 @@ function drawing({ nodes, edges }) {
     const shown = name.length > most ? `${name.slice(0, most - 8)}…${name.slice(-7)}` : name;
     const texts = [h("text.kind", { x: 10, y: 16 }, kind), h("text.name", { x: 10, y: 34 }, shown), h("text", { x: 10, y: 52 }, facts)];
     const box = h("g", { transform: `translate(${at(id).x} ${at(id).y})` }, h("title", {}, name), h("rect", { width: WIDTH, height: HEIGHT, rx: 8 }), texts);
-    return h(`svg:a.${kind}.${toneOf(state) === "bad" || (kind === "view" && state === "STOPPED") ? "bad" : ""}`, { href: target, "aria-label": `${kind} ${name}, ${facts}` }, box);
+    return h(`svg:a.${kind}.${toneOf(state) === "bad" || (kind === "view" && state === "STOPPED") ? "bad" : ""}`, { href: target }, box);
   };
   const [width, height] = [["x", WIDTH], ["y", HEIGHT]].map(([axis, size]) => Math.max(...nodes.map(({ id }) => at(id)[axis])) + Number(size) + MARGIN);
   const arrow = h("marker", { id: "arrow", viewBox: "0 0 8 8", refX: 7, refY: 4, markerWidth: 5, markerHeight: 5, orient: "auto" }, h("path", { d: "M0 0L8 4L0 8z" }));
