@@ -416,9 +416,24 @@ fn mark_recursive_term(term: &mut SetExpr) {
     }
 }
 
+/// Drivers write `OPERATOR(pg_catalog.=)` for `=`, so that no operator of another schema is chosen.
+fn operator_named(name: &str) -> Option<BinaryOperator> {
+    use BinaryOperator::*;
+    let comparisons = [Eq, NotEq, Lt, LtEq, Gt, GtEq];
+    let arithmetic = [Plus, Minus, Multiply, Divide, Modulo, PGExp, BitwiseAnd, BitwiseOr, StringConcat];
+    let likes = [PGLikeMatch, PGILikeMatch, PGNotLikeMatch, PGNotILikeMatch];
+    let regexes = [PGRegexMatch, PGRegexIMatch, PGRegexNotMatch, PGRegexNotIMatch];
+    let containers = [Arrow, LongArrow, HashArrow, HashLongArrow, AtArrow, ArrowAt, PGOverlap];
+    let mut known = comparisons.into_iter().chain(arithmetic).chain(likes).chain(regexes).chain(containers);
+    known.find(|operator| operator.to_string() == name)
+}
+
 impl Rewriter<'_> {
     fn operator(&self, left: &mut Expr, operator: &mut BinaryOperator, right: &mut Expr) -> Option<Expr> {
         use BinaryOperator::*;
+        if let PGCustomBinaryOperator(name) = operator {
+            *operator = operator_named(name.last()?)?;
+        }
         match operator {
             Plus | Minus | Multiply | Divide | Modulo => [left, right].into_iter().for_each(narrow),
             HashArrow | HashLongArrow => {
@@ -435,10 +450,10 @@ impl Rewriter<'_> {
                     [take(left), take(right)],
                 ));
             }
-            PGCustomBinaryOperator(name) => {
-                let known = [Eq, NotEq, PGRegexMatch, PGRegexIMatch, PGRegexNotMatch, PGRegexNotIMatch];
-                *operator = known.into_iter().find(|one| name.last() == Some(&one.to_string()))?;
-            }
+            PGLikeMatch => return Some(template("_ LIKE _", [take(left), take(right)])),
+            PGILikeMatch => return Some(template("_ ILIKE _", [take(left), take(right)])),
+            PGNotLikeMatch => return Some(template("_ NOT LIKE _", [take(left), take(right)])),
+            PGNotILikeMatch => return Some(template("_ NOT ILIKE _", [take(left), take(right)])),
             // The catalog has the names of functions in place of their ids.
             Eq | NotEq if self.is_catalog && ["typreceive", "typsend"].contains(&&*column_name(left)?) => {
                 convert(right, "regproc")

@@ -49,8 +49,19 @@ pub(super) fn is_catalog_query(sql: &str) -> bool {
     })
 }
 
+/// Returns the query with single spaces, and with the operators that newer JDBC drivers qualify as older ones write them.
+fn normalized(sql: &str) -> String {
+    let words = sql.split_whitespace().map(|word| match word {
+        "OPERATOR(pg_catalog.=)" => "=",
+        "OPERATOR(pg_catalog.~~)" => "LIKE",
+        "OPERATOR(pg_catalog.!~)" => "!~",
+        _ => word,
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
 struct Request<'a> {
-    /// With single spaces.
+    /// As [`normalized`] returns it.
     sql: String,
     parameters: &'a [Expression],
 }
@@ -76,6 +87,8 @@ impl Request<'_> {
     fn selects(&self, column: &str, name: &str) -> bool {
         let by_regex = self
             .operand(&format!("{column} OPERATOR(pg_catalog.~)"))
+            // psql writes a name pattern so. The JDBC driver uses the operator to find system tables.
+            .filter(|pattern| pattern.starts_with("^("))
             .map(|pattern| Regex::new(&format!("(?i){pattern}")).is_ok_and(|regex| regex.is_match(name)));
         let by_like = self
             .operand(&format!("{column} LIKE"))
@@ -93,7 +106,7 @@ fn type_name(column: &Column) -> String {
 
 /// `sources` are those that the user may see.
 pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Source>]) -> Result<Listing> {
-    let request = Request { sql: sql.split_whitespace().collect::<Vec<_>>().join(" "), parameters };
+    let request = Request { sql: normalized(sql), parameters };
     let has = |text: &str| request.sql.contains(text);
     let oid = |source: &Source| (FIRST_OID + source.id).to_string();
     let named = sources.iter().filter(|source| {
@@ -184,7 +197,7 @@ pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Sourc
                 columns.filter(|(.., column)| request.selects("attname", &column.name)).map(row),
             )
         }
-        () if has("KEY_SEQ") && has("indisprimary") => {
+        () if has("KEY_SEQ") && (has("indisprimary") || has("con.contype = 'p'")) => {
             let table = sources.iter().filter(|source| {
                 source.kind == Kind::Table
                     && request.operand("ct.relname =").is_some_and(|name| name == source.name)
