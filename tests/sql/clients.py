@@ -1,7 +1,6 @@
 """Queries a server with psql, psycopg, PostgreSQL's JDBC driver and a WebSocket client. Needs psql, Java and Maven."""
 import datetime
 import json
-import os
 import subprocess
 import threading
 import urllib.parse
@@ -13,7 +12,6 @@ import psycopg
 import sqlalchemy
 from websockets.sync.client import connect
 
-JDBC = "org.postgresql:postgresql:42.7.15"
 SOLD = datetime.datetime.fromisoformat("2026-05-04T09:15:00.500")
 ENDLESS = "SELECT COUNT(*) FROM numbers a JOIN numbers b ON a.n + b.n < 0"
 
@@ -74,8 +72,7 @@ def with_sqlalchemy(server):
 
 
 def with_jdbc(server, home):
-    subprocess.run(["mvn", "-q", "dependency:copy", f"-Dartifact={os.environ.get('JDBC', JDBC)}", f"-DoutputDirectory={home}/jdbc"], check=True, cwd=home)
-    command = ["java", "-cp", f"{home}/jdbc/*", Path(__file__).with_name("Jdbc.java"), f"jdbc:postgresql://127.0.0.1:{server.postgres}/ottla"]
+    command = ["java", "-cp", harness.jdbc_driver(home), Path(__file__).with_name("Jdbc.java"), f"jdbc:postgresql://127.0.0.1:{server.postgres}/ottla"]
     expected = ["[TOTALS]", "[STORE, text, TOTAL, numeric]", "[STORE]", '[1.20 2026-05-04 09:15:00.5 7 ["x"]]', "6 live rows", "57014", "true"]
     check("JDBC", subprocess.check_output(command, text=True, timeout=300).splitlines(), expected)
     harness.until("the end of its queries", lambda: is_idle(server))

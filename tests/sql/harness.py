@@ -3,6 +3,7 @@ import collections
 import contextlib
 import json
 import os
+import subprocess
 import sys
 import time
 import urllib.error
@@ -16,6 +17,13 @@ sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
 import cluster
 
 until = cluster.until
+JDBC_DRIVER = os.environ.get("JDBC", "org.postgresql:postgresql:42.7.15")
+
+
+def jdbc_driver(home: Path) -> str:
+    """Downloads PostgreSQL's JDBC driver, and returns its class path."""
+    subprocess.run(["mvn", "-q", "dependency:copy", f"-Dartifact={JDBC_DRIVER}", f"-DoutputDirectory={home}/jdbc"], check=True, cwd=home)
+    return f"{home}/jdbc/*"
 
 
 class Server:

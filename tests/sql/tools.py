@@ -112,10 +112,7 @@ def with_polars(server):
 
 
 def with_jdbc(server):
-    jars = Path(sys.prefix) / "jdbc"
-    if not jars.exists():
-        subprocess.run(["mvn", "-q", "dependency:copy", "-Dartifact=org.postgresql:postgresql:42.7.15", f"-DoutputDirectory={jars}"], check=True, cwd=server.home)
-    command = ["java", "-cp", f"{jars}/*", Path(__file__).with_name("JdbcMetadata.java"), f"jdbc:postgresql://127.0.0.1:{server.standard}/ottla"]
+    command = ["java", "-cp", harness.jdbc_driver(server.home), Path(__file__).with_name("JdbcMetadata.java"), f"jdbc:postgresql://127.0.0.1:{server.standard}/ottla"]
     expected = {"getCatalogs": "ottla", "getSchemas": "information_schema pg_catalog public", "getTables": " ".join(TABLES),
                 "getColumns": "text numeric timestamp int4 _text", "getTypeInfo": "true", "getSQLKeywords": "true", "getTablePrivileges": "true",
                 "getMaxColumnNameLength": "63", "getDefaultTransactionIsolation": "2", "query": "1.20 2026-05-04 09:15:00.5",
