@@ -1,4 +1,4 @@
-"""What the checks need from Maven Central. `downloads.py NAME…` calls these functions, so that a check can then run without a network."""
+"""The servers and libraries of the checks. `downloads.py NAME…` calls these functions, so that a check can then run without a network."""
 import shutil
 import subprocess
 import sys
@@ -10,6 +10,8 @@ from cluster import COMPAT_HOME
 
 CACHE = COMPAT_HOME / "connectors"
 HADOOP = [f"org.apache.hadoop:hadoop-client-{part}:3.5.0" for part in ("api", "runtime", "minicluster")]
+#: Iceberg has no runtime for a later Spark.
+SPARK = "4.1.4"
 
 
 def cached(coordinates, download):
@@ -82,9 +84,14 @@ def opensearch():
 
 
 def spark_packages():
-    """Iceberg has no runtime for a later Spark, and this one's own Hadoop does not run on Java 25."""
     iceberg = [f"org.apache.iceberg:iceberg-{name}:1.12.0" for name in ("spark-runtime-4.1_2.13", "aws-bundle")]
-    return class_path("org.apache.spark:spark-avro_2.13:4.1.4", *iceberg, *HADOOP[:2])
+    return class_path(f"org.apache.spark:spark-avro_2.13:{SPARK}", *iceberg, *HADOOP[:2])
+
+
+def spark() -> None:
+    """Installs PySpark in the checks' virtual environment."""
+    spark_packages()
+    subprocess.run([CACHE / "venv/bin/pip", "--quiet", "--disable-pip-version-check", "install", f"pyspark=={SPARK}"], check=True)
 
 
 if __name__ == "__main__":
