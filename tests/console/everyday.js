@@ -169,7 +169,7 @@ run({
     await user.page.getByRole("row", { name: /shares.*Running.*division by zero/ }).waitFor();
     await user.audit("queries-view");
     await user.open("/lineage?search=shares");
-    await user.page.getByRole("link", { name: /view ?shares ?running · lag 0/i }).waitFor();
+    await user.page.getByRole("link", { name: "view shares running · lag 0", exact: true }).waitFor();
     await user.open("/groups?search=_confluent");
     await user.sees("Nothing matches");
     await user.page.getByLabel("Show internal groups").check();

@@ -40,8 +40,9 @@ function drawing({ nodes, edges }) {
     const target = kind === "query" ? href("/sql", { text: `EXPLAIN ${name};` }) : pageOf(kind, name);
     const most = name === name.toUpperCase() ? CAPITALS_MAX : NAME_MAX;
     const shown = name.length > most ? `${name.slice(0, most - 8)}…${name.slice(-7)}` : name;
-    const texts = [h("text.kind", { x: 10, y: 16 }, kind), h("text.name", { x: 10, y: 34 }, shown), h("text", { x: 10, y: 52 }, facts)];
-    const box = h("g", { transform: `translate(${at(id).x} ${at(id).y})` }, h("title", {}, name), h("rect", { width: WIDTH, height: HEIGHT, rx: 8 }), texts);
+    // A title replaces its parent's text in the link's accessible name, so it must not stand above the kind and the facts.
+    const texts = [h("text.kind", { x: 10, y: 16 }, kind), h("text.name", { x: 10, y: 34 }, shown, h("title", {}, name)), h("text", { x: 10, y: 52 }, facts)];
+    const box = h("g", { transform: `translate(${at(id).x} ${at(id).y})` }, h("rect", { width: WIDTH, height: HEIGHT, rx: 8 }), texts);
     return h(`svg:a.${kind}.${toneOf(state) === "bad" || (kind === "view" && state === "STOPPED") ? "bad" : ""}`, { href: target }, box);
   };
   const [width, height] = [["x", WIDTH], ["y", HEIGHT]].map(([axis, size]) => Math.max(...nodes.map(({ id }) => at(id)[axis])) + Number(size) + MARGIN);
