@@ -120,13 +120,14 @@ def run_framework(nodes: Cluster, workload: Workload, result: Path) -> tuple[Sam
     seconds_max = 60 * (workload.lead_in_minutes + workload.minutes) + START_AND_STOP_SECONDS
     command = ["timeout", "--foreground", "--signal=KILL", str(seconds_max), *CLIENT_JVM, "-cp", f"{FRAMEWORK}/classes:{FRAMEWORK}/jars/*",
                "io.openmessaging.benchmark.Benchmark", "--drivers", "driver.yaml", "--output", str(result), "workload.yaml"]
-    samples = []
+    samples: list[Sample] = []
     log = result.with_suffix(".log")
     with log.open("w") as lines, subprocess.Popen(command, cwd=nodes.home, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as client:
         assert client.stdout
         for line in client.stdout:
             lines.write(line)
-            if "Starting benchmark traffic" in line or "Aggregated Pub Latency" in line:
+            # The lead-in ends with aggregated latencies too.
+            if "Starting benchmark traffic" in line or (samples and "Aggregated Pub Latency" in line):
                 samples.append(sample(nodes))
             if "Writing test result" in line:
                 until(f"the file {result}", lambda: json.loads(result.read_text()), seconds=60, pause=0.2, retry=(OSError, ValueError))
