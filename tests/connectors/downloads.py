@@ -84,14 +84,15 @@ def opensearch():
 
 
 def spark_packages():
+    """Spark runs with the newer Hadoop of the other checks, with which it is known to work on Java 25."""
     iceberg = [f"org.apache.iceberg:iceberg-{name}:1.12.0" for name in ("spark-runtime-4.1_2.13", "aws-bundle")]
     return class_path(f"org.apache.spark:spark-avro_2.13:{SPARK}", *iceberg, *HADOOP[:2])
 
 
 def spark() -> None:
-    """Installs PySpark in the checks' virtual environment."""
+    """Installs PySpark in the virtual environment that runs this script."""
     spark_packages()
-    subprocess.run([CACHE / "venv/bin/pip", "--quiet", "--disable-pip-version-check", "install", f"pyspark=={SPARK}"], check=True)
+    subprocess.run([sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "install", f"pyspark=={SPARK}"], check=True)
 
 
 if __name__ == "__main__":
