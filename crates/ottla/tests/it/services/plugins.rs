@@ -72,7 +72,12 @@ async fn a_faulty_plugin_fails_its_task_with_the_cause() {
         ("hang", "during poll, the plugin did not respond for 9 s"),
     ];
     for (fault, _) in faults {
-        platform.connector(fault, json!({"connector.class": "Faulty", "fault": fault, "task.deadline.ms": 10_000, "task.restart.delay.ms": 0})).await;
+        let mut config = json!({"connector.class": "Faulty", "fault": fault, "task.restart.delay.ms": 0});
+        // The deadline also limits Python's start, which is slow on a busy machine.
+        if fault == "hang" {
+            config["task.deadline.ms"] = 10_000.into();
+        }
+        platform.connector(fault, config).await;
     }
     for (fault, cause) in faults {
         until(true, async || status(&platform, fault).await.contains("FAILED")).await;
