@@ -37,13 +37,17 @@ def plant_loss(site):
     site.tool("kafka-delete-records --offset-json-file loss.json")
 
 
-def await_clear_status(site):
+def await_clear_status(site, problems):
     """Only the warnings remain that the run has earned: about the refused records, and the columns that it has changed."""
     def check():
         if findings := [one for one in site.findings() if one["code"] not in ("invalid_records", "connector_warning")]:
             raise Wrong("".join(f"\n  {one['code']} {one['subject']['name']}: {one['cause']}" for one in findings))
 
-    until("a status without findings", check)
+    try:
+        until("a status without findings", check)
+    except Wrong as stall:
+        # The checks of leaks and records are still worth having.
+        problems.append(f"STALLED: {stall}")
 
 
 def apply_faults(options, site, work, problems):
@@ -79,7 +83,7 @@ def soak(options, problems):
         threading.Thread(target=plant_leak, daemon=True).start()
     try:
         apply_faults(options, site, work, problems)
-        await_clear_status(site)
+        await_clear_status(site, problems)
         problems += monitor.leaks()
         monitor.destinations = []
         work.stop()
