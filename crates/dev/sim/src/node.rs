@@ -48,6 +48,8 @@ pub use stop::Stopped;
 use transactions::TransactionCoordinator;
 pub use wake::Flag;
 
+pub(crate) const RELAY_OBJECT_LIFETIME_MS: i64 = 3_000;
+
 /// A running node.
 pub struct Node {
     broker: Arc<Broker>,

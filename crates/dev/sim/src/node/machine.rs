@@ -142,7 +142,7 @@ impl Host for Machine {
         mut settings: RelaySettings,
     ) -> Result<Option<Arc<Relay>>, String> {
         // So short that objects are deleted and swept within a run.
-        settings.object_lifetime_ms = 3_000;
+        settings.object_lifetime_ms = super::RELAY_OBJECT_LIFETIME_MS;
         settings.sweep_interval_ms = 2_000;
         Ok(self.relay_store.take().map(|(store, waker)| Relay::new(store, settings, waker)))
     }

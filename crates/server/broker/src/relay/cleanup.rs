@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, stream};
 use storage::remote::StoreError;
 
-use super::Relay;
-use super::worker::Context;
+use super::worker::{Context, Job};
+use super::{BYPASS_MS, Relay};
 
 const PARALLEL_DELETES: usize = 8;
+const REPEAT_INTERVAL_MS: i64 = BYPASS_MS;
 
 pub(super) async fn delete_when_expired(context: Context, key: String) {
     context.clock.sleep_ms(context.relay.settings.object_lifetime_ms).await;
@@ -57,7 +58,32 @@ fn is_object_name(name: &str) -> bool {
     broker.parse::<i32>().is_ok() && is_run && number.parse::<u64>().is_ok()
 }
 
+/// Only the first of a series of failed deletions is repeated. A sweep finds the other objects.
 async fn delete(relay: &Relay, key: String) {
-    let result = relay.counters.deletes.count(0, relay.store.delete(&key)).await;
-    *relay.delete_failure.lock() = result.err();
+    let Err(error) = request_deletion(relay, &key).await else {
+        *relay.delete_failure.lock() = None;
+        return;
+    };
+    let earlier_failure = relay.delete_failure.lock().replace(error);
+    if earlier_failure.is_none() {
+        relay.jobs.submit_one(Job::RepeatDeletion(key));
+    }
+}
+
+/// Runs until any deletion succeeds. A broker that no longer uploads has no other way to see that the store has
+/// recovered.
+pub(super) async fn repeat_deletion(context: Context, key: String) {
+    let relay = &context.relay;
+    loop {
+        context.clock.sleep_ms(REPEAT_INTERVAL_MS).await;
+        if relay.delete_failure.lock().is_none() {
+            return;
+        }
+        let result = request_deletion(relay, &key).await;
+        *relay.delete_failure.lock() = result.err();
+    }
+}
+
+async fn request_deletion(relay: &Relay, key: &str) -> Result<(), StoreError> {
+    relay.counters.deletes.count(0, relay.store.delete(key)).await
 }

@@ -27,6 +27,7 @@ pub(super) enum Job {
     Download(FetchResponse, OnDownloaded),
     Probe,
     DeleteWhenExpired(String),
+    RepeatDeletion(String),
     Sweep,
 }
 
@@ -84,6 +85,7 @@ impl RelayWorker {
                 }
                 Job::Probe => Box::pin(context.probe_until_healthy()),
                 Job::DeleteWhenExpired(key) => Box::pin(cleanup::delete_when_expired(context, key)),
+                Job::RepeatDeletion(key) => Box::pin(cleanup::repeat_deletion(context, key)),
                 Job::Sweep => Box::pin(cleanup::run_sweeps(context)),
             });
         }

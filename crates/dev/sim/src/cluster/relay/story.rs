@@ -31,6 +31,7 @@ use crate::cluster::tiering::store::MemoryStore;
 use crate::cluster::{self, CONTROLLER, Counts};
 use crate::content;
 use crate::network::ConnectionId;
+use crate::node::RELAY_OBJECT_LIFETIME_MS;
 use crate::plan::Options;
 use crate::random::Random;
 use crate::record::RecordId;
@@ -121,6 +122,8 @@ impl Run for World {
         self.write_through_store(300)?;
         self.cluster.check_identical(RELAYED, 0)?;
         self.check_compacted()?;
+        self.fail_the_last_deletions()?;
+        self.write_through_store(300)?;
         let gone = *self.random.pick(&BROKERS);
         Machine::crash(&mut self.cluster.machines, gone, None, MonoTime(u64::MAX));
         self.cluster.await_cleanup()
@@ -180,6 +183,26 @@ impl World {
         self.await_acks()?;
         self.truncated = None;
         Ok(())
+    }
+
+    /// No write follows, so no later deletion can show that the store has recovered.
+    fn fail_the_last_deletions(&mut self) -> Result<(), Violation> {
+        self.relaying().access.iter().for_each(|access| access.set(Reach::Refused));
+        self.pass_ms(RELAY_OBJECT_LIFETIME_MS + BYPASS_MS + 1_000)?;
+        let findings = self.deletion_findings();
+        require(!findings.is_empty(), "a failed deletion is a finding", || "there is none".to_owned())?;
+        self.relaying().heal();
+        self.pass_ms(BYPASS_MS + 1_000)?;
+        let findings = self.deletion_findings();
+        require(findings.is_empty(), "a finding ends with its cause", || findings.join("; "))
+    }
+
+    fn deletion_findings(&self) -> Vec<String> {
+        let now = self.cluster.clock.now();
+        let machines = self.cluster.machines.iter();
+        let nodes = machines.filter_map(|machine| Some((machine.node()?, machine.clock(now))));
+        let findings = nodes.flat_map(|(node, now)| broker::health::report(node.broker(), now));
+        findings.map(|finding| finding.cause).filter(|cause| cause.contains("leaves objects")).collect()
     }
 
     fn write_through_store(&mut self, duration_ms: i64) -> Result<(), Violation> {
