@@ -10,7 +10,6 @@ use super::worker::{Context, Job};
 use super::{BYPASS_MS, Relay};
 
 const PARALLEL_DELETES: usize = 8;
-const REPEAT_INTERVAL_MS: i64 = BYPASS_MS;
 
 pub(super) async fn delete_when_expired(context: Context, key: String) {
     context.clock.sleep_ms(context.relay.settings.object_lifetime_ms).await;
@@ -75,12 +74,15 @@ async fn delete(relay: &Relay, key: String) {
 pub(super) async fn repeat_deletion(context: Context, key: String) {
     let relay = &context.relay;
     loop {
-        context.clock.sleep_ms(REPEAT_INTERVAL_MS).await;
+        context.clock.sleep_ms(BYPASS_MS).await;
         if relay.delete_failure.lock().is_none() {
             return;
         }
-        let result = request_deletion(relay, &key).await;
-        *relay.delete_failure.lock() = result.err();
+        let Err(error) = request_deletion(relay, &key).await else {
+            *relay.delete_failure.lock() = None;
+            return;
+        };
+        *relay.delete_failure.lock() = Some(error);
     }
 }
 
