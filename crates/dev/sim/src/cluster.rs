@@ -37,6 +37,7 @@ use std::ops::AddAssign;
 
 use base::time::MonoTime;
 use base::uuid::Uuid;
+use findings::Finding;
 
 use crate::check::Violation;
 use crate::clock::Clock;
@@ -541,6 +542,13 @@ impl World {
             return Ok(());
         };
         act(groups, &mut groups::Cluster { machines, operator, transcript, now: clock.now() })
+    }
+
+    /// Returns what the running nodes report to `ottla status`.
+    fn findings(&self) -> Vec<Finding> {
+        let now = self.clock.now();
+        let nodes = self.machines.iter().filter_map(|machine| Some((machine.node()?, machine.clock(now))));
+        nodes.flat_map(|(node, now)| broker::health::report(node.broker(), now)).collect()
     }
 
     fn pass_time(&mut self) -> Result<(), Violation> {

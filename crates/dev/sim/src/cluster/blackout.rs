@@ -164,12 +164,8 @@ impl World {
     }
 
     fn check_outcomes(&self, before: &Outcomes) -> Result<(), Violation> {
-        let now = self.clock.now();
         let is_reported = |index: i32| {
-            let nodes =
-                self.machines.iter().filter_map(|machine| Some((machine.node()?, machine.clock(now))));
-            let mut findings = nodes.flat_map(|(node, now)| broker::health::report(node.broker(), now));
-            findings.any(|one| {
+            self.findings().iter().any(|one| {
                 one.code.name() == "transaction_aborted" && one.cause.contains(&format!("{TOPIC}-{index}"))
             })
         };

@@ -198,11 +198,8 @@ impl World {
     }
 
     fn deletion_findings(&self) -> Vec<String> {
-        let now = self.cluster.clock.now();
-        let machines = self.cluster.machines.iter();
-        let nodes = machines.filter_map(|machine| Some((machine.node()?, machine.clock(now))));
-        let findings = nodes.flat_map(|(node, now)| broker::health::report(node.broker(), now));
-        findings.map(|finding| finding.cause).filter(|cause| cause.contains("leaves objects")).collect()
+        let causes = self.cluster.findings().into_iter().map(|finding| finding.cause);
+        causes.filter(|cause| cause.contains("leaves objects")).collect()
     }
 
     fn write_through_store(&mut self, duration_ms: i64) -> Result<(), Violation> {
