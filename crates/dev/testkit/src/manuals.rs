@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::Area;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
-const RELEASES: [&str; 5] = ["5cadd623", "7bde5034", "39fa3469", "81e394ad", "8c9d898"];
+const RELEASES: [&str; 6] = ["e3e84b22", "5cadd623", "7bde5034", "39fa3469", "81e394ad", "8c9d898"];
 
 /// Returns what `examples_of` finds in a page, such as `docs/cli.md`: in today's manual, then in each release that has the page.
 /// The releases are long tests of `area`.

@@ -383,3 +383,52 @@ async fn the_schema_validation_and_journal_of_5cadd623_apply() {
     let errors = platform.tool("kafka-console-producer --topic notes --sync", "not Avro\n").unwrap_err();
     assert!(errors.contains("the value has no schema id"), "{errors}");
 }
+
+#[tokio::test]
+async fn the_data_of_e3e84b22_continues() {
+    continue_everything("e3e84b22").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_e3e84b22_is_restored() {
+    restore_backup("e3e84b22").await;
+}
+
+#[tokio::test]
+async fn the_credentials_acls_and_quotas_of_e3e84b22_apply() {
+    apply_security("e3e84b22").await;
+}
+
+#[tokio::test]
+async fn the_views_and_tables_of_e3e84b22_continue_from_their_files() {
+    let platform = open("e3e84b22", TIERED).await;
+    continue_views(&platform).await;
+    continue_tables(&platform).await;
+}
+
+#[tokio::test]
+async fn the_views_and_tables_of_e3e84b22_continue_from_their_topics() {
+    let mut platform = unpack("e3e84b22", TIERED);
+    std::fs::remove_dir_all(platform.path("ottla-data-sql")).unwrap();
+    platform.restart(&[]).await;
+    continue_views(&platform).await;
+    continue_tables(&platform).await;
+}
+
+#[tokio::test]
+async fn the_schema_validation_and_journal_of_e3e84b22_apply() {
+    apply_validation_and_journal("e3e84b22").await;
+}
+
+/// As after a power loss, the segment keeps only the first of its three batches.
+async fn apply_validation_and_journal(release: &str) {
+    let mut platform = unpack(release, TIERED);
+    let segment = platform.path("ottla-data/durable-0/00000000000000000000.log");
+    let batches = std::fs::read(&segment).unwrap();
+    std::fs::write(&segment, &batches[..batches.len() / 3]).unwrap();
+    platform.restart(&[]).await;
+    assert_eq!(consume(&platform, "durable", 3), "a\nb\nc\n");
+    continue_registry(&platform).await;
+    let errors = platform.tool("kafka-console-producer --topic notes --sync", "not Avro\n").unwrap_err();
+    assert!(errors.contains("the value has no schema id"), "{errors}");
+}
