@@ -139,8 +139,9 @@ fn corruption_on_a_killed_follower_is_repaired() {
 fn a_leader_repairs_the_batch_that_a_follower_rejects() {
     let mut rig = Rig::replicated("ottla.scrub.bytes.per.second=0");
     rig.end(3, "-TERM");
-    rig.write(20, 5_000);
-    open(&rig.files(1, "t-0", ".log")[0]).write_all_at(b"!", 30_000).unwrap();
+    // The leader caches smaller batches for a moment, and could serve the follower an intact copy.
+    rig.write(20, 100_000);
+    open(&rig.files(1, "t-0", ".log")[0]).write_all_at(b"!", 550_000).unwrap();
     rig.start(&[3]);
     rig.await_isr(&ALL);
     rig.await_records(&ALL, 20);
