@@ -295,6 +295,23 @@ grep -rl stranded east | grep stray"#,
     );
 }
 
+/// The quota delays each request to the new source, so that the command sees the copy between its alignment and its first fetch.
+#[test]
+fn a_reversal_that_had_to_wait_reports_no_problem() {
+    testkit::long_test!(Mirrors);
+    check(
+        r#"
+both group.initial.rebalance.delay.ms=0; mirror; says '^0 10$' offsets; ottla mirror pause m
+east produce t stranded -p 0; ottla mirror failover m --yes; east group reset g --topic t:0 --to 11 --yes
+ottla kafka-console-consumer --bootstrap-server 127.0.0.1:9192 --topic t --group g --command-property enable.auto.commit=false &
+consumer=$!; says Stable east group describe g
+east mirror reverse back --source 127.0.0.1:9092 --yes &
+reversal=$!; says 'stop its members here' east mirror status back; says 'not copying' east mirror status back
+ottla kafka-configs --alter --entity-type clients --entity-default --add-config request_percentage=0.001
+kill $consumer; wait $reversal"#,
+    );
+}
+
 #[test]
 fn only_the_acls_that_the_mirror_created_are_deleted() {
     check(

@@ -4,7 +4,7 @@ use base::config::Properties;
 use client::{OffsetSpec, TopicPartition};
 use mirror_api::{Action, MirrorCommand, State, TopicCommand, TopicReport};
 
-use super::{Divergence, LEADERS_WAIT, Mirror, Status, TopicCommands};
+use super::{Divergence, Mirror, Status, TopicCommands};
 use crate::{Error, ErrorKind, Result, Session, records};
 
 /// A return to mirroring that has been checked, and has changed nothing yet.
@@ -124,7 +124,7 @@ impl Mirror<'_> {
         let truncated = self.truncated(&status).await?;
         // Until the next comparison, the status has the problems of the stopped mirror.
         self.synced(truncated.mirror.version - 1).await?;
-        Ok(self.wait(LEADERS_WAIT, Status::has_fetched).await?.unwrap_or_else(|late| *late))
+        self.fetched().await
     }
 }
 

@@ -14,7 +14,7 @@ use mirror_api::{
 };
 use serde::Serialize;
 
-use super::{Mirror, Status, TopicCommands, list, requests};
+use super::{LEADERS_WAIT, Mirror, Status, TopicCommands, list, requests};
 use crate::{Error, ErrorKind, Result, Session, Target};
 
 /// The records of a partition that only this cluster has.
@@ -288,7 +288,8 @@ impl Mirror<'_> {
         if let Some(patterns) = patterns {
             self.start(&patterns).await?;
         }
-        self.truncated(&forward).await
+        self.truncated(&forward).await?;
+        self.fetched().await
     }
 
     /// Sends the commands that begin to truncate the writable topics of `status`, unless the controller would refuse one.
@@ -308,6 +309,11 @@ impl Mirror<'_> {
         self.wait(self.timeout, is_done)
             .await?
             .map_err(|late| late.timed_out("The topics are read-only, but not truncated"))
+    }
+
+    /// Returns the status once the truncated partitions have fetched. Until then, one that had to wait looks stalled.
+    pub(super) async fn fetched(&self) -> Result<Status> {
+        Ok(self.wait(LEADERS_WAIT, Status::has_fetched).await?.unwrap_or_else(|late| *late))
     }
 }
 
