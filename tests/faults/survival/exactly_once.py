@@ -36,6 +36,9 @@ def play(name: str, ottla: str, kills: int, home: Path) -> None:
         numbers = "\n".join(str(number) for number in range(RECORDS))
         subprocess.run([ottla, "kafka-console-producer", "--bootstrap-server", cluster.bootstrap(), "--topic", "numbers"],
                        input=numbers, text=True, check=True, stdout=subprocess.DEVNULL)
+        # With committed offsets, no client looks one up. If a rebalance interrupts that lookup, librdkafka goes on fetching the revoked
+        # partition, and may deliver those records when it gets the partition back.
+        cluster.await_tool("kafka-consumer-groups --group numbers --topic numbers --reset-offsets --to-earliest --execute", "NEW-OFFSET")
 
         def start(worker: str) -> None:
             workers[worker] = client(home, name, "double", cluster.bootstrap(), "numbers", "doubles", worker)
