@@ -392,7 +392,7 @@ def updates():
     producer.flush()
     until("all updates", lambda: written() == TABLE_ROWS + sent, pause=1)
     peak = usage(worker.server)[1]
-    found = duck().sql(f"SELECT count(*), count(DISTINCT id), sum(version) FROM iceberg_scan('{load('t')['metadata-location']}')").fetchone()
+    [found] = duck().sql(f"SELECT count(*), count(DISTINCT id), sum(version) FROM iceberg_scan('{load('t')['metadata-location']}')").fetchall()
     assert found == (TABLE_ROWS, TABLE_ROWS, sent), (found, sent)
     assert "warnings" not in worker.status(), worker.status()
     quarters = [max(files[len(files) * index // 4:][:len(files) // 4 + 1]) for index in range(4)]
