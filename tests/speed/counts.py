@@ -35,6 +35,7 @@ from raw_producer import RawProducer
 RECORDED = HERE / "counts.json"
 REQUESTS, ROUNDS = 500, 3
 MANY_PARTITIONS = 200
+REPLICAS = {"t": "1", "r": "1:2", "m": ",".join(["1:2"] * MANY_PARTITIONS)}
 REPEATS_WITHIN, GROWTH_MAX = 1.02, 1.10
 EVENTS = {"instructions": "Ir", "system calls": "sysCount"}
 SETTINGS = ["num.network.threads=1", "ottla.scrub.bytes.per.second=0", "broker.session.timeout.ms=120000"]
@@ -76,8 +77,10 @@ def count(home: Path, pids: list[int], request: Callable[[], bool]) -> dict[str,
 def measure(ottla: str, home: Path) -> dict[str, list[float]]:
     ports = [free_port() for _ in range(3)]
     pids = start_nodes(ottla, home, ports)
-    producers = {}
-    for topic, replicas in (("t", "1"), ("r", "1:2"), ("m", ",".join(["1:2"] * MANY_PARTITIONS))):
+    producers: dict[str, RawProducer] = {}
+
+    def create(topic: str) -> None:
+        replicas = REPLICAS[topic]
         subprocess.run([ottla, "kafka-topics", "--bootstrap-server", f"127.0.0.1:{ports[1]}", "--create", "--topic", topic,
                         "--replica-assignment", replicas, "--config", f"min.insync.replicas={2 if ':' in replicas else 1}"], check=True)
         producers[topic] = RawProducer(ports[1], topic)
@@ -91,14 +94,17 @@ def measure(ottla: str, home: Path) -> dict[str, list[float]]:
         request = struct.pack(">iiiibih", -1, 500, 1, 1 << 20, 0, 1, 1) + producer.topic + struct.pack(">i", partitions) + listed
         return producer.call(1, 4, request).endswith(b"x\0")
 
-    loads: dict[str, tuple[list[int], Callable[[], bool]]] = {
-        "produce": (pids[:1], producers["t"].send),
-        "produce and fetch": (pids[:1], lambda: fetch("t", 1)),
-        "replicated produce": (pids, producers["r"].send),
-        "many partitions": (pids, lambda: fetch("m", MANY_PARTITIONS)),
+    loads: dict[str, tuple[str, list[int], Callable[[], bool]]] = {
+        "produce": ("t", pids[:1], lambda: producers["t"].send()),
+        "produce and fetch": ("t", pids[:1], lambda: fetch("t", 1)),
+        "replicated produce": ("r", pids, lambda: producers["r"].send()),
+        "many partitions": ("m", pids, lambda: fetch("m", MANY_PARTITIONS)),
     }
     found: dict[str, list[float]] = {}
-    for load, (measured, request) in loads.items():
+    for load, (topic, measured, request) in loads.items():
+        # Not earlier: timers visit idle partitions too, and the slower the machine, the more of that falls on each request.
+        if topic not in producers:
+            create(topic)
         # The first round warms up.
         for one in [count(home, measured, request) for _ in range(1 + ROUNDS)][1:]:
             for event, value in one.items():
