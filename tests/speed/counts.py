@@ -6,7 +6,8 @@
 One request of one record is in flight. The last load has 200 replicated partitions, and fetches all of them without a session.
 Each load runs three times. A count that repeats within 2 % fails at 10 % growth; the others are only reported. The recorded counts
 are the highest of three runs of the unoptimized build on x86-64. --record replaces them.
-Under Valgrind, reading the clock is a system call too.
+Under Valgrind, reading the clock is a system call too. The work of timers grows with a run's duration, and so with the machine's
+slowness. A further run of few, spaced requests measures it, and it is subtracted.
 """
 import json
 import platform
@@ -15,7 +16,9 @@ import shutil
 import struct
 import subprocess
 import sys
+import time
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -34,11 +37,27 @@ from raw_producer import RawProducer
 
 RECORDED = HERE / "counts.json"
 REQUESTS, ROUNDS = 500, 3
+SPACED_REQUESTS = 25
+#: Shorter than a follower's fetch waits, so that followers fetch once per request, as in the other runs.
+SPACING_SECONDS = 0.35
 MANY_PARTITIONS = 200
 REPLICAS = {"t": "1", "r": "1:2", "m": ",".join(["1:2"] * MANY_PARTITIONS)}
 REPEATS_WITHIN, GROWTH_MAX = 1.02, 1.10
 EVENTS = {"instructions": "Ir", "system calls": "sysCount"}
 SETTINGS = ["num.network.threads=1", "ottla.scrub.bytes.per.second=0", "broker.session.timeout.ms=120000"]
+
+
+@dataclass(frozen=True)
+class Run:
+    """What a run took, per request."""
+
+    seconds: float
+    events: dict[str, float]
+
+
+def without_timers(run: Run, spaced: Run, event: str) -> float:
+    per_second = (spaced.events[event] - run.events[event]) / (spaced.seconds - run.seconds)
+    return run.events[event] - per_second * run.seconds
 
 
 def start_nodes(ottla: str, home: Path, ports: list[int]) -> list[int]:
@@ -57,12 +76,16 @@ def control(pid: int, command: str) -> None:
     subprocess.run(["vgdb", f"--pid={pid}", "--max-invoke-ms=0", command], check=True, capture_output=True, timeout=120)
 
 
-def count(home: Path, pids: list[int], request: Callable[[], bool]) -> dict[str, float]:
-    """Returns the events of these processes per request."""
+def count(home: Path, pids: list[int], request: Callable[[], bool], requests: int = REQUESTS, spacing: float = 0) -> Run:
+    """Counts the events of these processes."""
     for pid in pids:
         control(pid, "zero")
-    if not all(request() for _ in range(REQUESTS)):
-        sys.exit("a request failed")
+    started = time.monotonic()
+    for _ in range(requests):
+        if not request():
+            sys.exit("a request failed")
+        time.sleep(spacing)
+    seconds = time.monotonic() - started
     totals = dict.fromkeys(EVENTS, 0.0)
     for pid in pids:
         control(pid, "dump")
@@ -70,8 +93,8 @@ def count(home: Path, pids: list[int], request: Callable[[], bool]) -> dict[str,
         lines = dict(re.findall(r"^(events|totals): (.*)$", dump.read_text(errors="replace"), re.MULTILINE))
         dump.unlink()
         events = dict(zip(lines["events"].split(), lines["totals"].split()))
-        totals = {name: total + int(events[EVENTS[name]]) / REQUESTS for name, total in totals.items()}
-    return totals
+        totals = {name: total + int(events[EVENTS[name]]) / requests for name, total in totals.items()}
+    return Run(seconds / requests, totals)
 
 
 def measure(ottla: str, home: Path) -> dict[str, list[float]]:
@@ -106,9 +129,10 @@ def measure(ottla: str, home: Path) -> dict[str, list[float]]:
         if topic not in producers:
             create(topic)
         # The first round warms up.
-        for one in [count(home, measured, request) for _ in range(1 + ROUNDS)][1:]:
-            for event, value in one.items():
-                found.setdefault(f"{load}: {event}", []).append(value)
+        runs = [count(home, measured, request) for _ in range(1 + ROUNDS)][1:]
+        spaced = count(home, measured, request, SPACED_REQUESTS, SPACING_SECONDS)
+        for event in EVENTS:
+            found[f"{load}: {event}"] = [without_timers(run, spaced, event) for run in runs]
     return found
 
 
