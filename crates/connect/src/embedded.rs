@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base::sync::Mutex;
-use service::http::Access;
+use http_server::Access;
 use tokio::net::TcpListener;
 
 use crate::config::Properties;

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::sync::Mutex;
-use service::http::Access;
+use http_server::Access;
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Properties;
@@ -129,7 +129,7 @@ struct Shared {
     done: watch::Sender<Assignment>,
     /// The running tasks, for metrics and progress.
     observed: Mutex<BTreeMap<TaskId, Arc<RunningTask>>>,
-    onsets: Mutex<findings::Onsets>,
+    onsets: Mutex<reports::findings::Onsets>,
 }
 
 /// An internal request to the leader about a connector.

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use base::sync::Mutex;
 use client::Admin;
+use http_server::{Access, Caller};
 use security::Principal;
 use serde::{Deserialize, Serialize};
-use service::http::{Access, Caller};
 use tokio::sync::{Notify, OnceCell};
 
 use crate::config::Properties;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::middleware;
 use axum::routing::{delete, get, patch, post, put};
-use service::http::{Access, budget_json_body, ignore_trailing_slash};
+use http_server::{Access, budget_json_body, ignore_trailing_slash};
 use tokio::net::TcpListener;
 
 use crate::herder::Herder;
@@ -48,7 +48,7 @@ pub struct Service {
 /// Invalid access settings, or an I/O error of the listener.
 pub async fn serve(listener: TcpListener, service: Service) -> io::Result<()> {
     let access = load_access(service.herder.worker()).map_err(io::Error::other)?;
-    service::http::serve(listener, router(service), access.open_to_all(is_signed)).await
+    http_server::serve(listener, router(service), access.open_to_all(is_signed)).await
 }
 
 pub(crate) fn load_access(worker: &crate::worker::WorkerConfig) -> crate::Result<Access> {
@@ -96,7 +96,7 @@ pub fn router(service: Service) -> Router {
         .route("/connector-plugins/{plugin}/config/preview", put(plugins::preview))
         .route("/admin/loggers", get(loggers::list))
         .route("/admin/loggers/{logger}", get(loggers::get).put(loggers::put))
-        .route(findings::ROUTE, get(connectors::findings))
+        .route(reports::findings::ROUTE, get(connectors::findings))
         .route("/metrics", get(metrics::page));
     let routes = reads
         .merge(writes)

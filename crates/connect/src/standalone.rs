@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use service::http::Access;
+use http_server::Access;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -152,7 +152,7 @@ pub(crate) fn run(
     let key = move || keys.borrow().session_key.as_ref().map(|key| key.key.clone());
     let (herder, running) = Herder::start_with(parts, forward_by(access.clone(), key), access.clone());
     let service = Service { herder: herder.clone(), cluster_id, levels };
-    let rest = tokio::spawn(service::http::serve(
+    let rest = tokio::spawn(http_server::serve(
         listener,
         rest::router(service),
         access.open_to_all(rest::is_signed),
@@ -198,7 +198,7 @@ impl Endpoint {
             (config.values(), listener.local_addr().map_err(|error| Error::fatal(error.to_string()))?);
         let configured = values.list("listeners").iter().find_map(|url| {
             Some(
-                service::http::Url::parse(url)
+                http_server::Url::parse(url)
                     .ok()
                     .filter(|url| url.scheme() == access.scheme())?
                     .domain()?

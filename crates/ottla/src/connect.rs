@@ -1,5 +1,5 @@
 //! `ottla connect`: a node with an embedded Kafka Connect worker, for development. Also dispatches to the
-//! workers and subcommands of `cli::connect`.
+//! workers and subcommands of `kafka_tools::connect`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,8 +9,8 @@ use std::sync::Arc;
 use base::config::{Properties, properties};
 use base::sync::Mutex;
 use connect::rest::Levels;
+use http_server::{self, Method};
 use serde_json::{Value as Json, json};
-use service::http::{self, Method};
 
 use crate::arguments::ServerArguments;
 use crate::error::{CommandError, SettingsError, UsageError};
@@ -31,7 +31,7 @@ pub fn run(name: &str, arguments: &[String]) -> ExitCode {
     }
     if name != "connect" || helps {
         let levels = Arc::new(LogLevels::default());
-        return ExitCode::from(cli::connect::run(name, arguments, connectors::PLUGINS, levels));
+        return ExitCode::from(kafka_tools::connect::run(name, arguments, connectors::PLUGINS, levels));
     }
     crate::exit_code(with_node(arguments))
 }

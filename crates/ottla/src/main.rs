@@ -54,7 +54,7 @@ use without_services::{connect, demo, sql, standalone};
 fn main() -> ExitCode {
     heap::limit_arenas();
     name_service::use_built_in_sources();
-    service::panics::abort_by_default();
+    service_runtime::panics::abort_by_default();
     node::terminate_on_hangup();
     // Arguments that are not UTF-8 are decoded leniently; the command reports any that are invalid.
     let text = |word: OsString| word.into_string().unwrap_or_else(|word| decode(word.as_bytes()));
@@ -116,7 +116,7 @@ fn run(command: Command) -> ExitCode {
         Command::EphemeralNode { task, server } => exit_code(ephemeral::node::run(&server, &task)),
         Command::ChildService(name) => exit_code(services::run_child(&name).map_err(CommandError::Service)),
         Command::Cluster(arguments) => {
-            ExitCode::from(cli::cluster::run_with(&arguments, &|servers, directory| {
+            ExitCode::from(kafka_tools::cluster::run_with(&arguments, &|servers, directory| {
                 services::beside_cluster(servers, directory).map_err(|error| error.to_string())
             }))
         }
@@ -132,7 +132,7 @@ fn run(command: Command) -> ExitCode {
         ),
         Command::Sql(arguments) => sql::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
-        Command::Tool { name, arguments } => ExitCode::from(cli::run(&name, &arguments)),
+        Command::Tool { name, arguments } => ExitCode::from(kafka_tools::run(&name, &arguments)),
     }
 }
 

@@ -30,9 +30,9 @@ use std::sync::Arc;
 use base::config::Properties;
 use base::ids::NodeId;
 use client::{ClientOptions, Secured};
+use http_server::{Access, Settings, Url, Users};
 use serde::{Deserialize, Serialize};
-use service::http::{Access, Settings, Url, Users};
-use service::supervisor::{Service, Supervisor};
+use service_runtime::supervisor::{Service, Supervisor};
 
 use crate::environment::storage::check_writable;
 use crate::error::{ServiceError, SettingsError};
@@ -502,7 +502,7 @@ pub fn beside_cluster(
     crate::node::logging::start();
     crate::node::logging::follow(&[("root", "WARN"), ("client", "ERROR")].into());
     let mut context = Context::new(servers, &directory.join("services").to_string_lossy(), true);
-    if let Some(file) = cli::cluster::admin_file(directory) {
+    if let Some(file) = kafka_tools::cluster::admin_file(directory) {
         context.client = crate::node::read(file.as_ref())?.into_iter().chain(context.client).collect();
         context.user_client = without_credentials(context.client.clone());
         context.users = Some(kafka_users(&context)?);
@@ -515,7 +515,7 @@ pub fn beside_cluster(
 /// Returns the users of a cluster that runs in other processes.
 fn kafka_users(context: &Context) -> Result<Arc<dyn Users>, ServiceError> {
     let client = take_client(context, &mut Properties::new(), "")?;
-    let users = service::http::KafkaUsers::new(&client, &Settings::default())?;
+    let users = http_server::KafkaUsers::new(&client, &Settings::default())?;
     Ok(Arc::new(users))
 }
 

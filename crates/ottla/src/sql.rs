@@ -80,14 +80,14 @@ pub fn shop(arguments: &[String]) -> ExitCode {
         println!(
             "{}\nottla demo shop [http://HOST:PORT]    use this SQL server; by default one is started\n\
              ottla demo shop --keep                keep it running for the web console until Ctrl-C",
-            cli::demo::SHOP.1
+            kafka_tools::demo::SHOP.1
         );
         return ExitCode::from(u8::from(arguments != ["--help"]));
     }
     let hold = async {
         if keeps {
             println!("The demo keeps running for the console. Ctrl-C ends it.");
-            cli::connect::told_to_end().await;
+            kafka_tools::connect::told_to_end().await;
         }
     };
     let server = arguments.first().cloned().or_else(|| commands::local_service(operations::Service::Sql));

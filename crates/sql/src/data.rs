@@ -5,4 +5,4 @@ pub(crate) mod slab;
 pub(crate) mod value;
 
 pub(crate) use formats::data::{cast, decimal, time, types, zone};
-pub(crate) use sql_core::data::{sort_key, user_function};
+pub(crate) use ksql_language::data::{sort_key, user_function};

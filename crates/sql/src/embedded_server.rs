@@ -7,8 +7,8 @@ use std::sync::Arc;
 use axum::handler::Handler;
 use axum::response::IntoResponse;
 use client::ClientOptions;
+use http_server::Access;
 use registry::SchemaRegistry;
-use service::http::Access;
 use tokio::net::TcpListener;
 
 use crate::error::{Error, Result};
@@ -68,7 +68,7 @@ pub async fn beside_node_with(
     let opened = SchemaRegistry::open(registry::Options::new(client.clone())).await;
     let schemas = opened.map_err(|error| Error::server(error.message))?;
     let (listener, registry, access) = bind(registry).await?;
-    tokio::spawn(service::http::serve(listener, registry::router(schemas.clone()), access));
+    tokio::spawn(http_server::serve(listener, registry::router(schemas.clone()), access));
     let mut options = Options::new(client);
     options.state_dir = folder.to_owned();
     // In local development, queries should include existing records.
@@ -104,7 +104,7 @@ pub async fn registry_on_demand(cluster: &str, listener: std::net::TcpListener) 
             Err(error) => (axum::http::StatusCode::SERVICE_UNAVAILABLE, error.message).into_response(),
         }
     };
-    service::http::serve(
+    http_server::serve(
         TcpListener::from_std(listener)?,
         axum::Router::new().fallback(answer),
         Access::default(),

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use http_server::{Client, Method, Response, describe};
 use serde_json::Value as Json;
-use service::http::{Client, Method, Response, describe};
 
 /// For the response's header; its rows may take any time. ASSERT and DROP can wait for minutes.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
@@ -56,7 +56,7 @@ impl Address {
         } else {
             ":8088"
         };
-        Ok(Self(format!("{scheme}://{host}{port}"), service::http::client()))
+        Ok(Self(format!("{scheme}://{host}{port}"), http_server::client()))
     }
 
     async fn ask(&self, method: Method, path: &str, body: String) -> Result<Response, HttpError> {

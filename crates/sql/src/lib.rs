@@ -4,7 +4,7 @@
 //! text ──► syntax trees ──► engine (catalog, running queries) ──► streaming_query ──► a topology of `streams`
 //!               └──► pull_plan ──► pull_executor ──► `analytics`     └──► expression, functions, aggregates ──► data
 //! ```
-//! Syntax, expressions and functions are in the crate `sql_core`.
+//! Syntax, expressions and functions are in the crate `ksql_language`.
 //!
 //! Invariant: the engine has no clock, no thread and no broker. The same statements over the same records give the same results,
 //! on the test driver of `streams` as in a cluster.
@@ -52,7 +52,7 @@ mod views;
 #[path = "without_views.rs"]
 mod views;
 
-use sql_core::{
+use ksql_language::{
     aggregates, budget, clock_and_random, error, expression, functions, plan_size, plan_version, syntax,
     table_functions,
 };
@@ -61,8 +61,8 @@ pub use ::formats::data::value::Value;
 pub use data::types::{Field, SqlType};
 pub use embedded_server::{Beside, beside_node, beside_node_with, registry_on_demand};
 pub use error::{Error, ErrorKind, Result};
+pub use ksql_language::{Candidate, Predicate, STACK_BYTES, script};
 pub use server::{Options, Server};
-pub use sql_core::{Candidate, Predicate, STACK_BYTES, script};
 pub use user_functions::Function;
 
 const NEEDS_ANALYTICS: &str = "Standard SQL and Parquet output need a build with the feature `analytics`.";

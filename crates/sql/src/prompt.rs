@@ -100,7 +100,7 @@ impl Arguments {
         if parsed.output.is_file() && parsed.execute.is_none() {
             return Err("--output CSV and PARQUET need --execute or --file".to_owned());
         }
-        match (login.map(|part| part.as_deref().map(service::http::encode_segment)), &mut parsed.server) {
+        match (login.map(|part| part.as_deref().map(http_server::encode_segment)), &mut parsed.server) {
             ([None, None], _) => {}
             ([Some(user), Some(password)], Some(url)) => {
                 url.insert_str(url.find("://").map_or(0, |at| at + 3), &format!("{user}:{password}@"))

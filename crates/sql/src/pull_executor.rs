@@ -95,7 +95,7 @@ pub(crate) struct Spill {
     limit: u64,
     /// Created by the first operator that keeps rows.
     #[cfg(feature = "analytics")]
-    operators: std::sync::OnceLock<analytics::Result<analytics::operators::Operators>>,
+    operators: std::sync::OnceLock<standard_sql::Result<standard_sql::operators::Operators>>,
 }
 
 impl Spill {
@@ -267,7 +267,7 @@ impl<'a> Context<'a> {
             return Ok(vec![work(pipelines.remove(0), memory)?]);
         }
         let work = |pipeline| {
-            service::panics::unwind_on_this_thread();
+            service_runtime::panics::unwind_on_this_thread();
             work(pipeline, memory).inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))
         };
         let mut outcomes: Vec<Outcome<T>> = std::thread::scope(|scope| {

@@ -3,7 +3,7 @@
 //! ```text
 //! rest, postgres ──► session ──► command_topic ──► command_replay (the engine) ──► persistent_queries
 //!                      ├──► pull_query ──► topic_scan, table_shards (on disk, here or on peers)
-//!                      ├──► standard_query ──► the crate `analytics`, over the same scans
+//!                      ├──► standard_query ──► the crate `standard_sql`, over the same scans
 //!                      ├──► views ──► a task for each materialized view
 //!                      └──► push_query
 //! ```
@@ -63,11 +63,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-#[cfg(feature = "analytics")]
-use analytics::TimeZone;
 use base::sync::Mutex;
 use client::{Admin, ClientOptions, Producer, Secured, Security};
 use registry::{SchemaRegistry, Shared};
+#[cfg(feature = "analytics")]
+use standard_sql::TimeZone;
 
 use crate::error::{Error, Result};
 use crate::settings::{Properties, limits};

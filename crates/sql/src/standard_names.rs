@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use analytics::Statement;
+use standard_sql::Statement;
 
 use crate::catalog::Source;
 use crate::data::types::{Field, SqlType};

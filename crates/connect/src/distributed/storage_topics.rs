@@ -28,7 +28,7 @@ pub(super) fn settings(config: &Config) -> [TopicSettings; 3] {
 pub(super) async fn check(admin: &Admin, topics: &[TopicSettings], may_create: bool) -> Result<()> {
     for TopicSettings { topic, .. } in topics {
         // The connectors of a standby would write to the same systems as those of its source.
-        service::topic_log::check_writable(admin, topic).await?;
+        service_runtime::topic_log::check_writable(admin, topic).await?;
         if !may_create && let Some(Err(error)) = admin.describe_topics(&[topic.as_str().into()]).await?.pop()
         {
             return Err(Error::fatal(format!(

@@ -34,7 +34,7 @@ impl Blocking {
         let ((requests, incoming), (outgoing, results), name) =
             (mpsc::channel(), mpsc::channel(), class.to_owned());
         let run = move || {
-            service::panics::unwind_on_this_thread();
+            service_runtime::panics::unwind_on_this_thread();
             if let Err(error) = serve(&command, &name, incoming, &outgoing) {
                 let _ = outgoing.send(Err(error));
             }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use findings::{Code, Finding, Kind, PATIENCE_MS, Part, Report, Subject};
+use http_server::Caller;
 use net::clock::now_ms;
-use service::http::Caller;
+use reports::findings::{Code, Finding, Kind, PATIENCE_MS, Part, Report, Subject};
 
 use super::Herder;
 use super::ownership::HIDDEN;

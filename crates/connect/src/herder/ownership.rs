@@ -1,7 +1,7 @@
 //! The REST operations on a connector's owner, and what a user may configure and see.
 
+use http_server::{Caller, Operation, ResourceType};
 use serde_json::{Value as Json, json};
-use service::http::{Caller, Operation, ResourceType};
 
 use super::{Herder, Refusal};
 use crate::config::Properties;

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use findings::Finding;
 use net::clock::now_ms;
+use reports::findings::Finding;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -263,7 +263,7 @@ impl Runner {
     async fn end_tasks(&mut self, ids: Vec<TaskId>) {
         let graceful = self.herder.shared.worker.values().millis("task.shutdown.graceful.timeout.ms");
         let deadline = Instant::now() + graceful;
-        service::suspension::resume(|work| ids.iter().any(|id| id.connector == work));
+        service_runtime::suspension::resume(|work| ids.iter().any(|id| id.connector == work));
         let ending: Vec<_> = ids.into_iter().filter_map(|id| Some((self.tasks.remove(&id)?, id))).collect();
         for (entry, _) in &ending {
             if let Phase::Up(task, _) = &entry.phase {
@@ -289,7 +289,7 @@ impl Runner {
     async fn end_connectors(&mut self, names: Vec<String>) {
         let graceful = self.herder.shared.worker.values().millis("task.shutdown.graceful.timeout.ms");
         let deadline = Instant::now() + graceful;
-        service::suspension::resume(|work| names.iter().any(|name| name == work));
+        service_runtime::suspension::resume(|work| names.iter().any(|name| name == work));
         let mut ending = Vec::new();
         for name in names {
             self.failing.remove(&name);

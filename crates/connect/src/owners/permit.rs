@@ -7,8 +7,8 @@ use std::time::Duration;
 use base::error_code::ErrorCode;
 use base::sync::Mutex;
 use client::Admin;
+use http_server::{Operation, ResourceType};
 use security::quota::QuotaType;
-use service::http::{Operation, ResourceType};
 
 use super::{Account, Owner, Owners};
 use crate::config::Properties;

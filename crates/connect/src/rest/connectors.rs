@@ -49,7 +49,7 @@ pub(super) async fn list(State(service): Context, viewer: Viewer, RawQuery(query
     Ok(Json(all.into()))
 }
 
-pub(super) async fn findings(State(service): Context, viewer: Viewer) -> Json<findings::Report> {
+pub(super) async fn findings(State(service): Context, viewer: Viewer) -> Json<reports::findings::Report> {
     Json(viewer.report(&service.herder))
 }
 
@@ -231,7 +231,7 @@ pub(super) async fn restart_task(
 pub(super) async fn put_tasks(
     State(service): Context,
     Path(name): Name,
-    caller: service::http::Caller,
+    caller: http_server::Caller,
     headers: HeaderMap,
     bytes: Bytes,
 ) -> Answer<StatusCode> {
@@ -246,7 +246,7 @@ pub(super) async fn put_tasks(
 pub(super) async fn fence(
     State(service): Context,
     Path(name): Name,
-    caller: service::http::Caller,
+    caller: http_server::Caller,
     headers: HeaderMap,
     bytes: Bytes,
 ) -> Answer<StatusCode> {

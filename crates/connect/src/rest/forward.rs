@@ -15,9 +15,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+pub(super) use http_server::encode_segment as escape;
+use http_server::{Access, Caller, Operation, describe, read_body};
 use ring::hmac;
-pub(super) use service::http::encode_segment as escape;
-use service::http::{Access, Caller, Operation, describe, read_body};
 
 use super::Service;
 use super::requester::Author;

@@ -1,14 +1,14 @@
 //! `/metrics`: the states of connectors, and every task's counters and progress.
 
 use axum::extract::State;
-use service::metrics::Page;
+use service_runtime::metrics::Page;
 
 use super::Service;
 
 pub(super) async fn page(State(service): State<Service>) -> Page {
     let mut page = Page::default();
     for finding in service.herder.findings() {
-        page.gauge(findings::METRIC, findings::METRIC_HELP, &finding.labels(), 1);
+        page.gauge(reports::findings::METRIC, reports::findings::METRIC_HELP, &finding.labels(), 1);
     }
     for (name, status) in
         service.herder.names().iter().filter_map(|name| Some((name, service.herder.status_of(name).ok()?)))

@@ -94,7 +94,7 @@ pub(super) async fn validate(
 pub(super) async fn preview(
     State(service): State<Service>,
     Path(name): Path<String>,
-    caller: service::http::Caller,
+    caller: http_server::Caller,
     bytes: Bytes,
 ) -> Answer {
     let config = config_of(&service, &name, &bytes)?;

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
+use http_server::{Caller, Identity, encode_segment};
 use security::Principal;
 use serde_json::Value as Json;
-use service::http::{Caller, Identity, encode_segment};
 
 use super::Service;
 use super::responses::Answer;
@@ -85,7 +85,7 @@ impl FromRequestParts<Service> for Author {
 pub(super) struct Viewer(Option<Caller>);
 
 impl Viewer {
-    pub(super) fn report(&self, herder: &Herder) -> findings::Report {
+    pub(super) fn report(&self, herder: &Herder) -> reports::findings::Report {
         herder.report(self.0.as_ref())
     }
 

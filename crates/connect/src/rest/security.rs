@@ -6,7 +6,7 @@ use axum::extract::Request;
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use service::http::{Access, Caller, Operation, Settings};
+use http_server::{Access, Caller, Operation, Settings};
 
 use crate::config::Properties;
 use crate::error::{Error, Result};

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use base::sync::RwLock;
 use bytes::Bytes;
-use findings::Finding;
+use reports::findings::Finding;
 use serde_json::{Value as Json, json};
 
 use super::{Entry, Log, Replay};

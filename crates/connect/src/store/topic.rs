@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Admin, OffsetSpec, Producer, Record, TopicPartition};
-use service::topic_log::{Positions, Reader};
+use service_runtime::topic_log::{Positions, Reader};
 
 use super::{Entry, Log, Replay};
 use crate::config::Properties;

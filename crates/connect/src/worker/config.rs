@@ -226,7 +226,8 @@ impl WorkerConfig {
                 "The topic {topic} is internal: this worker keeps its state there."
             )));
         }
-        service::topic_log::check_not_internal(topic).map_err(|error| Error::config(error.to_string()))
+        service_runtime::topic_log::check_not_internal(topic)
+            .map_err(|error| Error::config(error.to_string()))
     }
 
     /// Returns the parsed values.

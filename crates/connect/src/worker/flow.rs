@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use base::sync::Mutex;
-use findings::{Code, Finding, Kind, PATIENCE_MS, Progress, Skips, Subject};
+use reports::findings::{Code, Finding, Kind, PATIENCE_MS, Progress, Skips, Subject};
 
 use super::isolation_and_deadline::Heart;
 use crate::error::Error;

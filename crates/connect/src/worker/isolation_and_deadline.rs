@@ -11,7 +11,7 @@ use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use base::sync::Mutex;
-use service::suspension;
+use service_runtime::suspension;
 use tokio::sync::{Notify, oneshot};
 
 use crate::error::{Error, Result};
@@ -35,7 +35,7 @@ impl Heart {
     /// Awaits a connector call. [`Isolated::ended`] detects when it exceeds the deadline.
     pub(super) async fn call<T>(&self, name: &'static str, call: impl Future<Output = T>) -> T {
         *self.call.lock() = Some((name, Instant::now()));
-        service::panics::failpoint("connector");
+        service_runtime::panics::failpoint("connector");
         let result = call.await;
         *self.call.lock() = None;
         result

@@ -20,8 +20,8 @@ use client::{
     Admin, Consumer, ConsumerRecord, RebalanceListener, Record, RecordHeader, Told, TopicPartition,
 };
 use formats::schema_id::Part;
+use http_server::Operation;
 use security::quota::QuotaType;
-use service::http::Operation;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use base::sync::Mutex;
 use client::{Admin, Record, RecordHeader};
+use http_server::Operation;
 use net::clock::now_ms;
 use security::quota::QuotaType;
-use service::http::Operation;
 use tokio::time::Instant;
 
 use super::error_tolerance_and_dlq::{Stage, is_record_error};

@@ -9,8 +9,8 @@ use base::sync::Mutex;
 use client::admin::{ConfigChange, OffsetSpec, ResourceType};
 use client::{Admin, Cluster, TopicPartition};
 use formats::captured::TableDescription;
+use http_server::Operation;
 use net::clock::now_ms;
-use service::http::Operation;
 use tokio::time::{Duration, Instant};
 
 use super::client_configs;

@@ -64,11 +64,41 @@ fn the_allowed_dependencies_have_no_cycle() {
 /// The folders of `crates/` whose crates are parts of the server or its tools.
 const FOLDERS: [&str; 4] = ["server", "services", "tools", "dev"];
 
+/// The folders of `crates/` from the lowest layer up. The crates that lie directly in `crates/` have the empty name.
+const ALL_FOLDERS: [&str; 7] = ["foundation", "support", "", "server", "services", "tools", "dev"];
+
+/// Returns the folder of `crates/` that has a directory with the name of the crate.
+fn folder_of(member: &str) -> Option<&'static str> {
+    let has_member =
+        |folder: &&str| root().join("crates").join(folder).join(member).join("Cargo.toml").is_file();
+    ALL_FOLDERS.into_iter().find(has_member)
+}
+
 #[test]
-fn every_crate_is_in_a_directory_of_its_name() {
+fn only_the_binary_and_the_public_crates_lie_outside_the_folders() {
+    let mut outside = Vec::new();
     for member in workspace().0 {
-        let exists = |folder| root().join("crates").join(folder).join(&member).join("Cargo.toml").is_file();
-        assert!(exists("") || FOLDERS.into_iter().any(exists), "{member} is misplaced");
+        let folder =
+            folder_of(&member).unwrap_or_else(|| panic!("{member} is not in a directory of its name"));
+        if folder.is_empty() {
+            outside.push(member);
+        }
+    }
+    assert_eq!(outside, ["client", "connect", "ephemeral", "formats", "ottla", "sql", "streams"]);
+}
+
+#[test]
+fn no_crate_depends_on_a_higher_folder() {
+    // The public crates and `support/` are one layer: `registry` uses `formats`, which uses `schema`.
+    let height = |member: &str| {
+        let folder = folder_of(member).map(|folder| if folder.is_empty() { "support" } else { folder });
+        ALL_FOLDERS.into_iter().position(|candidate| Some(candidate) == folder)
+    };
+
+    for (from, allowed) in table().edges.iter().filter(|(from, _)| *from != "ottla") {
+        for to in allowed {
+            assert!(height(to) <= height(from), "{from} may not depend on {to}, which is in a higher folder");
+        }
     }
 }
 

@@ -37,7 +37,7 @@ use std::ops::AddAssign;
 
 use base::time::MonoTime;
 use base::uuid::Uuid;
-use findings::Finding;
+use reports::findings::Finding;
 
 use crate::check::Violation;
 use crate::clock::Clock;

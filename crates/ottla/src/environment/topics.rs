@@ -29,8 +29,8 @@ pub(super) fn create(topics: Vec<Vec<String>>, address: &str) {
     let common = [format!("--bootstrap-server={address}"), "--create".into(), "--if-not-exists".into()];
     std::thread::spawn(move || {
         for topic in topics {
-            let mut console = cli::Console::new(io::empty(), io::stdout(), io::stderr());
-            if cli::run_on("kafka-topics", &[&common[..], &topic].concat(), &mut console) != 0 {
+            let mut console = kafka_tools::Console::new(io::empty(), io::stdout(), io::stderr());
+            if kafka_tools::run_on("kafka-topics", &[&common[..], &topic].concat(), &mut console) != 0 {
                 tracing::error!("{VARIABLE}: could not create {}", topic.join(" "));
             }
         }

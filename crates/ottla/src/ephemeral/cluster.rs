@@ -83,7 +83,7 @@ impl Cluster {
         if arguments.nodes == 1 && !arguments.is_secure {
             cluster.configure_single_node(port)?;
         } else {
-            Nodes::prepare(cli::run_on, cluster.directory(), Some(arguments.nodes), port, &SETTINGS)
+            Nodes::prepare(kafka_tools::run_on, cluster.directory(), Some(arguments.nodes), port, &SETTINGS)
                 .map_err(cannot_prepare)?;
         }
         Ok(cluster)

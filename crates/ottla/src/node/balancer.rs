@@ -48,7 +48,7 @@ impl BalancerThread {
         let (notify, broker) = (configured.clone(), broker.clone());
         broker.on_configured(Box::new(move |_, _| notify.notify_one()));
         let thread = std::thread::Builder::new().name("balancer".to_owned()).spawn(move || {
-            service::panics::unwind_on_this_thread();
+            service_runtime::panics::unwind_on_this_thread();
             runtime.block_on(async {
                 tokio::select! {
                     _ = stopped => {}

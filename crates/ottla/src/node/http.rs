@@ -11,10 +11,10 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use broker::broker::Broker;
 use broker::health::{self, Scope};
+use http_server::{Access, Caller, Denied, Operation};
 use net::clock::SystemClock;
 use net::listener::Connections;
 use net::memory_permits::Permits;
-use service::http::{Access, Caller, Denied, Operation};
 use tokio::net::TcpListener;
 
 use super::cleaner::CleanerMetrics;
@@ -55,7 +55,7 @@ pub async fn serve(listener: TcpListener, observed: Observed, access: Access) ->
         .route("/readyz", get(readiness))
         .route("/metrics", get(metrics))
         .with_state(observed);
-    service::http::serve(
+    http_server::serve(
         listener,
         router,
         access
@@ -103,7 +103,7 @@ async fn metrics(
     caller.cluster(Operation::Describe)?;
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (format, media_type) = if accepted.contains("openmetrics") {
-        (Format::OpenMetrics, service::metrics::CONTENT_TYPE)
+        (Format::OpenMetrics, service_runtime::metrics::CONTENT_TYPE)
     } else {
         (Format::Prometheus, "text/plain; charset=utf-8")
     };

@@ -101,7 +101,7 @@ impl mirror::Host for NodeHost {
 
     fn connect(&self, address: &str, login: Option<&Properties>) -> Rc<dyn mirror::Connection> {
         let (peer, clock, limits) =
-            (Peer::new(address, mirror_api::CLIENT_ID), self.clock, self.limits.clone());
+            (Peer::new(address, reports::mirrors::CLIENT_ID), self.clock, self.limits.clone());
         let login = login.map(|settings| Login::new(address, settings.clone(), self.broker.layers()));
         let (security, driven) = (self.security.clone(), peer.clone());
         // The kernel sizes the socket buffers, which a long distance needs.
@@ -123,7 +123,7 @@ impl mirror::Host for NodeHost {
 
     fn on_stopped(&self) {
         // The topics may hold connectors and queries.
-        service::supervisor::look_for_work();
+        service_runtime::supervisor::look_for_work();
     }
 
     fn write_checkpoints(&self) {

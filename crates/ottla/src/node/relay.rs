@@ -36,7 +36,7 @@ impl RelayThreads {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads((cores / 2).clamp(1, 4))
             .thread_name("relay-io")
-            .on_thread_start(service::panics::unwind_on_this_thread)
+            .on_thread_start(service_runtime::panics::unwind_on_this_thread)
             .enable_all()
             .build()
             .map_err(StartError::spawning("the relay threads"))?;

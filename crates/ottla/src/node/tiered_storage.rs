@@ -126,7 +126,7 @@ fn runtime(priority: Option<i32>) -> io::Result<Runtime> {
         .worker_threads(threads)
         .thread_name("remote-io")
         .on_thread_start(move || {
-            service::panics::unwind_on_this_thread();
+            service_runtime::panics::unwind_on_this_thread();
             if let Some(priority) = priority {
                 let _ = setpriority_process(None, priority);
             }

@@ -9,8 +9,8 @@ use base::config::Properties;
 use client::Secured;
 use connect::path_policy;
 use connect::standalone::Surroundings;
-use service::http::Access;
-use service::supervisor::{Service, Step};
+use http_server::Access;
+use service_runtime::supervisor::{Service, Step};
 
 use super::{Context, Kind};
 use crate::connect::LogLevels;
@@ -28,7 +28,7 @@ pub const KIND: Kind = Kind {
     build,
 };
 
-fn access(properties: &Properties) -> Result<service::http::Settings, ServiceError> {
+fn access(properties: &Properties) -> Result<http_server::Settings, ServiceError> {
     connect::rest::access_settings(properties).map_err(|error| ServiceError::Failed(error.to_string()))
 }
 
@@ -40,7 +40,7 @@ fn writable(context: &Context, properties: &Properties) -> Option<Vec<PathBuf>> 
         return None;
     }
     // The first call writes to the data directory. If it fails, so does the start.
-    let presets = cli::connect::presets("", &context.data).unwrap_or_default();
+    let presets = kafka_tools::connect::presets("", &context.data).unwrap_or_default();
     let offsets = [properties, &presets].into_iter().find_map(|one| one.get("offset.storage.file.filename"));
     paths.extend(offsets.map(PathBuf::from).filter(|file| context.transient_connectors || file.exists()));
     paths.push(std::env::temp_dir());
@@ -118,7 +118,8 @@ fn files_of_node(context: &Context) -> Vec<PathBuf> {
                 .map(|(_, file)| file.into()),
         );
     }
-    let cluster = context.data.parent().filter(|directory| cli::cluster::admin_file(directory).is_some());
+    let cluster =
+        context.data.parent().filter(|directory| kafka_tools::cluster::admin_file(directory).is_some());
     files.extend(cluster.filter(|_| context.data.ends_with("services")).map(Path::to_owned));
     files.extend([context.data.clone(), context.sql_state()]);
     files.extend(crate::procfs::own_program());
@@ -146,7 +147,8 @@ impl Service for Connect {
 
     fn start(&self, listener: tokio::net::TcpListener) -> Step<'_, Result<Step<'static, ()>, String>> {
         Box::pin(async {
-            let mut properties = cli::connect::presets(&self.client.bootstrap_servers.join(","), &self.data)?;
+            let mut properties =
+                kafka_tools::connect::presets(&self.client.bootstrap_servers.join(","), &self.data)?;
             if !self.is_transient || self.has_work().await {
                 properties.extend(STORAGE.map(|(name, value)| (name.to_owned(), value.to_owned())));
             }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use base::sync::Mutex;
-use findings::{Code, Finding, Kind, Subject};
+use reports::findings::{Code, Finding, Kind, Subject};
 
 use super::memory::{self, Allowance};
 

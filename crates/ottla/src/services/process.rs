@@ -34,7 +34,7 @@ const MEMORY: &str = "memory.bytes";
 const STALL_TIMEOUT: &str = "stall.timeout.ms";
 const STALL_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The exit code of a child for [`service::supervisor::StaleState`].
+/// The exit code of a child for [`service_runtime::supervisor::StaleState`].
 const EXIT_STALE_STATE: i32 = 87;
 
 /// The settings `ottla.services.*`.

@@ -1,9 +1,9 @@
 //! The schema registry as a service, configured like `schema-registry.properties`.
 
 use base::config::Properties;
+use http_server::Access;
 use registry::{Level, Options, SchemaRegistry};
-use service::http::Access;
-use service::supervisor::Service;
+use service_runtime::supervisor::Service;
 
 use super::{Context, Kind, routes};
 use crate::error::{ServiceError, SettingsError};

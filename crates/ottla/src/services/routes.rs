@@ -1,8 +1,8 @@
 //! A service that only responds to requests, and so has no stored work to resume.
 
 use axum::Router;
-use service::http::{self, Access};
-use service::supervisor::{Service, Step};
+use http_server::{self, Access};
+use service_runtime::supervisor::{Service, Step};
 
 use crate::error::ServiceError;
 

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use base::config::Properties;
-use service::http::Access;
-use service::supervisor::{Service, Step};
+use http_server::Access;
+use service_runtime::supervisor::{Service, Step};
 use sql::{Options, Server};
 
 use super::{Context, Kind};
@@ -38,7 +38,7 @@ pub(super) fn bind_postgres(
     properties: &Properties,
     access: Access,
 ) -> std::io::Result<Access> {
-    use service::http::bind;
+    use http_server::bind;
     let socket = match properties.get("postgres.listener") {
         Some(address) if !address.is_empty() => bind(address).map_err(|error| {
             std::io::Error::other(format!("cannot bind postgres.listener={address}: {error}"))

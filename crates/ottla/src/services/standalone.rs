@@ -35,8 +35,7 @@ pub fn sql(arguments: &[String]) -> Result<(), CommandError> {
             .chain(client.properties())
             .map(|(name, value)| (format!("kafkastore.{name}"), value.clone()));
         // It needs the same login as SQL.
-        let login =
-            properties.clone().into_iter().filter(|(name, _)| service::http::Access::is_setting(name));
+        let login = properties.clone().into_iter().filter(|(name, _)| http_server::Access::is_setting(name));
         services.push((
             &registry::KIND,
             client.chain(login).chain(listen.map(|address| ("listeners".to_owned(), address))).collect(),
@@ -88,7 +87,7 @@ fn parse(
         properties.retain(|name, _| !name.starts_with(security::config_providers::SETTING));
     }
     if !properties.contains_key("listeners") {
-        service::http::bind(&format!("127.0.0.1:{default_port}"))
+        http_server::bind(&format!("127.0.0.1:{default_port}"))
             .map_err(|source| ServiceError::Bind { port: default_port, source })?;
     }
     Ok((properties, registry))
@@ -129,7 +128,7 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
             })
             .collect();
         println!("{addresses}cluster {cluster}");
-        runtimes[0].block_on(cli::connect::told_to_end());
+        runtimes[0].block_on(kafka_tools::connect::told_to_end());
         for (stop, runtime) in running.into_iter().rev() {
             let stopped = async { tokio::time::timeout(std::time::Duration::from_secs(30), stop).await };
             runtime.block_on(stopped).map_err(|_| ServiceError::StopTimeout)?;

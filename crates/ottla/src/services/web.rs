@@ -6,9 +6,9 @@ use std::any::Any;
 use std::future::ready;
 
 use base::config::Properties;
+use http_server::Access;
 use operations::Service as Beside;
-use service::http::Access;
-use service::supervisor::Service;
+use service_runtime::supervisor::Service;
 
 use super::{Context, Kind, Plan, Services, routes};
 use crate::error::{ServiceError, SettingsError};

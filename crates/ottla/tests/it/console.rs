@@ -2,13 +2,17 @@
 
 use std::io::Cursor;
 
-use cli::Console;
+use kafka_tools::Console;
 pub(crate) use testkit::Ran;
 
 /// Runs `tool` with arguments and standard input.
 pub(crate) fn run_with(tool: &str, arguments: &[&str], input: &str) -> Ran {
     let arguments: Vec<String> = arguments.iter().map(|&argument| argument.to_owned()).collect();
     Ran::capture(|output, errors| {
-        cli::run_on(tool, &arguments, &mut Console::new(Cursor::new(input.to_owned()), output, errors))
+        kafka_tools::run_on(
+            tool,
+            &arguments,
+            &mut Console::new(Cursor::new(input.to_owned()), output, errors),
+        )
     })
 }

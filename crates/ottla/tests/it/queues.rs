@@ -342,8 +342,8 @@ fn api_versions_and_default_features_equal_apache_kafkas() {
     let request =
         ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
     let expected = [
-        (1, include_str!("../../../protocol/testdata/api-versions-4.4.0-broker.txt")),
-        (CONTROLLER, include_str!("../../../protocol/testdata/api-versions-4.4.0-controller.txt")),
+        (1, include_str!("../../../foundation/protocol/testdata/api-versions-4.4.0-broker.txt")),
+        (CONTROLLER, include_str!("../../../foundation/protocol/testdata/api-versions-4.4.0-controller.txt")),
     ];
     for (node, recorded) in expected {
         let response: ApiVersionsResponse = rig.ask(node, ApiKey::API_VERSIONS, 4, &request);

@@ -111,7 +111,7 @@ impl Node {
 
     /// Returns the cookie of a new login.
     async fn log_in(&self, user: &str) -> String {
-        let request = service::http::client().post(format!("http://{}/api/login", self.console));
+        let request = http_server::client().post(format!("http://{}/api/login", self.console));
         let body = json!({"user": user, "password": PASSWORD}).to_string();
         let response = request.header("x-ottla-console", "1").body(body).send().await.unwrap();
         response.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap().to_owned()
@@ -136,18 +136,18 @@ impl Deref for Node {
 }
 
 fn basic(user: &str) -> String {
-    let request = service::http::client().get("http://localhost").basic_auth(user, Some(PASSWORD));
+    let request = http_server::client().get("http://localhost").basic_auth(user, Some(PASSWORD));
     request.build().unwrap().headers()["authorization"].to_str().unwrap().to_owned()
 }
 
 /// A body that is not JSON is returned as a string, and a broken connection as status 0.
 async fn call(address: &str, request: &str, headers: &[(&str, &str)], body: String) -> (u16, Value) {
     let (method, path) = request.split_once(' ').unwrap();
-    let request = service::http::client().request(method.parse().unwrap(), format!("http://{address}{path}"));
+    let request = http_server::client().request(method.parse().unwrap(), format!("http://{address}{path}"));
     let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
     let response = match request.body(body).timeout(testkit::timeout()).send().await {
         Ok(response) => response,
-        Err(error) => return (0, service::http::describe(error).into()),
+        Err(error) => return (0, http_server::describe(error).into()),
     };
     let (status, text) = (response.status().as_u16(), response.text().await.unwrap());
     (status, serde_json::from_str(&text).unwrap_or(text.into()))
@@ -255,7 +255,7 @@ async fn bodies_that_would_expand_are_refused_on_every_port() {
     let (cookie, values) = (node.log_in("admin").await, json!({"a": vec![1; 600_000]}));
     let cluster = format!("/v3/clusters/{}/topics/t", node.cluster_id().await);
     let import =
-        format!("records.import?params={}", service::http::encode_segment(r#"{"topic":"t","file":"a.txt"}"#));
+        format!("records.import?params={}", http_server::encode_segment(r#"{"topic":"t","file":"a.txt"}"#));
     let reason = "more than 500000 JSON values";
     assert_refused(node.console(&cookie, "topics.list", values.to_string()).await, 400, reason);
     assert_refused(
@@ -277,7 +277,7 @@ async fn a_live_tail_ends_with_its_login() {
     let node = Node::start("");
     node.add_alice();
     let tail = async |cookie: &str| {
-        let request = service::http::client().post(format!("http://{}/api/records.scan", node.console));
+        let request = http_server::client().post(format!("http://{}/api/records.scan", node.console));
         let body = json!({"topic": "alice", "from": "end"}).to_string();
         let mut response =
             request.header("x-ottla-console", "1").header("cookie", cookie).body(body).send().await.unwrap();
@@ -423,7 +423,7 @@ async fn ordinary_commands_do_not_change_internal_topics() {
         "name": "_schemas", "topic": "_schemas", "target": "_schemas", "count": 2, "file": "a.txt", "key": "1",
         "configs": {"cleanup.policy": "delete"}, "names": "t _schemas",
     });
-    let query = service::http::encode_segment(&params.to_string());
+    let query = http_server::encode_segment(&params.to_string());
     for operation in
         "topics.create topics.delete topics.delete_all topics.configure topics.set_partitions records.produce records.import records.replay"
             .split(' ')

@@ -133,7 +133,7 @@ impl DerefMut for Platform {
 }
 
 async fn request(method: &str, url: &str, headers: &[(&str, &str)], body: Value) -> (u16, String) {
-    let request = service::http::client()
+    let request = http_server::client()
         .request(method.parse().unwrap(), url)
         .header("content-type", "application/json")
         .body(body.to_string());

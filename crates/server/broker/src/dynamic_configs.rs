@@ -105,7 +105,7 @@ fn warn_of_ineffective_configs(node: NodeId, before: &Layers, after: &Layers) {
 pub(crate) fn to_properties(overrides: &ConfigOverrides) -> Properties {
     overrides
         .iter()
-        .filter(|(name, _)| !name.starts_with(mirror_api::PREFIX))
+        .filter(|(name, _)| !name.starts_with(reports::mirrors::PREFIX))
         .map(|(name, value)| (name.to_string(), value.to_string()))
         .collect()
 }

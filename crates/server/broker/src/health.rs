@@ -24,8 +24,8 @@ use base::config::replication_mode::ReplicationMode;
 use base::ids::NodeId;
 use base::sync::Mutex;
 use base::time::{Now, WallTime};
-use findings::{Code, Severity};
 use metadata::image::{Image, Partition};
+use reports::findings::{Code, Severity};
 use storage::file_names::TopicPartition;
 use storage::quarantine;
 
@@ -224,11 +224,11 @@ fn partition_problems(image: &Image) -> impl Iterator<Item = (Code, String)> {
     leaderless.into_iter().chain(lacking)
 }
 
-/// Returns the values of [`findings::BROKER_CONFIG`].
+/// Returns the values of [`reports::findings::BROKER_CONFIG`].
 pub(crate) fn report_rows(broker: &Broker, now: Now) -> Vec<String> {
     let mut all = report(broker, now);
     all.extend(report::of_disks(broker));
-    all.iter().map(mirror_api::encode).collect()
+    all.iter().map(reports::mirrors::encode).collect()
 }
 
 /// Returns the faults of this node, one sentence each. Each makes it unready.

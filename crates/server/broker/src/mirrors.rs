@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use base::sync::Mutex;
 use futures_util::task::AtomicWaker;
-use mirror_api::{PartitionState, Report};
+use reports::mirrors::{PartitionState, Report};
 
 /// The most problems of one mirror that the health lists.
 const PROBLEMS_MAX: usize = 10;
@@ -48,9 +48,9 @@ impl Mirrors {
         self.reports.lock().clone()
     }
 
-    /// Returns the values of the config [`mirror_api::STATUS`].
+    /// Returns the values of the config [`reports::mirrors::STATUS`].
     pub(crate) fn status_chunks(&self) -> Vec<String> {
-        let text = mirror_api::encode(&&*self.reports());
+        let text = reports::mirrors::encode(&&*self.reports());
         let (mut rest, mut chunks) = (text.as_str(), Vec::new());
         while !rest.is_empty() {
             let chunk;

@@ -32,7 +32,7 @@ use base::sync::RwLock;
 use base::time::Now;
 use metadata::delta::Delta;
 use metadata::image::{Image, ResourceType, Topic};
-use validation_api::FaultCount;
+use reports::validation::FaultCount;
 
 use crate::dynamic_configs::to_properties;
 use crate::health::name_examples;

@@ -26,7 +26,7 @@ use std::rc::Rc;
 use base::time::MonoTime;
 use futures_util::future::join5;
 use futures_util::lock::Mutex;
-use mirror_api::{CoordinatorReport, MirrorCommand, SOURCE_CLUSTER_ID, STALE_MS, State, TopicReport};
+use reports::mirrors::{CoordinatorReport, MirrorCommand, SOURCE_CLUSTER_ID, STALE_MS, State, TopicReport};
 
 use crate::error::{Error, Result};
 use crate::mirror::{Mirror, View};

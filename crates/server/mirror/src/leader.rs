@@ -16,7 +16,7 @@ use base::ids::Offset;
 use broker::shard::MirrorOp;
 use futures_util::FutureExt;
 use futures_util::future::{join_all, join3};
-use mirror_api::State;
+use reports::mirrors::State;
 
 use crate::error::Result;
 use crate::mirror::Mirror;

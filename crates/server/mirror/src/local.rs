@@ -11,12 +11,12 @@ use base::time::MonoTime;
 use broker::broker::Broker;
 use futures_util::future::{Either, join_all, select};
 use metadata::image::ResourceType;
-use mirror_api::{MirrorCommand, PartitionReport, Report, TopicCommand, command_configs};
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use replication::throttle::Throttle;
+use reports::mirrors::{MirrorCommand, PartitionReport, Report, TopicCommand, command_configs};
 
 use crate::connections::{Channel, Connections, address};
 use crate::error::{Error, Result};
@@ -159,7 +159,7 @@ impl Local {
         let ask = async |channel: Channel| {
             let resource = DescribeConfigsResource {
                 resource_type: ResourceType::Broker.number(),
-                configuration_keys: Some(vec![mirror_api::STATUS.to_owned()]),
+                configuration_keys: Some(vec![reports::mirrors::STATUS.to_owned()]),
                 ..Default::default()
             };
             let mut response = channel
@@ -168,7 +168,7 @@ impl Local {
                 .ok()?;
             let text: String =
                 response.results.pop()?.configs.into_iter().filter_map(|row| row.value).collect();
-            mirror_api::decode::<Vec<Report>>(&text)?.into_iter().find(|report| report.name == mirror)
+            reports::mirrors::decode::<Vec<Report>>(&text)?.into_iter().find(|report| report.name == mirror)
         };
         let reports = join_all(self.channels().into_iter().map(ask)).await;
         let image = self.broker.image();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::uuid::Uuid;
 use futures_channel::oneshot;
 use metadata::image::{Image, Topic};
-use mirror_api::{Definition, Report, SOURCE_CLUSTER_ID, Settings, TopicMirror};
+use reports::mirrors::{Definition, Report, SOURCE_CLUSTER_ID, Settings, TopicMirror};
 
 use crate::connections::Connections;
 use crate::coordinator::Coordinator;
@@ -86,7 +86,7 @@ impl Mirror {
         let view = Rc::new(View { image: image.clone(), definition, topics: topics.collect() });
         self.partitions.on_metadata_update(&self.local, &view);
         let stopped = |view: &View| {
-            view.topics.values().filter(|one| one.stored.state == mirror_api::State::Stopped).count()
+            view.topics.values().filter(|one| one.stored.state == reports::mirrors::State::Stopped).count()
         };
         if stopped(&view) > stopped(&self.view.replace(view)) {
             self.local.host.on_stopped();

@@ -124,7 +124,7 @@ pub async fn overview(session: &Session) -> Result<Overview> {
     let (problems, others): (Vec<_>, Vec<_>) =
         report.findings.iter().partition(|one| one.makes_cluster_unhealthy());
     let troubles = is_cluster_healthy.map(|_| Vec::from_iter(problems.iter().map(|one| one.sentence())));
-    let warnings = others.iter().filter(|one| one.subject.kind == findings::Kind::Broker);
+    let warnings = others.iter().filter(|one| one.subject.kind == reports::findings::Kind::Broker);
     let notices = warnings.map(|one| one.sentence()).chain(notes).collect();
     // An error here is also among the troubles.
     let mirrors =

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use base::config::{BROKER, TOPIC};
 use client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceType};
 use client::{OffsetSpec, TopicPartition};
+pub(crate) use cluster_access::configs::value;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use serde::Serialize;
-pub(crate) use session::configs::value;
 
 use crate::offset_snapshot::{self, Topics};
 use crate::{Error, Result, Session, time};

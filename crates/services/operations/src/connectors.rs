@@ -6,11 +6,11 @@ mod secrets;
 mod snapshot;
 
 pub use capture::Capture;
+use http_server::Method;
 pub use iceberg_sink::{IcebergHistory, IcebergSink};
 pub use secrets::hide_secrets;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
-use service::http::Method;
 pub use snapshot::request_snapshot;
 
 use crate::Service::Connect;

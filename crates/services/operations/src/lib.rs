@@ -29,8 +29,8 @@ pub mod schemas;
 pub mod status;
 pub mod topics;
 
-pub use position::Position;
-pub use session::{
+pub use cluster_access::{
     Error, ErrorKind, Need, Result, Service, Session, Target, access, needs_services, resolve_providers,
     take_flag, time,
 };
+pub use position::Position;

@@ -13,7 +13,7 @@ use client::admin::ResourceType;
 use client::call::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use mirror_api::{
+use reports::mirrors::{
     Action, MirrorCommand, PartitionState, Patterns, Settings, State, TopicCommand, command_configs,
 };
 
@@ -408,7 +408,7 @@ impl Status {
     /// Returns whether no partition still has the error or the age of a fetch from before it was resumed.
     fn has_fetched(&self) -> bool {
         self.partitions.values().all(|partition| {
-            let is_stale = partition.is_active() && partition.fetch_age_ms > mirror_api::STALE_MS;
+            let is_stale = partition.is_active() && partition.fetch_age_ms > reports::mirrors::STALE_MS;
             partition.state == PartitionState::Failed || (partition.error.is_none() && !is_stale)
         })
     }

@@ -1,8 +1,8 @@
 //! Statements for a SQL server with ksqlDB's REST API.
 
+use http_server::{Method, Response};
+pub use ksql_language::script::Effect;
 use serde_json::{Value as Json, json};
-use service::http::{Method, Response};
-pub use sql_core::script::Effect;
 
 use crate::Service::Sql;
 use crate::rest::items;
@@ -14,8 +14,9 @@ use crate::{Error, ErrorKind, Result, Session};
 /// # Errors
 /// An unknown dialect, or a syntax error with its line.
 pub fn split_in(dialect: Option<&str>, script: &str) -> Result<Vec<(String, Effect)>> {
-    let invalid = |error: sql_core::Error| Error::invalid(error.explain(script));
-    sql_core::script::split_in(dialect.map(str::parse).transpose().map_err(invalid)?, script).map_err(invalid)
+    let invalid = |error: ksql_language::Error| Error::invalid(error.explain(script));
+    ksql_language::script::split_in(dialect.map(str::parse).transpose().map_err(invalid)?, script)
+        .map_err(invalid)
 }
 
 /// Runs one statement. The body of the response is JSON lines for a query, and a JSON array otherwise. Unless `dialect` forces
@@ -68,7 +69,7 @@ pub async fn catalog(session: &Session) -> Result<Json> {
     let layout = crate::offset_snapshot::layout(session.admin().await?, None).await?;
     let topics: Vec<&str> =
         layout.iter().filter(|(_, topic)| !topic.is_internal).map(|(name, _)| &**name).collect();
-    Ok(json!({"sources": sources, "topics": topics, "functions": sql_core::script::function_names()}))
+    Ok(json!({"sources": sources, "topics": topics, "functions": ksql_language::script::function_names()}))
 }
 
 /// Lists the plain and the materialized views. ksqlDB has none.

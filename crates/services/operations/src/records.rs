@@ -44,6 +44,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use client::TopicPartition;
+pub use cluster_access::reader::Span;
+use cluster_access::reader::{self, Reader};
 pub use decode::{Decoded, Decoder, header_value};
 pub use destination::{Destination, Preview, Timestamps, WriteOptions};
 pub use encode::{Choice, ProtoFile};
@@ -53,8 +55,6 @@ pub use group_reader::GroupReader;
 pub use partitioning::Partitioner;
 pub use replay::{Replay, ReplayPlan, Replayed};
 pub use scan::{Query, Scan, ScanProgress, Start};
-pub use session::reader::Span;
-use session::reader::{self, Reader};
 pub use view::{HeaderView, Origin, PartView, RecordSummary, RecordView};
 pub use watch::TopicWatch;
 #[cfg(not(feature = "services"))]

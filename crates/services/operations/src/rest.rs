@@ -1,7 +1,6 @@
 //! Builds the paths and reads the responses of the REST APIs of the services.
 
 use serde_json::Value as Json;
-use service::http;
 
 use crate::{Error, Result};
 
@@ -10,7 +9,7 @@ pub(crate) fn segment(name: &str) -> Result<String> {
     if ["", ".", ".."].contains(&name) {
         return Err(Error::invalid(format!("'{name}' is not a valid name.")));
     }
-    Ok(http::encode_segment(name))
+    Ok(http_server::encode_segment(name))
 }
 
 /// The items of a JSON array, or none if it is something else.

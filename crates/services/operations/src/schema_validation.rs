@@ -9,8 +9,8 @@ use client::Admin;
 use client::admin::ResourceType;
 use futures_util::future::join_all;
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use reports::validation::{BrokerReport, FaultCount, Incident};
 use serde::Serialize;
-use validation_api::{BrokerReport, FaultCount, Incident};
 
 use crate::{Error, ErrorKind, Result, Session};
 

@@ -1,7 +1,7 @@
 //! The subjects and versions of a schema registry.
 
+use http_server::Method;
 use serde_json::{Value as Json, json};
-use service::http::Method;
 
 use crate::Service::Registry;
 use crate::rest::{items, segment};

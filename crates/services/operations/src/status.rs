@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use client::Admin;
 use client::admin::Health;
-use findings::{Code, Finding, Kind, Part, Report, Subject};
+use reports::findings::{Code, Finding, Kind, Part, Report, Subject};
 use serde::Serialize;
 
 use crate::{ErrorKind, Result, Session, cluster, mirrors, time};
@@ -145,7 +145,7 @@ async fn pipelines(session: &Session, _: Services) -> Report {
         return report;
     };
     let used = in_time(async {
-        Ok(admin.describe_broker_configs(broker.id, &[findings::USED_SERVICES_CONFIG]).await?)
+        Ok(admin.describe_broker_configs(broker.id, &[reports::findings::USED_SERVICES_CONFIG]).await?)
     });
     for urls in used.await.into_iter().flatten().filter_map(|entry| entry.value) {
         for (name, url) in urls.split(',').filter_map(|entry| entry.split_once('=')) {

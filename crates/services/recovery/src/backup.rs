@@ -14,7 +14,7 @@ use base::ids::{NodeId, TopicId};
 use base::sync::Mutex;
 use client::TopicPartition;
 use client::admin::{ConfigEntry, ConfigSource, OffsetSpec, TopicDescription};
-use session::{Error, Result, Session};
+use cluster_access::{Error, Result, Session};
 use storage::remote::{Owner, OwnerCache, RemoteStore, StoreError, StoredObject};
 use wire::crc::crc32c;
 

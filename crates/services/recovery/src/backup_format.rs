@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::TopicId;
 use bytes::Bytes;
+use cluster_access::access::{AclRow, QuotaRow};
+use cluster_access::{Error, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use session::access::{AclRow, QuotaRow};
-use session::{Error, Result};
 use storage::remote::{RemoteStore, StoreError, StoredObject};
 use wire::crc::crc32c;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::ids::TopicId;
-use session::Result;
+use cluster_access::Result;
 use storage::remote::StoreError;
 
 use super::backup_format::Folder;

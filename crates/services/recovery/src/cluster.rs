@@ -8,9 +8,9 @@ use std::time::Duration;
 use base::ids::NodeId;
 use client::admin::{ConfigChange, ConfigEntry, NewTopic, OffsetSpec, ResourceType, TopicDescription};
 use client::{ConsumerRecord, Offset, Producer, Record, TopicPartition};
+use cluster_access::reader::{Reader, Span};
+use cluster_access::{Error, ErrorKind, Result, Session, time};
 use futures_util::future::BoxFuture;
-use session::reader::{Reader, Span};
-use session::{Error, ErrorKind, Result, Session, time};
 use tokio::sync::OnceCell;
 
 use crate::ReplicaStatus;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use client::{ConsumerRecord, Record, TopicPartition};
-use session::{Error, ErrorKind, Result, record_line};
+use cluster_access::{Error, ErrorKind, Result, record_line};
 use storage::remote::{RemoteStore, StoreError};
 use wire::crc::crc32c;
 

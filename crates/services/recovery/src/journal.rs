@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use base::ids::TopicId;
 use client::Record;
 use client::admin::{NewTopic, TopicDescription};
-use session::{ErrorKind, Result};
+use cluster_access::{ErrorKind, Result};
 use storage::remote::Owner;
 
 use super::cluster::ClusterApi;

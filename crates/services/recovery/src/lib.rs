@@ -24,8 +24,8 @@ use base::config::tiered_storage::METADATA_TOPIC;
 use base::ids::{NodeId, TopicId};
 use client::Admin;
 use client::admin::{ConfigEntry, ResourceType, TopicDescription};
-use session::configs::value;
-use session::{Error, ErrorKind, Result};
+use cluster_access::configs::value;
+use cluster_access::{Error, ErrorKind, Result};
 use storage::remote::TierReport;
 
 pub use backup::Backup;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use base::config::tiered_storage::RemoteSettings;
 use base::ids::{Offset, PartitionIndex};
 use client::Admin;
-use session::{Error, ErrorKind, Result};
+use cluster_access::{Error, ErrorKind, Result};
 use storage::remote::{RemotePartition, RemoteStore};
 
 use super::store::ObjectStorage;

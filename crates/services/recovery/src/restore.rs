@@ -22,7 +22,7 @@ use base::ids::{ProducerId, TopicId};
 use base::time::WallTime;
 use client::TopicPartition;
 use client::admin::{ConfigChange, ConfigEntry, NewTopic, TopicDescription};
-use session::{Error, Result, Session, access};
+use cluster_access::{Error, Result, Session, access};
 use storage::remote::{RemoteStore, TopicFolder};
 
 use super::backup_format::{Cluster, Folder, Topic};

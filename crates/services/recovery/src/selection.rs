@@ -1,7 +1,7 @@
 //! Chooses the backup to restore.
 
 use base::ids::TopicId;
-use session::{Error, Result, time};
+use cluster_access::{Error, Result, time};
 use storage::remote::StoreError;
 
 use super::backup_format::Cluster;

@@ -93,10 +93,10 @@ impl ObjectStorage {
                 Bucket::open(s3, integrity).map(|opened| bucket.insert(Arc::new(opened)).client())
             }
             Backend::Gcs(own) => {
-                built(service::object_stores::gcs(own).map(|own| own.with_retry(retry()).build()))
+                built(service_runtime::object_stores::gcs(own).map(|own| own.with_retry(retry()).build()))
             }
             Backend::Azure(own) => {
-                built(service::object_stores::azure(own).map(|own| own.with_retry(retry()).build()))
+                built(service_runtime::object_stores::azure(own).map(|own| own.with_retry(retry()).build()))
             }
             Backend::Directory(root) => directory(root),
             other => Err(format!("{other:?} is not supported")),
@@ -205,7 +205,7 @@ fn retry() -> RetryConfig {
 }
 
 fn built(
-    store: Result<object_store::Result<impl ObjectStore>, service::object_stores::ConfigError>,
+    store: Result<object_store::Result<impl ObjectStore>, service_runtime::object_stores::ConfigError>,
 ) -> Result<Arc<dyn ObjectStore>, String> {
     Ok(Arc::new(store.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?))
 }

@@ -14,9 +14,9 @@ use base::sync::{Mutex, MutexGuard};
 use bytes::Bytes;
 use client::{Consumer, ConsumerRecord, IsolationLevel, Offset, OffsetAndMetadata, TopicPartition};
 use formats::schema_id::Part;
+use http_server::encode_segment;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use service::http::encode_segment;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::authentication::{User, Users};

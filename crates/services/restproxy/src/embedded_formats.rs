@@ -63,7 +63,7 @@ impl Format {
         };
         match (self, schema) {
             (_, Some(schema)) => {
-                service::http::check_json_values(data.get().as_bytes())?;
+                http_server::check_json_values(data.get().as_bytes())?;
                 formats::text::encode(schema, data.get()).map_err(|error| {
                     Error::new(CONVERSION_FAILED, format!("Conversion of JSON failed: {error}"))
                 })

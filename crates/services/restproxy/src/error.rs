@@ -2,9 +2,9 @@
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use http_server::BodyError;
 use operations::ErrorKind;
 use serde_json::{Value as Json, json};
-use service::http::BodyError;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 

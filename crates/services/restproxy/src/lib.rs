@@ -21,9 +21,9 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use base::config::Properties;
+use http_server::{RequestBody, ignore_trailing_slash};
 use operations::Target;
 use serde::Deserialize;
-use service::http::{RequestBody, ignore_trailing_slash};
 
 use crate::authentication::{User, Users};
 use crate::error::{Error, Result};

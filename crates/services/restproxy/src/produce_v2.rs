@@ -8,11 +8,11 @@ use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use client::{Delivery, Record};
+use http_server::{RequestBody, Reservation};
 use operations::{ErrorKind, offset_snapshot};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use service::http::{RequestBody, Reservation};
 
 use crate::authentication::User;
 use crate::embedded_formats::{Format, resolve};
@@ -188,7 +188,7 @@ impl Outcomes {
         if self.each.len() <= OFFSETS_PER_CHUNK {
             return (status, headers, self.chunk(0) + &end).into_response();
         }
-        let body = service::streamed::body(async move |out| {
+        let body = service_runtime::streamed::body(async move |out| {
             for first in (0..self.each.len()).step_by(OFFSETS_PER_CHUNK) {
                 // A client that stops reading must not keep the reservation.
                 if tokio::time::timeout(READ_TIMEOUT, out.write(self.chunk(first))).await.is_err() {
@@ -208,7 +208,7 @@ pub(crate) async fn send(user: &User, record: Record) -> Result<Delivery> {
 
 /// Checks that a topic may be written and has this partition. As for any producer, the broker may create the topic.
 pub(crate) async fn check_topic(user: &User, topic: &str, partition: Option<u32>) -> Result<()> {
-    service::topic_log::check_not_internal(topic).map_err(|error| Error::new(40301, error))?;
+    service_runtime::topic_log::check_not_internal(topic).map_err(|error| Error::new(40301, error))?;
     let cluster = user.producer().await?.cluster();
     let has_partition = |count: usize| partition.is_none_or(|index| (index as usize) < count);
     if cluster

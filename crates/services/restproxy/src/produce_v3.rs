@@ -10,12 +10,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use client::{Delivery, Record, RecordHeader};
+use http_server::{RequestBody, Reservation, Upload};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
-use service::http::{RequestBody, Reservation, Upload};
-use service::streamed::BodyWriter;
+use service_runtime::streamed::BodyWriter;
 
 use crate::authentication::{User, Users};
 use crate::embedded_formats::{Format, resolve};
@@ -98,7 +98,7 @@ pub(crate) async fn records(
     body: Body,
 ) -> Result<Response> {
     cluster_id(&user, Some(&cluster)).await?;
-    let body = service::streamed::body(async move |out| {
+    let body = service_runtime::streamed::body(async move |out| {
         let error = tokio::select! {
             ended = produce_stream(&user, (&cluster, &topic), body, &out) => ended.err(),
             error = users.revoked(&headers) => Some(error),

@@ -12,6 +12,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use client::admin::ResourceType;
 use client::{Offset, TopicPartition};
+use http_server::{BodyError, RequestBody, Reservation, abort_when};
 use operations::balance::{Goal, Plan};
 use operations::records::{Destination, parse_partitions};
 use operations::{
@@ -20,7 +21,6 @@ use operations::{
 };
 use serde::Serialize;
 use serde_json::{Value as Json, json};
-use service::http::{BodyError, RequestBody, Reservation, abort_when};
 
 use crate::logins::{self, User};
 use crate::params::Params;
@@ -71,7 +71,7 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
         return Err(Error::new(ErrorKind::Unauthenticated, "Log in first."));
     }
     let url =
-        service::http::Url::parse(&format!("http://console/?{}", request.uri.query().unwrap_or_default()))
+        http_server::Url::parse(&format!("http://console/?{}", request.uri.query().unwrap_or_default()))
             .map_err(|error| Error::invalid(error.to_string()))?;
     let (in_query, in_body);
     let text: &[u8] = match url.query_pairs().find(|(name, _)| name == "params") {

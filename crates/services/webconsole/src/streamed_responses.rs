@@ -11,7 +11,7 @@ use operations::records::highlight::Highlighter;
 use operations::records::{Scan, Span, Start, export};
 use operations::{Error, ErrorKind, Result, Session};
 use serde_json::{Value as Json, json};
-use service::streamed::{self, BodyWriter};
+use service_runtime::streamed::{self, BodyWriter};
 
 use crate::params::Params;
 
@@ -164,7 +164,7 @@ pub(crate) async fn sql(session: &Session, params: &Params, read_only: bool) -> 
             match response.chunk().await {
                 Ok(Some(chunk)) => out.write(chunk).await,
                 Ok(None) => return,
-                Err(error) => return out.fail(service::http::describe(error)).await,
+                Err(error) => return out.fail(http_server::describe(error)).await,
             }
         }
     });

@@ -1,9 +1,9 @@
 //! Reads an uploaded file within the memory budget of requests. Its records are held in memory until all are checked.
 
 use axum::body::Body;
+use http_server::{RequestBody, Reservation};
 use operations::{Error, Result};
 use serde::de::IgnoredAny;
-use service::http::{RequestBody, Reservation};
 
 use crate::api::body_error;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use client::admin::NewTopic;
 use client::{Admin, Consumer, Producer, Record, TopicPartition};
+use http_server::Method;
 use serde_json::{Value as Json, json};
-use service::http::Method;
 
 use super::cases::Case;
 use super::run::{Failure, World, check_schema};

@@ -26,7 +26,7 @@ const LAYOUTS_MAX: usize = 64;
 /// A value on its way into an array.
 #[derive(Clone)]
 pub(crate) enum Cell {
-    /// As for [`analytics::ColumnBuilder::push_integer`].
+    /// As for [`standard_sql::ColumnBuilder::push_integer`].
     Integer(i64),
     Double(f64),
     /// A part of the row's text.

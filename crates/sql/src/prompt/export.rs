@@ -40,7 +40,7 @@ pub(super) enum Export {
         is_raw: bool,
     },
     #[cfg(feature = "analytics")]
-    Parquet(Box<analytics::ParquetWriter>, Vec<crate::Field>),
+    Parquet(Box<standard_sql::ParquetWriter>, Vec<crate::Field>),
 }
 
 fn failed(error: impl std::fmt::Display) -> Error {
@@ -97,7 +97,8 @@ impl Export {
             .zip(texts(&header["columnTypes"]))
             .map(column)
             .collect::<Result<Vec<_>>>()?;
-        let writer = analytics::ParquetWriter::new(Box::new(std::io::stdout()), &columns).map_err(failed)?;
+        let writer =
+            standard_sql::ParquetWriter::new(Box::new(std::io::stdout()), &columns).map_err(failed)?;
         Ok(Self::Parquet(Box::new(writer), columns))
     }
 
@@ -116,7 +117,8 @@ impl Export {
             ),
             #[cfg(feature = "analytics")]
             Self::Parquet(writer, columns) => {
-                let kinds = columns.iter().map(|column| analytics::ParquetWriter::input_type(&column.kind));
+                let kinds =
+                    columns.iter().map(|column| standard_sql::ParquetWriter::input_type(&column.kind));
                 let values = cells
                     .iter()
                     .zip(kinds)

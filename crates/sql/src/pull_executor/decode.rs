@@ -72,7 +72,7 @@ impl Decoder {
 
     #[cfg(feature = "analytics")]
     pub(crate) fn for_standard_sql(scan: &Scan) -> Result<Self> {
-        Ok(Self { exact_timestamp: Some(analytics::exact_timestamp), ..Self::new(scan)? })
+        Ok(Self { exact_timestamp: Some(standard_sql::exact_timestamp), ..Self::new(scan)? })
     }
 
     #[cfg(feature = "analytics")]

@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use analytics::BatchBuilder;
 use formats::data::loss::Loss;
+use standard_sql::BatchBuilder;
 
 use super::RawRecord;
 use super::decode::Decoder;
@@ -103,7 +103,7 @@ impl Members for Cells {
                 cell.set_integer(days)
             }
             (_, SqlType::Timestamp) if let Some(micros) = read_micros(&text[range.clone()]) => {
-                *cell = Cell::Value(analytics::exact_timestamp(micros))
+                *cell = Cell::Value(standard_sql::exact_timestamp(micros))
             }
             (Token::Number { .. }, SqlType::String) if !self.used[index] => {}
             (_, kind) if self.reports_omissions && is_nested(kind) => return None,

@@ -7,7 +7,7 @@ mod session_windows;
 mod sort;
 mod window_functions;
 
-use analytics::operators::Operators;
+use standard_sql::operators::Operators;
 
 use super::{Context, Outcome, Sink, Stop};
 use crate::data::codec;
@@ -16,8 +16,8 @@ use crate::error::{Error, Result};
 use crate::pull_plan::{Node, Plan};
 use crate::syntax::statement::WindowKind;
 
-impl From<analytics::Error> for Stop {
-    fn from(error: analytics::Error) -> Self {
+impl From<standard_sql::Error> for Stop {
+    fn from(error: standard_sql::Error) -> Self {
         crate::analytics_errors::from_analytics(error).into()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use service::http::Access;
+use http_server::Access;
 use tokio::net::TcpListener;
 
 use super::table_shards::membership::{PAGE_PATH, STATUS_PATH};
@@ -30,7 +30,7 @@ impl Server {
             let socket = match access.protocol_socket() {
                 Some(bound) if dialect == Dialect::Standard => bound.try_clone(),
                 _ if address.is_empty() => continue,
-                _ => service::http::bind(address),
+                _ => http_server::bind(address),
             };
             let socket = socket
                 .and_then(TcpListener::from_std)
@@ -71,7 +71,7 @@ impl Server {
             access.open_to_all(|method, path| method == "GET" && [STATUS_PATH, PAGE_PATH].contains(&path)),
         );
         self.spawn(async move {
-            if let Err(error) = service::http::serve(listener, router, access).await {
+            if let Err(error) = http_server::serve(listener, router, access).await {
                 tracing::error!(%error, "the SQL server's listener failed");
             }
         });

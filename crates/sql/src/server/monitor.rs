@@ -11,8 +11,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::sync::Mutex;
-use findings::{Code, Finding, Kind, Onsets, PATIENCE_MS, Part, Progress, Report, Skips, Subject};
-use service::http::{Operation, ResourceType};
+use http_server::{Operation, ResourceType};
+use reports::findings::{Code, Finding, Kind, Onsets, PATIENCE_MS, Part, Progress, Report, Skips, Subject};
 
 use super::session::Session;
 use super::{Inner, Server};

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use client::Admin;
-use service::http::{Access, Operation, ResourceType};
+use http_server::{Access, Operation, ResourceType};
 
 use super::unreachable;
 use crate::engine::{Owner, Persistent};
@@ -120,7 +120,7 @@ impl Owners {
         verdicts
     }
 
-    pub(super) async fn permissions(&self, owner: &Owner) -> Result<service::http::Caller> {
+    pub(super) async fn permissions(&self, owner: &Owner) -> Result<http_server::Caller> {
         let access = self.access.get().ok_or_else(|| Error::server("this server has no listener"))?;
         let principal = security::Principal::parse(&owner.principal);
         let principal = principal.ok_or_else(|| Error::server("it is not a principal"))?;

@@ -5,8 +5,8 @@
 //!
 //! Invariant: what a statement changes is checked again on its effects, in the state that it is applied to.
 
-use service::http::Operation::{self, Alter, Create, Delete, Describe, DescribeConfigs, Read, Write};
-use service::http::{Caller, Denied, ResourceType};
+use http_server::Operation::{self, Alter, Create, Delete, Describe, DescribeConfigs, Read, Write};
+use http_server::{Caller, Denied, ResourceType};
 
 use super::session::Session;
 use super::{Server, internal_topics, owners, topics};

@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::sync::Mutex;
+use http_server::{Acceptor, Access, LoginBudget, sessions_max};
 use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::response::ErrorResponse;
 use rustix::net::sockopt;
-use service::http::{Acceptor, Access, LoginBudget, sessions_max};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 

@@ -260,7 +260,7 @@ pub(super) fn internal_error() -> Error {
 pub(super) fn spawn_query_thread(run: impl FnOnce() + Send + 'static) -> Result<()> {
     let thread =
         std::thread::Builder::new().name("sql-query".into()).stack_size(crate::STACK_BYTES).spawn(|| {
-            service::panics::unwind_on_this_thread();
+            service_runtime::panics::unwind_on_this_thread();
             run();
         });
     thread.map(drop).map_err(|error| Error::server(format!("cannot start a thread: {error}")))

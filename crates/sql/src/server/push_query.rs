@@ -271,7 +271,8 @@ impl Follower {
             let mut records = records.iter();
             while records.len() > 0 && !self.sender.is_closed() {
                 let mut rows = Vec::new();
-                let outcome = service::blocking::off_workers(|| self.process(&mut records, &mut rows));
+                let outcome =
+                    service_runtime::blocking::off_workers(|| self.process(&mut records, &mut rows));
                 for (found, size) in rows {
                     if !bounded_queue::send(&self.sender, Ok(found), size).await {
                         return Ok(());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use service::http::Operation;
+use http_server::Operation;
 
 use super::Server;
 use super::permissions::Rejection;

@@ -16,7 +16,7 @@ impl ReadOnlyTopics {
     }
 
     pub(super) fn contains(&self, topic: &str) -> bool {
-        service::topic_log::check_not_internal(topic).is_err()
+        service_runtime::topic_log::check_not_internal(topic).is_err()
             || self.0.iter().any(|pattern| pattern.is_match(topic))
     }
 

@@ -11,7 +11,7 @@ mod websocket;
 
 use axum::Router;
 use axum::routing::{get, post};
-use service::http::{Caller, Denied, Operation, buffer_body};
+use http_server::{Caller, Denied, Operation, buffer_body};
 
 use super::Server;
 use super::table_shards::membership::{PAGE_PATH, STATUS_PATH};
@@ -24,7 +24,7 @@ pub(super) fn router(server: Server) -> Router {
         .route("/", get(info::home))
         .route("/info", get(info::info))
         .route("/metrics", get(metrics))
-        .route(findings::ROUTE, get(info::findings))
+        .route(reports::findings::ROUTE, get(info::findings))
         .route("/views", get(info::views))
         .route("/healthcheck", get(info::health))
         .route("/status", get(info::statuses))
@@ -54,9 +54,9 @@ pub(super) fn router(server: Server) -> Router {
 async fn metrics(
     axum::extract::State(server): axum::extract::State<Server>,
     caller: Caller,
-) -> Result<service::metrics::Page, Denied> {
+) -> Result<service_runtime::metrics::Page, Denied> {
     caller.cluster(Operation::Describe)?;
-    let mut page = service::metrics::Page::default();
+    let mut page = service_runtime::metrics::Page::default();
     for (id, query) in server.read(|state| state.engine.queries.clone()) {
         page.counter(
             "ksql_query_skipped_records",
@@ -79,7 +79,7 @@ async fn metrics(
     }
     let checked = server.0.monitor.checked();
     for finding in &checked.findings {
-        page.gauge(findings::METRIC, findings::METRIC_HELP, &finding.labels(), 1);
+        page.gauge(reports::findings::METRIC, reports::findings::METRIC_HELP, &finding.labels(), 1);
     }
     for view in server.watched_views() {
         let Some(figures) = checked.views.get(&view.part.subject) else { continue };

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::sync::Mutex;
+use http_server::{Caller, Operation};
 use registry::{Kind, Schema, topic_of};
-use service::blocking::off_workers;
-use service::http::{Caller, Operation};
+use service_runtime::blocking::off_workers;
 use tokio::runtime::Handle;
 
 use super::owners::Owners;

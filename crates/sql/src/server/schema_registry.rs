@@ -128,7 +128,7 @@ impl Local {
                 .take_while(|_| is_expected())
                 .for_each(|_| std::thread::sleep(Duration::from_millis(10)))
         };
-        service::blocking::off_workers(wait);
+        service_runtime::blocking::off_workers(wait);
         if is_expected() {
             self.1.lock().insert(id.to_owned(), Instant::now());
         }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use http_server::{Caller, Identity, Operation, ResourceType, StatusCode};
 use security::quota::QuotaType;
 use serde_json::Value as Json;
-use service::http::{Caller, Identity, Operation, ResourceType, StatusCode};
 
 use super::audit::Change;
 use super::command_replay::{Entry, FORMAT, Outcome};

@@ -1,4 +1,4 @@
-//! Queries in standard SQL. The crate `analytics` plans and runs each on threads of its own, within the limits of a pull query.
+//! Queries in standard SQL. The crate `standard_sql` plans and runs each on threads of its own, within the limits of a pull query.
 //!
 //! Invariant: a query gets only the tables that its caller may read, and its catalog lists only those that the caller may describe.
 
@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use analytics::{Environment, Limits, Parameter, Query, Statement};
+use standard_sql::{Environment, Limits, Parameter, Query, Statement};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Server;
@@ -38,15 +38,15 @@ const SHOW_MATERIALIZED_VIEWS: &str = "SELECT * FROM ottla_views WHERE kind = 'm
 
 /// The query of a new view.
 pub(super) struct PlannedView {
-    pub(super) columns: Vec<analytics::views::TypedColumn>,
+    pub(super) columns: Vec<standard_sql::views::TypedColumn>,
     /// That of a materialized one.
-    pub(super) plan: Option<analytics::views::Plan>,
+    pub(super) plan: Option<standard_sql::views::Plan>,
     pub(super) references: References,
     pub(super) notes: Vec<String>,
 }
 
-impl From<analytics::Error> for Rejection {
-    fn from(error: analytics::Error) -> Self {
+impl From<standard_sql::Error> for Rejection {
+    fn from(error: standard_sql::Error) -> Self {
         Self::Coded(error.code, from_analytics(error))
     }
 }
@@ -111,7 +111,7 @@ impl Server {
             spill_directory: self.0.tables.spill_directory(),
             threads: admission.threads,
             stack_bytes: crate::STACK_BYTES,
-            on_thread_start: service::panics::unwind_on_this_thread,
+            on_thread_start: service_runtime::panics::unwind_on_this_thread,
         };
         let functions = functions::named(needs.functions.iter().map(String::as_str), &engine);
         let listed = listings.iter().map(|listing| &listing.name).filter(|name| !name.is_public());
@@ -139,9 +139,9 @@ impl Server {
         query: &str,
         names: &[String],
         session: &Session,
-    ) -> Result<Vec<analytics::views::TypedColumn>, Rejection> {
+    ) -> Result<Vec<standard_sql::views::TypedColumn>, Rejection> {
         let create = Create {
-            name: analytics::Name::public(""),
+            name: standard_sql::Name::public(""),
             noun: Noun::View,
             or_replace: false,
             if_not_exists: false,
@@ -169,10 +169,10 @@ impl Server {
         let (sender, planned) = oneshot::channel();
         spawn_query_thread(move || {
             let planned = if is_materialized {
-                analytics::views::plan(statement, &environment, &names, lateness)
+                standard_sql::views::plan(statement, &environment, &names, lateness)
                     .map(|(columns, plan)| (columns, Some(plan)))
             } else {
-                analytics::views::describe(statement, &environment, &names).map(|columns| (columns, None))
+                standard_sql::views::describe(statement, &environment, &names).map(|columns| (columns, None))
             };
             drop(admission);
             let _ = sender.send(planned);
@@ -248,7 +248,7 @@ impl Server {
         })?;
         let columns = columns.await.map_err(|_| internal_error())??;
         let type_ids = Some(columns.iter().map(|column| column.oid).collect());
-        let column = |own: analytics::Column| Column { name: own.name, kind: own.kind, role: Role::Value };
+        let column = |own: standard_sql::Column| Column { name: own.name, kind: own.kind, role: Role::Value };
         let mut results =
             Results::new(self, Schema(columns.into_iter().map(column).collect()), rows, problems);
         (results.type_ids, results.sqlstate) = (type_ids, sqlstate);
@@ -263,7 +263,7 @@ fn send_rows(
     query: &mut Query,
     client: &Cluster,
     convert: fn(&mut crate::Value, u32),
-) -> analytics::Result<()> {
+) -> standard_sql::Result<()> {
     let columns = query.columns();
     while let Some(batch) = query.next(client.closed())? {
         for mut row in batch.rows()? {

@@ -8,8 +8,8 @@ use client::ConsumerRecord;
 use formats::captured::{SCHEMA_HEADER, SchemaEntry};
 use formats::codec::json::members;
 use formats::schema_id::{Frame, Part};
+use http_server::Operation;
 use serde_json::Value as Json;
-use service::http::Operation;
 
 use super::command_replay::Entry;
 use super::permissions::Rejection;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use base::sync::{Mutex, MutexGuard};
 use client::Admin;
 use client::admin::QuotaEntity;
+use http_server::Operation;
 use security::quota::{CLIENT_ID, QuotaType, USER};
-use service::http::Operation;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::session::Session;
@@ -66,7 +66,7 @@ impl Tenant {
             return work();
         }
         let _turn = self.turn().await;
-        service::blocking::off_workers(work)
+        service_runtime::blocking::off_workers(work)
     }
 
     pub(super) async fn slot(&self) -> Result<QuerySlot> {

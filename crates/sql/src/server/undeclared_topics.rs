@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use client::ConsumerRecord;
 use formats::schema_id::{Frame, Part};
-use service::http::{Operation, ResourceType};
+use http_server::{Operation, ResourceType};
 
 use super::permissions::Rejection;
 use super::session::Session;

@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use analytics::views::{Aggregate, Call};
+use standard_sql::views::{Aggregate, Call};
 
 use super::dataflow::{Context, Delta};
 use super::lists;

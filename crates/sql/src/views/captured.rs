@@ -1,10 +1,10 @@
 //! A database table that Connect captures, and its columns with their exact types.
 
-use analytics::Name;
-use analytics::views::{Type, TypedColumn, Unit};
 use formats::captured::TableDescription;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use standard_sql::Name;
+use standard_sql::views::{Type, TypedColumn, Unit};
 
 use crate::catalog::Source;
 use crate::formats::schema_registry::SchemasRef;

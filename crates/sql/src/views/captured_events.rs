@@ -1,10 +1,10 @@
 //! Reads the row in a change event of a captured table, from JSON or from Avro.
 
-use analytics::views::{Type, TypedColumn, json};
 use bytes::Bytes;
 use formats::codec::json::{members, write_value};
 use formats::data::decimal::{Decimal, Rounding};
 use num_bigint::BigInt;
+use standard_sql::views::{Type, TypedColumn, json};
 
 use super::Captured;
 use crate::data::types::{Field, SqlType};

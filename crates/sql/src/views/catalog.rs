@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use analytics::{Error, Name, Result};
 use serde::{Deserialize, Serialize};
+use standard_sql::{Error, Name, Result};
 
 use super::{Body, Input, Materialized, TopicIds, View, ViewId};
 use crate::catalog::{Catalog, Source};

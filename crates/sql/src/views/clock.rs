@@ -4,7 +4,7 @@
 //! c | value | row → count | where the row starts in the key        unless the result can no longer change
 //! ```
 
-use analytics::views::Clock;
+use standard_sql::views::Clock;
 
 use super::dataflow::{Context, Delta};
 use super::state::{self, Cursor, number};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use analytics::Error;
-use analytics::views::{Aggregate, Operator, Plan, Step};
+use standard_sql::Error;
+use standard_sql::views::{Aggregate, Operator, Plan, Step};
 
 use super::View;
 use super::statement::Index;
@@ -108,7 +108,7 @@ pub(crate) fn notices(plan: &Plan) -> impl Iterator<Item = String> {
 }
 
 /// Tells whether the key of a view serves as an index.
-pub(crate) fn index_notice(view: &View, index: &Index) -> analytics::Result<String> {
+pub(crate) fn index_notice(view: &View, index: &Index) -> standard_sql::Result<String> {
     if let Some(name) =
         index.columns.iter().find(|name| view.columns.iter().all(|column| column.name != **name))
     {
@@ -129,7 +129,7 @@ pub(crate) fn index_notice(view: &View, index: &Index) -> analytics::Result<Stri
     not_built(index, format!("a query of {name} scans it, unless it gives the whole key ({listed})"))
 }
 
-fn not_built(index: &Index, consequence: String) -> analytics::Result<String> {
+fn not_built(index: &Index, consequence: String) -> standard_sql::Result<String> {
     if index.is_unique {
         return Err(Error::new(
             "0A000",

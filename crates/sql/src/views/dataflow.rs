@@ -5,9 +5,9 @@
 
 use std::ops::Range;
 
-use analytics::views::{Aggregate, Evaluator, Operator, Plan, Step};
 use bytes::Bytes;
 use client::ConsumerRecord;
+use standard_sql::views::{Aggregate, Evaluator, Operator, Plan, Step};
 
 use super::input::{Feed, Reader};
 use super::output::Output;

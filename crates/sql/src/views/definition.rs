@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use analytics::Name;
-use analytics::views::{Plan, TypedColumn};
 use serde::{Deserialize, Serialize};
+use standard_sql::Name;
+use standard_sql::views::{Plan, TypedColumn};
 
 use super::StoredSource;
 use crate::catalog::Source;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use analytics::views::{TypedColumn, json};
 use client::ConsumerRecord;
 use formats::schema_id::Part;
+use standard_sql::views::{TypedColumn, json};
 use streams::SerdeRef;
 
 use super::dataflow::Context;
@@ -78,7 +78,7 @@ impl Reader {
             }
             (None, None) => {
                 let (columns, all_slots) =
-                    standard_names::columns(source, &analytics::Statement::SYSTEM_COLUMNS);
+                    standard_names::columns(source, &standard_sql::Statement::SYSTEM_COLUMNS);
                 let slots = names
                     .iter()
                     .map(|name| Some(all_slots[columns.iter().position(|column| column.name == *name)?]));

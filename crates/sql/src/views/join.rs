@@ -10,8 +10,8 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use analytics::views::{Join, JoinKind, Reference};
 use bytes::Bytes;
+use standard_sql::views::{Join, JoinKind, Reference};
 
 use super::dataflow::{BATCH_BYTES, BATCH_ROWS, Context, Delta};
 use super::state::{self, Cursor, FastMap, KEY_HEADER_BYTES, inconsistent, number, plus};

@@ -4,7 +4,7 @@
 //! v | call | group | sort keys | item → count | the item
 //! ```
 
-use analytics::views::List;
+use standard_sql::views::List;
 
 use super::state::{self, Cursor, Store, inconsistent, number};
 use super::totals::canonical;

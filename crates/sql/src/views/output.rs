@@ -8,7 +8,7 @@
 
 use std::collections::hash_map::Entry;
 
-use analytics::views::{Plan, TypedColumn, json};
+use standard_sql::views::{Plan, TypedColumn, json};
 
 use super::View;
 use super::dataflow::Delta;

@@ -5,8 +5,8 @@
 //! value  values in the encoding of data/codec.rs
 //! ```
 
-use analytics::views::SortKey;
 use bytes::Bytes;
+use standard_sql::views::SortKey;
 
 use crate::data::sort_key::Order;
 use crate::data::value::Value;

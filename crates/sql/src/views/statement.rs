@@ -6,8 +6,8 @@ mod write;
 
 use std::ops::Range;
 
-use analytics::views::Lateness;
-use analytics::{Error, Name, Result};
+use standard_sql::views::Lateness;
+use standard_sql::{Error, Name, Result};
 
 use crate::syntax::standard::{split, tokens};
 pub(crate) use create_table::CreateTable;

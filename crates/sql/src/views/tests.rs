@@ -8,12 +8,12 @@ mod lateness;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use analytics::views::{Changes, Lateness, Step};
-use analytics::{Environment, Limits, Name, Relation, Statement};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use oracle::{Event, KEYS, OPERATORS, PARTITIONS, TOPICS};
 use serde_json::{Value as Json, json};
+use standard_sql::views::{Changes, Lateness, Step};
+use standard_sql::{Environment, Limits, Name, Relation, Statement};
 use testkit::Random;
 
 use super::state::{self, Store};
@@ -70,7 +70,7 @@ impl Store for Memory {
 
 struct Declared(usize, Vec<Field>);
 
-impl analytics::Table for Declared {
+impl standard_sql::Table for Declared {
     fn columns(&self) -> &[Field] {
         &self.1
     }
@@ -86,17 +86,22 @@ impl analytics::Table for Declared {
         )
     }
 
-    fn scan(&self, _: &[usize], _: &analytics::Bounds<'_>, _: usize) -> analytics::Result<analytics::Scan> {
+    fn scan(
+        &self,
+        _: &[usize],
+        _: &standard_sql::Bounds<'_>,
+        _: usize,
+    ) -> standard_sql::Result<standard_sql::Scan> {
         unreachable!("a view reads its topics itself")
     }
 }
 
-fn plan(sql: &str) -> analytics::Result<View> {
+fn plan(sql: &str) -> standard_sql::Result<View> {
     let lateness = Lateness { micros: 0, emits_on_close: true };
     plan_with(sql, sql.contains("/* with lateness */").then_some(lateness))
 }
 
-fn plan_with(sql: &str, lateness: Option<Lateness>) -> analytics::Result<View> {
+fn plan_with(sql: &str, lateness: Option<Lateness>) -> standard_sql::Result<View> {
     let mut engine = Engine::default();
     for (statement, text) in engine.prepare(&oracle::declarations()).unwrap() {
         engine.execute(&statement, &text, 0).unwrap();
@@ -119,7 +124,7 @@ fn plan_with(sql: &str, lateness: Option<Lateness>) -> analytics::Result<View> {
     };
     let time_zone = if sql.contains("/* in Europe/Berlin */") { "Europe/Berlin" } else { "UTC" };
     let environment = Environment {
-        time_zone: analytics::TimeZone::parse(time_zone).unwrap(),
+        time_zone: standard_sql::TimeZone::parse(time_zone).unwrap(),
         notes: Default::default(),
         tables: tables.collect(),
         functions: BTreeMap::new(),
@@ -130,7 +135,8 @@ fn plan_with(sql: &str, lateness: Option<Lateness>) -> analytics::Result<View> {
         limits,
     };
     let (columns, plan) = std::thread::scope(|scope| {
-        let plan = || analytics::views::plan(Statement::parse(sql, Vec::new())?, &environment, &[], lateness);
+        let plan =
+            || standard_sql::views::plan(Statement::parse(sql, Vec::new())?, &environment, &[], lateness);
         std::thread::Builder::new()
             .stack_size(crate::STACK_BYTES)
             .spawn_scoped(scope, plan)

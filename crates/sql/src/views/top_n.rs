@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use analytics::views::TopN;
 use bytes::Bytes;
+use standard_sql::views::TopN;
 
 use super::dataflow::{Context, Delta};
 use super::state::{self, number};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use analytics::views::{Aggregate, Type};
 use num_bigint::BigInt;
+use standard_sql::views::{Aggregate, Type};
 
 use super::state::plus;
 use crate::aggregates::{Aggregate as _, Exact};

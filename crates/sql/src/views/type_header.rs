@@ -1,12 +1,12 @@
 //! The header that gives sinks the types of a view's records, as Connect's sources write it.
 
-use analytics::views::{Type, TypedColumn};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use bytes::BytesMut;
 use client::RecordHeader;
 use formats::captured::{SCHEMA_HEADER, SchemaEntry, VIEW_SCHEMA_NAME};
 use formats::schema_id::Part;
 use serde_json::{Value as Json, json};
+use standard_sql::views::{Type, TypedColumn};
 
 use super::state;
 

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use analytics::views::{SortKey, Window};
 use bytes::Bytes;
+use standard_sql::views::{SortKey, Window};
 
 use super::dataflow::{Context, Delta};
 use super::state::{self, Cursor, number, plus};

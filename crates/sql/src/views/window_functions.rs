@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use analytics::views::{Aggregate, Call, FrameBound, SortKey, Type, Window, WindowCall};
+use standard_sql::views::{Aggregate, Call, FrameBound, SortKey, Type, Window, WindowCall};
 
 use super::state::{plus, put_sort_keys};
 use super::totals::{Total, canonical};

@@ -211,7 +211,7 @@ async fn an_abandoned_push_query_loses_exactly_its_own_topics() {
     let any = "127.0.0.1:0".parse().unwrap();
     let server = sql::beside_node(&node.address, running.path(), any, any).await.unwrap();
     let post = async |path: &str, sql: &str| {
-        let request = service::http::client().post(format!("http://{}{path}", server.sql));
+        let request = http_server::client().post(format!("http://{}{path}", server.sql));
         request.body(json!({"ksql": sql}).to_string()).send().await.unwrap().error_for_status().unwrap()
     };
     post("/ksql", &stream("s", "s")).await;

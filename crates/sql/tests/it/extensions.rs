@@ -129,7 +129,7 @@ async fn a_websocket_streams_a_query_until_it_is_closed() {
     server.listens().await;
     server.execute(SALES).await;
     let request = json!({"ksql": "SELECT customer FROM sales WHERE id = 2 EMIT CHANGES;"}).to_string();
-    let url = format!("ws://{}/ws/query?request={}", server.address, service::http::encode_segment(&request));
+    let url = format!("ws://{}/ws/query?request={}", server.address, http_server::encode_segment(&request));
     let stream = tokio::net::TcpStream::connect(server.address).await.unwrap();
     let (mut socket, _) = tokio_tungstenite::client_async(url, stream).await.unwrap();
     let mut next = async || {

@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex};
 
 use client::admin::ScramMechanism;
 use client::{Admin, ClientOptions, Secured};
+use http_server::{Access, Caller, Credentials, KafkaUsers, Pending, Permissions, Settings, Users};
 use security::Principal;
 use security::acl::{Acl, AclFilter, Operation, PatternType, PermissionType, ResourceType};
 use security::sasl::Login;
 use serde_json::{Value as Json, json};
-use service::http::{Access, Caller, Credentials, KafkaUsers, Pending, Permissions, Settings, Users};
 use testkit::{Cluster, eventually_async, free_port};
 
 const PASSWORD: &str = "secret";
@@ -164,7 +164,7 @@ impl SecuredNode {
         self.address = format!("127.0.0.1:{}", free_port());
         let listener = tokio::net::TcpListener::bind(&self.address).await.unwrap();
         if self.serves_only_router {
-            tokio::spawn(service::http::serve(listener, server.router(), access));
+            tokio::spawn(http_server::serve(listener, server.router(), access));
         } else {
             server.listen(listener, access).await.unwrap();
         }
@@ -240,19 +240,19 @@ impl SecuredNode {
     }
 
     /// Returns when the response begins.
-    pub(crate) async fn request(&self, user: &str, path: &str, body: String) -> service::http::Response {
+    pub(crate) async fn request(&self, user: &str, path: &str, body: String) -> http_server::Response {
         let send = async || {
-            let request = service::http::client().post(format!("http://{}{path}", self.address));
+            let request = http_server::client().post(format!("http://{}{path}", self.address));
             request.basic_auth(user, Some(PASSWORD)).body(body.clone()).send().await
         };
-        let is_served = |response: &Result<service::http::Response, _>| {
+        let is_served = |response: &Result<http_server::Response, _>| {
             response.as_ref().is_ok_and(|response| response.status() != 503)
         };
         eventually_async("the SQL service responds", send, is_served).await.unwrap()
     }
 
     pub(crate) async fn get(&self, user: &str, path: &str) -> String {
-        let request = service::http::client().get(format!("http://{}{path}", self.address));
+        let request = http_server::client().get(format!("http://{}{path}", self.address));
         request.basic_auth(user, Some(PASSWORD)).send().await.unwrap().text().await.unwrap()
     }
 

@@ -23,10 +23,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
 use axum::{Json, Router};
+use http_server::{Access, describe, encode_segment as escape};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use service_http::{Access, describe, encode_segment as escape};
 use tokio::net::TcpListener;
 
 use super::config::StreamsOptions;
@@ -108,7 +108,7 @@ pub(crate) async fn serve(listener: TcpListener, instance: Instance) {
         .with_state(instance);
 
     tokio::select! {
-        served = service_http::serve(listener, router, Access::default()) => if let Err(error) = served {
+        served = http_server::serve(listener, router, Access::default()) => if let Err(error) = served {
             tracing::error!(%error, "the interactive query server failed");
         },
         _ = stop.wait_for(|stop| *stop) => {}
@@ -228,7 +228,7 @@ async fn find(
 
 async fn ask(server: &str, path: &str) -> Result<Vec<Value>, crate::error::BoxError> {
     let answer =
-        service_http::client().get(format!("http://{server}{path}")).send().await.map_err(describe)?;
+        http_server::client().get(format!("http://{server}{path}")).send().await.map_err(describe)?;
     let status = answer.status();
     let body = answer.bytes().await.map_err(describe)?;
     if !status.is_success() {

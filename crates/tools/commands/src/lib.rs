@@ -170,7 +170,7 @@ pub fn run(arguments: &[String], serve: Serve, review: migrate::Review) -> ExitC
     let cli = Cli::parse_from(["ottla"].into_iter().chain(arguments.iter().map(String::as_str)));
     // A filter is a tree that may be deep.
     #[cfg(feature = "services")]
-    let stack_bytes = sql_core::STACK_BYTES;
+    let stack_bytes = ksql_language::STACK_BYTES;
     #[cfg(not(feature = "services"))]
     let stack_bytes = 8 << 20;
     let thread =

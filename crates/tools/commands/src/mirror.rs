@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use base::config::Properties;
 use clap::{Args, Subcommand};
-use mirror_api::Action;
 use operations::mirrors::{self, Description, Divergence, Mirror, Reversal, Status};
 use operations::{Error, Result, Session};
+use reports::mirrors::Action;
 use serde_json::json;
 
 use crate::output::{Output, fields, lines, printable, table, warn};

@@ -215,7 +215,7 @@ impl SqlConnection {
             .and_then(|info| info.split_once(':'))
             .filter(|_| !url.contains('@'))
         {
-            let [user, password] = <[_; 2]>::from(login).map(service::http::encode_segment);
+            let [user, password] = <[_; 2]>::from(login).map(http_server::encode_segment);
             url.insert_str(url.find("://").map_or(0, |at| at + 3), &format!("{user}:{password}@"));
         }
         Ok(Some(url))

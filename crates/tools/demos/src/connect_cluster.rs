@@ -218,7 +218,7 @@ impl<'a> Stage<'a> {
 
 /// Returns the response's status and body.
 async fn put(address: &str, path: &str, body: &str) -> io::Result<(u16, String)> {
-    let request = service::http::client()
+    let request = http_server::client()
         .put(format!("http://{address}{path}"))
         .header("content-type", "application/json");
     let response = request.body(body.to_owned()).send().await.map_err(io::Error::other)?;

@@ -29,7 +29,7 @@ fn unhex(text: &str) -> Vec<u8> {
 
 pub fn write() -> io::Result<()> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let recorded = fs::read_to_string(folder.join("../crates/protocol/testdata/encodings.txt"))?;
+    let recorded = fs::read_to_string(folder.join("../crates/foundation/protocol/testdata/encodings.txt"))?;
     let records = records().into_iter().map(|(name, min)| (name.to_owned(), min)).collect();
     for (target, names) in [
         ("protocol_requests", apis("Request")),

@@ -16,7 +16,7 @@ pub fn write() -> io::Result<()> {
     save("jwt", "signed", &fuzz::join(&[br#"{"alg":"RS256","kid":"k"}"#, claims, b"signature", keys]))?;
 
     let stores = directory("stores")?;
-    let script = include_str!("../../../../crates/security/tests/it/stores.sh");
+    let script = include_str!("../../../../crates/foundation/security/tests/it/stores.sh");
     let output = Command::new("bash").args(["-c", script]).current_dir(&stores).output()?;
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     for (target, file) in

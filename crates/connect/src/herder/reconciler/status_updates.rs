@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use findings::Finding;
+use reports::findings::Finding;
 
 use super::{Runner, Said};
 use crate::error::Error;

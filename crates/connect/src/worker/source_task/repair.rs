@@ -215,7 +215,7 @@ impl Source {
         if let Some(other) = setup.listener.other_source(&setup.id, &sweep.topic) {
             return cancel(&format!("the connector {other} writes its topic too"));
         }
-        if !setup.permit.allows_topic(service::http::Operation::Read, &sweep.topic) {
+        if !setup.permit.allows_topic(http_server::Operation::Read, &sweep.topic) {
             return cancel("the connector's owner may not read its topic");
         }
         Ok(())

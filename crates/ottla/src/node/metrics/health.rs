@@ -10,12 +10,16 @@ use super::super::http::Observed;
 use super::page::Page;
 
 /// The services send theirs ahead, so one that hangs delays no scrape.
-pub(super) fn add_findings(page: &mut Page, observed: &Observed, of_status: Vec<findings::Finding>) {
+pub(super) fn add_findings(page: &mut Page, observed: &Observed, of_status: Vec<reports::findings::Finding>) {
     let mut all = health::report(&observed.broker, observed.clock.now());
     all.extend(observed.services.findings());
     all.extend(of_status);
-    let family = page.gauge(findings::METRIC, findings::METRIC_HELP, &["kind", "name", "code", "severity"]);
-    for labels in BTreeSet::from_iter(all.iter().map(findings::Finding::labels)) {
+    let family = page.gauge(
+        reports::findings::METRIC,
+        reports::findings::METRIC_HELP,
+        &["kind", "name", "code", "severity"],
+    );
+    for labels in BTreeSet::from_iter(all.iter().map(reports::findings::Finding::labels)) {
         family.add(labels.map(|(_, value)| value.into()), 1.0);
     }
 }

@@ -1,6 +1,6 @@
 //! The lag of cluster mirrors, by topic, over the partitions that this broker leads.
 
-use mirror_api::{PartitionReport, PartitionState, Report, State};
+use reports::mirrors::{PartitionReport, PartitionState, Report, State};
 
 use super::page::Page;
 

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use base::config::Properties;
 use base::sync::Mutex;
 use broker::broker::Broker;
-use findings::{Code, Finding};
 use operations::status::{self, Services};
 use operations::{Session, Target};
+use reports::findings::{Code, Finding};
 
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 /// On a large cluster, the pause is this many times as long as the last check, up to [`PAUSE_MAX`].
@@ -98,7 +98,7 @@ async fn check(session: &Session) -> Vec<Finding> {
         tokio::time::timeout(CHECK_TIMEOUT, Box::pin(status::check(session, Services::Discovered))).await;
     let Ok(Ok(status)) = checked else {
         return vec![Finding::new(
-            findings::Subject::cluster(),
+            reports::findings::Subject::cluster(),
             Code::NoResponse,
             "the cluster does not answer",
         )];

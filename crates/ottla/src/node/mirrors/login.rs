@@ -12,7 +12,7 @@ use object_store::aws::{AwsCredential, AwsCredentialProvider};
 use security::config_providers::{Providers, SETTING};
 use security::sasl::ClientCredentials;
 use security::{Error, Result, Settings};
-use service::object_stores::S3Options;
+use service_runtime::object_stores::S3Options;
 
 use super::msk_token;
 

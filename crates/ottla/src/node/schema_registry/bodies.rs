@@ -5,8 +5,8 @@ use std::sync::Arc;
 use broker::schema_check::registry::{
     BAD_RECORDS_MAX, BadRecord, BodyCheck, BodyVerdict, DECOMPRESSED_BYTES_MAX, Fault,
 };
+use http_server::{Method, StatusCode, encode_segment};
 use serde::Deserialize;
-use service::http::{Method, StatusCode, encode_segment};
 use wire::batch::Batch;
 
 use super::endpoint::{Endpoint, Failure, send};

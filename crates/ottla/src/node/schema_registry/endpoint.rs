@@ -2,9 +2,9 @@
 
 use std::sync::LazyLock;
 
+use http_server::{self, Client, Method, RequestBuilder, StatusCode, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use service::http::{self, Client, Method, RequestBuilder, StatusCode, Url};
 
 /// Registries limit a schema to about 1 MiB.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;

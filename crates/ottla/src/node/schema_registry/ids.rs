@@ -5,9 +5,9 @@ use std::sync::Arc;
 use base::config::schema_validation::SubjectNameStrategy;
 use broker::schema_check::registry::{IdLookup, IdVerdict};
 use futures_util::future::try_join_all;
+use http_server::{Method, StatusCode, encode_segment};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use service::http::{Method, StatusCode, encode_segment};
 use wire::schema_id::SchemaId;
 
 use super::endpoint::{Endpoint, Failure, send};

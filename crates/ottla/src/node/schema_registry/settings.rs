@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::config::Properties;
-use service::http::{self, Client};
+use http_server::{self, Client};
 
 use super::endpoint::{Endpoint, Failure, Login};
 

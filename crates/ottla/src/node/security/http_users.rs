@@ -6,12 +6,12 @@ use std::sync::Arc;
 use base::config::{NodeConfig, Properties, SecurityProtocol};
 use broker::access::Rights;
 use broker::broker::Broker;
+use http_server::{Caller, Credentials, Pending, Permissions, Users};
 use net::system::SYSTEM;
 use security::acl::{AclIndex, Operation, Policy, ResourceType};
 use security::sasl::{ClientCredentials, Login, Mechanism};
 use security::{Error, Principal, Result};
 use serde_json::json;
-use service::http::{Caller, Credentials, Pending, Permissions, Users};
 
 use super::{NodeSecurity, relevant};
 use crate::services::UserHost;

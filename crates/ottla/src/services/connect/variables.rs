@@ -1,8 +1,8 @@
 //! The `CONNECT_*` variables of Confluent's and Debezium's images, for the worker beside a node.
 
 use base::config::Properties;
-use cli::connect::override_presets;
 use connect::worker::LEGACY_PREFIX;
+use kafka_tools::connect::override_presets;
 
 use crate::environment::variables::{is_service_link, key_of};
 

@@ -7,8 +7,8 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock};
 
 use base::sync::Mutex;
-use service::supervisor::{self, STACK_BYTES, Service, StaleState};
-use service::suspension;
+use service_runtime::supervisor::{self, STACK_BYTES, Service, StaleState};
+use service_runtime::suspension;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
@@ -67,7 +67,7 @@ impl Parent {
 
 /// Sends a service's findings to the parent whenever they change, until the runtime ends.
 #[cfg(feature = "services")]
-pub fn report_findings(current: impl Fn() -> Vec<findings::Finding> + Send + 'static) {
+pub fn report_findings(current: impl Fn() -> Vec<reports::findings::Finding> + Send + 'static) {
     const INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
     /// So many fit into a report. Problems come first.
     const FINDINGS_MAX: usize = 2000;
@@ -76,8 +76,8 @@ pub fn report_findings(current: impl Fn() -> Vec<findings::Finding> + Send + 'st
         let mut sent = Vec::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let for_metrics = |found: findings::Finding| {
-                findings::Finding::new(found.subject, found.code, "").with_remedy("")
+            let for_metrics = |found: reports::findings::Finding| {
+                reports::findings::Finding::new(found.subject, found.code, "").with_remedy("")
             };
             let mut all = Vec::from_iter(current().into_iter().map(for_metrics));
             all.sort_by_key(|finding| finding.severity);

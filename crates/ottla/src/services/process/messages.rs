@@ -81,7 +81,7 @@ pub enum Report {
     Pong,
     Users(Request),
     /// Its current findings, for the node's metrics.
-    Findings(Vec<findings::Finding>),
+    Findings(Vec<reports::findings::Finding>),
     /// It is about to exit for this reason.
     Failed(String),
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use base::config::Properties;
 use net::key_stores::{self, Published};
-use service::supervisor::{Runner, STOP_TIMEOUT, Service, StaleState};
+use service_runtime::supervisor::{Runner, STOP_TIMEOUT, Service, StaleState};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -84,7 +84,7 @@ impl ChildProcess {
         let (mut child, sockets) = self.spawn(service, listener)?;
         let mut evidence = Evidence::new(child.id());
         let watch = self.watch(child.id(), sockets, service, stop, &mut evidence);
-        let failure = runtime.block_on(service::panics::catch(watch));
+        let failure = runtime.block_on(service_runtime::panics::catch(watch));
         // This does not change the status of a process that is already exiting.
         let _ = child.kill();
         let status = child.wait()?;

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use base::sync::{Mutex, RwLock};
 use base::time::WallTime;
+use http_server::{Caller, Credentials, Pending, Permissions, Users};
 use security::acl::{Acl, AclIndex, Operation, Policy, ResourceType, Subject};
 use security::sasl::Login;
 use security::{Error, Principal, Result};
 use serde::{Deserialize, Serialize};
-use service::http::{Caller, Credentials, Pending, Permissions, Users};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::child::Parent;

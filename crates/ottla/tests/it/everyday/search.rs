@@ -14,7 +14,7 @@ fn start(services: &[&str]) -> (Cluster, String) {
 /// Returns the last update of a search, with the records of all its updates.
 async fn search(console: &str, topic: &str, input: &str) -> Value {
     let params = json!({"topic": topic, "filter": input, "time_zone": "Europe/Paris"});
-    let request = service::http::client().post(format!("{console}/api/records.scan"));
+    let request = http_server::client().post(format!("{console}/api/records.scan"));
     let response = request.header("x-ottla-console", "1").body(params.to_string()).send().await.unwrap();
     let body = response.text().await.unwrap();
     let mut last = Value::Null;

@@ -1,6 +1,6 @@
 //! Checks that the troubleshooting page has one entry for each code of a finding.
 
-use findings::{Code, Severity};
+use reports::findings::{Code, Severity};
 
 #[test]
 fn each_code_has_one_entry() {

@@ -86,7 +86,7 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
     // With the number of routes, and those that succeed for a user without rights.
     let routers = [
         (
-            include_str!("../../../../registry/src/rest.rs"),
+            include_str!("../../../../support/registry/src/rest.rs"),
             &registry,
             20,
             "/ /contexts /schemas /schemas/types /subjects /config /mode",
@@ -107,7 +107,7 @@ fn no_route_discloses_or_changes_anything_without_a_login_or_rights() {
     ];
     for (source, base, at_least, harmless) in routers {
         let source = source
-            .replace("(findings::ROUTE", &format!("({:?}", findings::ROUTE))
+            .replace("(reports::findings::ROUTE", &format!("({:?}", reports::findings::ROUTE))
             .replace("(STATUS_PATH", "(\"/v1/peer/status\"")
             .replace("(PAGE_PATH", "(\"/v1/peer/page\"");
         let path_of = |call| str::trim_start(call).strip_prefix('"')?.split('"').next();
@@ -164,7 +164,7 @@ fn console_call(site: &Site, console: &str, user: &str, operation: &str, params:
     site.write("body", &params.to_string());
     // The body of an import is its file.
     let query = match operation {
-        "records.import" => format!("?params={}", service::http::encode_segment(&params.to_string())),
+        "records.import" => format!("?params={}", http_server::encode_segment(&params.to_string())),
         _ => String::new(),
     };
     let mut text = site.sh(&format!(

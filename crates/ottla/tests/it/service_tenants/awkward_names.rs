@@ -1,6 +1,6 @@
 //! Awkward text in the names, ids and settings of one object changes no other object, and no file outside its directory.
 
-use service::http::encode_segment;
+use http_server::encode_segment;
 use testkit::{Random, eventually_async};
 
 use super::*;

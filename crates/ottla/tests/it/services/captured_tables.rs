@@ -99,7 +99,7 @@ impl Shop {
         let scheme = format!("{:?}", self.flavor).to_lowercase();
         format!(
             "{scheme}://{user}:{}@127.0.0.1:{}/shop",
-            service::http::encode_segment(PASSWORD),
+            http_server::encode_segment(PASSWORD),
             self.server.port
         )
     }

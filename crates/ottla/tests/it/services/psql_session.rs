@@ -107,7 +107,7 @@ async fn the_prompt_and_the_console_write_tables_and_subscribe() {
 
     let url = format!("{console}/api/sql.run");
     let headers = [("x-ottla-console", "1")];
-    let subscribe = service::http::client()
+    let subscribe = http_server::client()
         .post(&url)
         .header(headers[0].0, headers[0].1)
         .header("content-type", "application/json");

@@ -251,7 +251,7 @@ async fn a_proxy_consumer_loses_no_record_when_the_process_is_killed() {
     platform.tool("topic create t -p 3", "").unwrap();
     let produce = async |values: Value| {
         let records: Value = values.as_array().unwrap().iter().map(|value| json!({"value": value})).collect();
-        let request = service::http::client().post(format!("{proxy}/topics/t"));
+        let request = http_server::client().post(format!("{proxy}/topics/t"));
         let request = request.header("content-type", "application/vnd.kafka.binary.v2+json");
         request.body(json!({"records": records}).to_string()).send().await.unwrap().status().as_u16()
     };

@@ -8,7 +8,6 @@ use base::config::{ConfigSource, Properties, SERVICE_URLS, health_keys, schema_v
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use base::time::Now;
-use findings::USED_SERVICES_CONFIG;
 use metadata::controller::topic_names;
 use metadata::image::{Resource, ResourceType};
 use net::session::Close;
@@ -16,6 +15,7 @@ use protocol::messages::describe_configs_request::{DescribeConfigsRequest, Descr
 use protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use reports::findings::USED_SERVICES_CONFIG;
 use security::acl::Operation;
 
 use crate::broker::Broker;
@@ -150,23 +150,23 @@ fn configs(broker: &Broker, resource: &DescribeConfigsResource) -> Result<Vec<De
 fn mirror_configs(broker: &Broker, resource: &DescribeConfigsResource) -> Vec<DescribeConfigsResourceResult> {
     let is_requested = |name| resource.configuration_keys.iter().flatten().any(|key| key == name);
     let (name, values) = match ResourceType::from_number(resource.resource_type) {
-        Some(ResourceType::Broker) if is_requested(mirror_api::STATUS) => {
-            (mirror_api::STATUS, broker.mirrors().status_chunks())
+        Some(ResourceType::Broker) if is_requested(reports::mirrors::STATUS) => {
+            (reports::mirrors::STATUS, broker.mirrors().status_chunks())
         }
-        Some(ResourceType::Topic) if is_requested(mirror_api::PREFIX) => {
+        Some(ResourceType::Topic) if is_requested(reports::mirrors::PREFIX) => {
             let topic = broker.image().topic_mirror(&resource.resource_name);
-            let read_only = topic.filter(|topic| topic.state != mirror_api::State::Stopped);
-            (mirror_api::PREFIX, Vec::from_iter(read_only.map(|topic| topic.mirror)))
+            let read_only = topic.filter(|topic| topic.state != reports::mirrors::State::Stopped);
+            (reports::mirrors::PREFIX, Vec::from_iter(read_only.map(|topic| topic.mirror)))
         }
-        Some(ResourceType::Topic) if is_requested(mirror_api::TRUNCATION) => {
+        Some(ResourceType::Topic) if is_requested(reports::mirrors::TRUNCATION) => {
             let truncation =
                 broker.image().topic_mirror(&resource.resource_name).and_then(|topic| topic.truncation);
-            (mirror_api::TRUNCATION, Vec::from_iter(truncation.map(|version| version.to_string())))
+            (reports::mirrors::TRUNCATION, Vec::from_iter(truncation.map(|version| version.to_string())))
         }
-        Some(ResourceType::Topic) if is_requested(mirror_api::FAILOVER) => {
+        Some(ResourceType::Topic) if is_requested(reports::mirrors::FAILOVER) => {
             let stop = broker.image().topic_mirror(&resource.resource_name).and_then(|topic| topic.stop);
             let failover = stop.filter(|stop| !stop.is_planned);
-            (mirror_api::FAILOVER, Vec::from_iter(failover.map(|stop| stop.leader_epoch.to_string())))
+            (reports::mirrors::FAILOVER, Vec::from_iter(failover.map(|stop| stop.leader_epoch.to_string())))
         }
         _ => return Vec::new(),
     };
@@ -243,12 +243,12 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
             ..untyped(key, handle.shared.tier_status(now)?.to_json(), ConfigSource::Default)
         })
     });
-    let wants_findings = keys.unwrap_or_default().iter().any(|key| key == findings::BROKER_CONFIG);
+    let wants_findings = keys.unwrap_or_default().iter().any(|key| key == reports::findings::BROKER_CONFIG);
     let rows = if wants_findings { health::report_rows(broker, now) } else { Vec::new() };
     // An empty row tells a client that this broker knows the config.
     let rows = rows.into_iter().chain(wants_findings.then(String::new)).map(|row| DescribedConfig {
         read_only: true,
-        ..untyped(findings::BROKER_CONFIG, row, ConfigSource::Default)
+        ..untyped(reports::findings::BROKER_CONFIG, row, ConfigSource::Default)
     });
     requested.map(config).chain(tiers).chain(rows).collect()
 }

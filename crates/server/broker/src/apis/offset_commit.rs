@@ -59,7 +59,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if request.topics.is_empty() {
         return call.answer(&rejected);
     }
-    if call.context.header.client_id.as_deref() == Some(mirror_api::CLIENT_ID)
+    if call.context.header.client_id.as_deref() == Some(reports::mirrors::CLIENT_ID)
         && !accept_mirrored(&image, &mut request)
     {
         return call.answer(&merge(rejected, refusal(&request, ErrorCode::FENCED_LEADER_EPOCH)));

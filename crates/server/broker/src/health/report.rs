@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use base::time::Now;
-use findings::{Code, Finding, Kind, Onsets, Progress, Severity, Skips, Subject};
-use mirror_api::{PartitionState, Report};
+use reports::findings::{Code, Finding, Kind, Onsets, Progress, Severity, Skips, Subject};
+use reports::mirrors::{PartitionState, Report};
 
 use super::{Check, Scope};
 use crate::broker::Broker;
@@ -131,7 +131,7 @@ impl MirrorHistory {
     }
 }
 
-/// Returns the value of [`findings::USED_SERVICES_CONFIG`].
+/// Returns the value of [`reports::findings::USED_SERVICES_CONFIG`].
 pub(crate) fn used_service_urls(broker: &Broker) -> Option<String> {
     let urls = broker.service_urls().get()?;
     let entries = urls.split(',').filter_map(|entry| entry.split_once('='));

@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::time::{MonoTime, Now};
-use findings::Code;
 use metadata::controller::DISK_STUCK_MS;
+use reports::findings::Code;
 
 use super::{LogDirState, LogDirs};
 use crate::broker::Broker;

@@ -10,7 +10,7 @@ use base::config::{BrokerConfig, Layers, Properties, TOPIC};
 use base::ids::NodeId;
 use metadata::delta::Delta;
 use metadata::image::{Image, LeaderRecoveryState, Partition, Topic};
-use mirror_api::State;
+use reports::mirrors::State;
 use storage::remote::{Tiering, TopicFolder};
 
 use super::{PartitionConfig, ReplicaManager};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::config::schema_validation::SubjectNameStrategy;
 use bytes::Bytes;
-pub use validation_api::Fault;
+pub use reports::validation::Fault;
 use wire::schema_id::{Part, SchemaId};
 
 /// The most bytes that a checked batch may have after decompression.

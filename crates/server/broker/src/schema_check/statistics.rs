@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::config::schema_validation::ValidationAction;
 use base::time::{MonoTime, WallTime};
+use reports::validation::{BrokerReport, Cause, FaultCount, Incident};
 use security::Principal;
-use validation_api::{BrokerReport, Cause, FaultCount, Incident};
 
 use super::registry::{BadRecord, Fault};
 

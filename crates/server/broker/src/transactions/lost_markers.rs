@@ -15,11 +15,11 @@ use std::sync::Arc;
 use base::ids::{NodeId, Offset, PartitionIndex, ProducerEpoch, TopicId};
 use base::sync::Mutex;
 use base::time::{MonoTime, Now};
-use findings::Code;
 use machine::{Marker, Producer};
 use protocol::messages::current::list_transactions_request::{ListTransactionsRequest, OpenTransaction};
 use protocol::messages::current::list_transactions_response::ListTransactionsResponse;
 use protocol::request::{Request, Response};
+use reports::findings::Code;
 use storage::log::Log;
 use transactions::TRANSACTIONS_TOPIC;
 

@@ -139,10 +139,10 @@ impl AlterConfigs<'_> {
         let current = self.image.visible_config(&resource);
         let configs = request.configs.iter().map(|config| (&config.name, &config.value));
         if resource == Resource::broker("") {
-            for command in mirrors::commands(self.access, configs, mirror_api::decode)? {
+            for command in mirrors::commands(self.access, configs, reports::mirrors::decode)? {
                 mirrors::decide(self.image, command, random, records)?;
             }
-        } else if let commands = mirrors::commands(self.access, configs, mirror_api::decode)?
+        } else if let commands = mirrors::commands(self.access, configs, reports::mirrors::decode)?
             && !commands.is_empty()
         {
             if resource.kind != ResourceType::Topic {
@@ -151,7 +151,9 @@ impl AlterConfigs<'_> {
             TopicDraft::decide((self.image, &resource.name, now), commands, records)?;
         }
         let mut changes = Changes::new();
-        for config in request.configs.iter().filter(|config| !config.name.starts_with(mirror_api::PREFIX)) {
+        for config in
+            request.configs.iter().filter(|config| !config.name.starts_with(reports::mirrors::PREFIX))
+        {
             let operation = Operation::from_number(config.config_operation).ok_or_else(unknown)?;
             let old = current.get(config.name.as_str()).map(|text| text.to_string());
             let given = config.value.as_deref().unwrap_or_default();
@@ -162,7 +164,8 @@ impl AlterConfigs<'_> {
         if changes.is_empty() && !request.configs.is_empty() {
             return Ok(());
         }
-        let is_from_mirror = request.configs.iter().any(|config| config.name.starts_with(mirror_api::PREFIX));
+        let is_from_mirror =
+            request.configs.iter().any(|config| config.name.starts_with(reports::mirrors::PREFIX));
         self.write(&resource, &current, changes, &[], is_from_mirror, records)
     }
 
@@ -178,7 +181,7 @@ impl AlterConfigs<'_> {
             .iter()
             .map(|config| (config.name.as_str(), Some(config.value.clone().unwrap_or_default())))
             .collect();
-        if changes.keys().any(|name| name.starts_with(mirror_api::PREFIX)) {
+        if changes.keys().any(|name| name.starts_with(reports::mirrors::PREFIX)) {
             return Err(mirrors::reserved());
         }
         let dropped: Vec<&str> =

@@ -7,14 +7,14 @@ use base::ids::TopicId;
 use base::refusal::Refusal;
 use base::time::WallTime;
 use base::uuid::Uuid;
-use mirror_api::{
-    AclEntry, COMMAND, Definition, MirrorCommand, PREFIX, Patterns, SOURCE_CLUSTER_ID, Settings, State,
-    TIERED, TopicCommand, is_tiering_config, reservation,
-};
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::access_control_entry_record::AccessControlEntryRecord;
 use protocol::records::config_record::ConfigRecord;
 use protocol::records::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
+use reports::mirrors::{
+    AclEntry, COMMAND, Definition, MirrorCommand, PREFIX, Patterns, SOURCE_CLUSTER_ID, Settings, State,
+    TIERED, TopicCommand, is_tiering_config, reservation,
+};
 
 use super::{Access, Random, acls, configs, topic_names};
 use crate::image::{Image, Resource, acl_of};
@@ -139,7 +139,7 @@ pub(super) fn decide(
         (MirrorCommand::Create { .. }, Err(_)) => Definition::default(),
         (_, found) => found?,
     };
-    let (cluster, key, owner) = (Resource::broker(""), mirror_api::key(&name), mirror.id);
+    let (cluster, key, owner) = (Resource::broker(""), reports::mirrors::key(&name), mirror.id);
     let acl_id = |low: u64| Uuid::from_bytes((u128::from(owner) << 64 | u128::from(low)).to_be_bytes());
     match command {
         MirrorCommand::Create { settings, started } => {
@@ -225,7 +225,7 @@ pub(super) fn decide(
     Settings::parse(&mirror.settings)
         .map_err(|error| Refusal::new(ErrorCode::INVALID_CONFIG, error.to_string()))?;
     mirror.version += 1;
-    let value = mirror_api::encode(&mirror);
+    let value = reports::mirrors::encode(&mirror);
     configs::validation::length(&value)?;
     records.push(config_record(&cluster, &key, Some(value)));
     Ok(())

@@ -1,6 +1,6 @@
 //! The state of cluster mirrors, which is stored in hidden configs.
 
-use mirror_api::{Definition, PREFIX, PartitionMirror, State, TopicMirror, decode, key};
+use reports::mirrors::{Definition, PREFIX, PartitionMirror, State, TopicMirror, decode, key};
 
 use super::{ConfigOverrides, Image, Resource, ResourceType};
 

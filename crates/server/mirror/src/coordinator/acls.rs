@@ -8,9 +8,9 @@ mod scope;
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::error_code::ErrorCode;
-use mirror_api::{AclEntry, MirrorCommand};
 use protocol::messages::describe_acls_request::DescribeAclsRequest;
 use protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
+use reports::mirrors::{AclEntry, MirrorCommand};
 use security::acl::{Acl, ResourceType};
 
 use super::Findings;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::config::schema_validation::{self, KEY_STRATEGY, SubjectNameStrategy, VALUE_STRATEGY, turns_on};
 use base::config::{Properties, TOPIC, replication_mode};
 use metadata::image::{Image, Resource, ResourceType};
-use mirror_api::{TIERED, is_tiering_config};
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use reports::mirrors::{TIERED, is_tiering_config};
 
 use super::Findings;
 use crate::error::{Error, Result};

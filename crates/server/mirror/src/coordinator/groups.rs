@@ -13,8 +13,8 @@ use base::ids::NodeId;
 use base::time::MonoTime;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use mirror_api::{CoordinatorReport, PartitionReport, PartitionState, STALE_MS};
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+use reports::mirrors::{CoordinatorReport, PartitionReport, PartitionState, STALE_MS};
 
 use super::group_offsets::{self, CONCURRENCY, Group, Offsets};
 use super::own_groups::uncopied_groups;

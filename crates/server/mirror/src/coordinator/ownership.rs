@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror_api::State;
+use reports::mirrors::State;
 
 use super::Coordinator;
 use super::group_offsets::{self, Group};

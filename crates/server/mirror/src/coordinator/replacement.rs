@@ -9,7 +9,7 @@
 
 use base::internal_topics::{self, CONNECT_SCHEMAS_PREFIX, is_housekeeping};
 use bytes::Bytes;
-use mirror_api::{TopicCommand, reservation};
+use reports::mirrors::{TopicCommand, reservation};
 use wire::batch::Batch;
 use wire::compress::Decompressors;
 use wire::record::Records;

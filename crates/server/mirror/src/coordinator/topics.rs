@@ -7,9 +7,9 @@ use base::config::Properties;
 use base::internal_topics::CONNECT_SCHEMAS_PREFIX;
 use base::uuid::Uuid;
 use broker::broker::Broker;
-use mirror_api::{PartitionChange, Patterns, StartAt, State, TIERED, TopicCommand, is_tiering_config};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use reports::mirrors::{PartitionChange, Patterns, StartAt, State, TIERED, TopicCommand, is_tiering_config};
 
 use super::replacement::{self, reserved_version};
 use super::{Findings, configs, is_following};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::time::MonoTime;
-use mirror_api::{Action, PartitionChange, PartitionReport, PartitionState, State, TopicCommand};
+use reports::mirrors::{Action, PartitionChange, PartitionReport, PartitionState, State, TopicCommand};
 
 use super::group_offsets::Offsets;
 use super::groups::{Pass, Reports};

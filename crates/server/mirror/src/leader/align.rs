@@ -12,8 +12,8 @@ use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, Offset};
 use broker::shard::MirrorOp;
 use futures_util::future::join_all;
-use mirror_api::{Action, PartitionChange, State, TopicCommand};
 use protocol::messages::fetch_response::PartitionData;
+use reports::mirrors::{Action, PartitionChange, State, TopicCommand};
 use wire::batch::{Batch, BatchHeader};
 
 use super::batches::{self, is_same_batch};

@@ -1,9 +1,9 @@
 //! Fetches from one source broker on one connection, and appends the batches.
 //!
 //! Invariant: a copy that the source's log start offset has overtaken restarts there, but only once the metadata log has
-//! the missed range: the offset comes from [`mirror_api::PartitionMirror::position`]. The simulator's world `mirrors`
+//! the missed range: the offset comes from [`reports::mirrors::PartitionMirror::position`]. The simulator's world `mirrors`
 //! checks that a copy has no gap, and that the range is reported. Only a copy with
-//! [`mirror_api::PartitionMirror::keeps_records`] continues after a gap instead.
+//! [`reports::mirrors::PartitionMirror::keeps_records`] continues after a gap instead.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ use base::time::Now;
 use broker::shard::MirrorOp;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use mirror_api::{PartitionChange, State, TopicCommand};
 use protocol::messages::fetch_response::PartitionData;
+use reports::mirrors::{PartitionChange, State, TopicCommand};
 
 use super::align::align;
 use super::fetch_session::{FetchSession, Wanted};

@@ -24,7 +24,7 @@ use base::uuid::Uuid;
 use broker::partition::PartitionHandle;
 use broker::shard::{MirrorError, MirrorOp, Mirrored, Op};
 use futures_channel::oneshot;
-use mirror_api::{PartitionMirror, PartitionReport, PartitionState, State, TopicCommand, TopicMirror};
+use reports::mirrors::{PartitionMirror, PartitionReport, PartitionState, State, TopicCommand, TopicMirror};
 
 use crate::error::{Error, Result};
 use crate::local::{Local, PartitionKey, changes_of};
@@ -277,7 +277,7 @@ impl Partition {
         self.stored.position(self.log_end())
     }
 
-    pub(super) fn change(&self, change: mirror_api::PartitionChange) -> TopicCommand {
+    pub(super) fn change(&self, change: reports::mirrors::PartitionChange) -> TopicCommand {
         TopicCommand::Partition(self.key.1, change)
     }
 
@@ -379,7 +379,7 @@ fn is_allowed(op: &MirrorOp, state: State, is_aligned: bool) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use mirror_api::State::{Mirroring, Paused, Promoting, Stopped, Stopping, Truncating};
+    use reports::mirrors::State::{Mirroring, Paused, Promoting, Stopped, Stopping, Truncating};
 
     use super::*;
 

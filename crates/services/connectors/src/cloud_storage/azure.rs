@@ -70,7 +70,7 @@ fn by_connection(config: &Config) -> Result<Store> {
 
 fn open(mut azure: Azure, container: &str) -> Result<Store> {
     container.clone_into(&mut azure.container);
-    let builder = service::object_stores::azure(&azure).map_err(unusable)?;
+    let builder = service_runtime::object_stores::azure(&azure).map_err(unusable)?;
     Ok(Store::Azure(Box::new(builder.with_retry(retries()).build().map_err(unusable)?)))
 }
 

@@ -67,7 +67,7 @@ fn open(config: &Config) -> Result<Store> {
             "gcs.endpoint would receive the worker's token: set a key, or gcs.credentials.default=false",
         ));
     }
-    let builder = service::object_stores::gcs(&gcs).map_err(unusable)?;
+    let builder = service_runtime::object_stores::gcs(&gcs).map_err(unusable)?;
     Ok(Store::Objects(Box::new(builder.with_retry(retries()).build().map_err(unusable)?)))
 }
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use connect::{Error, Result, async_trait};
+use http_server::{Client, RequestBuilder, describe, encode_segment};
 use object_store::CredentialProvider;
 use object_store::aws::{
     AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, AwsCredential, AwsCredentialProvider,
 };
 use object_store::client::HttpRequest;
-use service::http::{Client, RequestBuilder, describe, encode_segment};
 use tokio::sync::Mutex;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -100,7 +100,7 @@ impl Role<'_> {
             form.extend((!value.is_empty()).then(|| format!("&{name}={}", encode_segment(value))));
         }
         let client = client
-            .map_or_else(service::object_stores::http_client, Ok)
+            .map_or_else(service_runtime::object_stores::http_client, Ok)
             .map_err(super::object_storage::unusable)?;
         let renewal = Duration::from_secs(self.seconds / 2);
         Ok(s3.with_credentials(Arc::new(AssumedRole {

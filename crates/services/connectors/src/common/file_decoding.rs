@@ -69,7 +69,7 @@ impl Input {
         let is_guess = encoding.is_none();
         let encoding = encoding.map_or_else(
             || {
-                tables::encoding(&self.start, (self.start.len() as u64) < CHUNK)
+                spreadsheets::encoding(&self.start, (self.start.len() as u64) < CHUNK)
                     .map_err(|cause| Error::data(cause + &hint))
             },
             Ok,

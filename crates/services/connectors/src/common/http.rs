@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use connect::{Config, Error, Result};
+use http_server::header::{HeaderMap, LOCATION, RETRY_AFTER};
+use http_server::{Client, Method, RequestBuilder, StatusCode, Url, client_with, describe, read_body};
 use rustls::ClientConfig;
-use service::http::header::{HeaderMap, LOCATION, RETRY_AFTER};
-use service::http::{Client, Method, RequestBuilder, StatusCode, Url, client_with, describe, read_body};
 
 type Fetch = Pin<Box<dyn Future<Output = Result<(StatusCode, Vec<u8>)>> + Send>>;
 

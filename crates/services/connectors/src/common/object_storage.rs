@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Type, Validation};
 use connect::{Error, Properties, Result, async_trait, path_policy};
+use http_server::header::{HeaderMap, HeaderName};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path as Key;
 use object_store::{
     ClientConfigKey, ClientOptions, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
 };
-use service::http::header::{HeaderMap, HeaderName};
-use service::object_stores::{AccessKey, S3Options};
+use service_runtime::object_stores::{AccessKey, S3Options};
 
 use super::aws::Role;
 use super::config_keys::key;

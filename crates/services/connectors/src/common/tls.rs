@@ -117,7 +117,7 @@ fn verifying(trust: &Trust) -> Result<rustls::ConfigBuilder<ClientConfig, rustls
 fn roots(file: Option<&str>) -> Result<RootCertStore> {
     let mut store = RootCertStore::empty();
     let Some(file) = file else {
-        return Ok(service::http::system_roots());
+        return Ok(http_server::system_roots());
     };
     let wrong = |error: &dyn std::fmt::Display| Error::config(format!("the certificates in {file}: {error}"));
     for certificate in CertificateDer::pem_file_iter(file).map_err(|error| wrong(&error))? {

@@ -3,10 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use connect::{Config, Error, Result};
+use http_server::RequestBuilder;
+use http_server::header::{AUTHORIZATION, HeaderValue};
 use object_store::aws::AwsCredential;
-use service::http::RequestBuilder;
-use service::http::header::{AUTHORIZATION, HeaderValue};
-use service::object_stores::AccessKey;
+use service_runtime::object_stores::AccessKey;
 
 pub(super) enum Login {
     None,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use service::http::{Method, encode_segment};
+use http_server::{Method, encode_segment};
 
 use super::http_client::Server;
 

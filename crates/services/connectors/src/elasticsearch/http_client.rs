@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use connect::{Config, Error, Result};
+use http_server::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
+use http_server::{Client, Method, StatusCode, Url};
 use serde_json::Value as Json;
-use service::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
-use service::http::{Client, Method, StatusCode, Url};
 
 use super::authentication::Login;
 

@@ -10,8 +10,8 @@ use connect::{
     Connector, Error, OffsetChanges, Plugin, Result, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext,
     Tasks, Value, async_trait,
 };
+use http_server::{Method, StatusCode, encode_segment};
 use serde_json::{Value as Json, json};
-use service::http::{Method, StatusCode, encode_segment};
 
 use super::authentication::Login;
 use super::deleted_indices::DeletedIndices;

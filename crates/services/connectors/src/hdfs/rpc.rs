@@ -2,7 +2,7 @@
 
 use connect::{Error, Result, async_trait, path_policy};
 use hdfs_native::{Client, ClientBuilder, HdfsError, WriteOptions};
-use service::http::Url;
+use http_server::Url;
 
 use super::{TIMEOUT, hidden_name};
 use crate::common::object_storage::WriteOnlyStore;

@@ -1,8 +1,8 @@
 //! Stores files in HDFS through WebHDFS.
 
 use connect::{Error, Result, async_trait};
+use http_server::{self, Client, Method, RequestBuilder, StatusCode, Url};
 use serde_json::Value as Json;
-use service::http::{self, Client, Method, RequestBuilder, StatusCode, Url};
 
 use super::{TIMEOUT, hidden_name};
 use crate::common::object_storage::WriteOnlyStore;

@@ -6,8 +6,8 @@ use base64::Engine;
 use bytes::Bytes;
 use connect::config::{Config, ConfigKey, Type, Validator};
 use connect::{Error, Result};
-use service::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
-use service::http::{Client, Method, StatusCode, encode_segment};
+use http_server::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use http_server::{Client, Method, StatusCode, encode_segment};
 
 use crate::common::config_keys::key;
 use crate::common::http::{Answer, Http};

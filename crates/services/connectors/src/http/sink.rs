@@ -12,8 +12,8 @@ use connect::{
     Connector, Error, OffsetChanges, Plugin, Result, SinkRecord, SinkTask, SinkTaskContext, Tasks, Value,
     async_trait,
 };
-use service::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use service::http::{Method, StatusCode};
+use http_server::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use http_server::{Method, StatusCode};
 
 use super::oauth::OAuth;
 use super::replacements::{self, Replacements};
@@ -195,7 +195,7 @@ fn status_ranges(text: &str) -> std::result::Result<Vec<RangeInclusive<u16>>, St
         .collect()
 }
 
-fn client(config: &Config) -> Result<service::http::Client> {
+fn client(config: &Config) -> Result<http_server::Client> {
     let mut stores = config.with_prefix("https.");
     stores.retain(|name, value| name.starts_with("ssl.") && !value.is_empty());
     let trust = match config.boolean("http.ssl.trust.all.certs") {
@@ -402,7 +402,7 @@ impl HttpSinkTask {
     /// The key is percent-encoded, so that it stays one path segment or query value.
     fn url_of(&self, record: &SinkRecord) -> Result<String> {
         let (url, key) = (
-            self.url.replace("${topic}", &service::http::encode_segment(&record.record.topic)),
+            self.url.replace("${topic}", &http_server::encode_segment(&record.record.topic)),
             &record.record.key.value,
         );
         if !url.contains("${key}") {
@@ -412,7 +412,7 @@ impl HttpSinkTask {
         if key.is_null() || matches!(text.as_str(), "" | "." | "..") {
             return Err(Error::data(format!("the key {text:?} cannot be part of a URL")));
         }
-        Ok(url.replace("${key}", &service::http::encode_segment(&text)))
+        Ok(url.replace("${key}", &http_server::encode_segment(&text)))
     }
 
     fn take(&mut self, record: &SinkRecord) {

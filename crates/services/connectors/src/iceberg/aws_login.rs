@@ -3,7 +3,7 @@
 use connect::config::{ConfigKey, Type, Validator};
 use connect::{Config, Error, Result};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use service::object_stores::{AccessKey, S3Options};
+use service_runtime::object_stores::{AccessKey, S3Options};
 
 use crate::common::aws::{Role, Signer};
 use crate::common::config_keys::key;

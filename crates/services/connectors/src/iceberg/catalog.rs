@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use base::sync::Mutex;
 use connect::{Config, Error, Properties, Release, Result};
+use http_server::{self, Client, Method, RequestBuilder, StatusCode, encode_segment};
 use serde_json::{Value as Json, json};
-use service::http::{self, Client, Method, RequestBuilder, StatusCode, encode_segment};
 use tempfile::SpooledTempFile;
 use tokio::sync::OwnedMutexGuard;
 

@@ -6,13 +6,13 @@ use std::{fmt, io};
 
 use connect::{Error, Result, async_trait};
 use http_body_util::BodyExt;
+use http_server::header::HeaderName;
+use http_server::{Client, describe};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use serde_json::{Value as Json, json};
-use service::http::header::HeaderName;
-use service::http::{Client, describe};
 
 use super::catalog::Catalog;
 use super::failed;

@@ -5,7 +5,7 @@ use base::config::tiered_storage::{Azure, Gcs};
 use connect::config::{ConfigKey, Type, Validator};
 use connect::{Error, Properties, Release, Result};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use service::object_stores::{self, AccessKey, S3Options};
+use service_runtime::object_stores::{self, AccessKey, S3Options};
 
 use super::aws_login;
 use super::catalog::{Catalog, DELEGATION_HEADER, Loaded};

@@ -10,7 +10,7 @@ use connect::{
     SchemaRef, SourceRecord, SourceTask, SourceTaskContext, Struct, Tasks, Value, async_trait,
 };
 use formats::regex::Regex;
-use service::http::{self, Client, Url};
+use http_server::{self, Client, Url};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

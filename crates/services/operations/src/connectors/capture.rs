@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use formats::captured::{TABLE_TOPICS, has_table_topics};
+use http_server::Url;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value as Json, json};
-use service::http::Url;
 
 use super::Description;
 use crate::{Error, Result, Session};

@@ -148,7 +148,7 @@ impl IcebergSink {
         if setting("iceberg.tables.upkeep-enabled").is_some_and(|value| value.eq_ignore_ascii_case("false")) {
             return IcebergHistory::WithoutUpkeep;
         }
-        if service::object_stores::is_s3_tables_catalog(&self.config) {
+        if service_runtime::object_stores::is_s3_tables_catalog(&self.config) {
             return IcebergHistory::ByCatalog;
         }
         let chosen = setting(Self::HISTORY)

@@ -2,7 +2,7 @@
 
 use base::config::Properties;
 use client::{OffsetSpec, TopicPartition};
-use mirror_api::{Action, MirrorCommand, State, TopicCommand, TopicReport};
+use reports::mirrors::{Action, MirrorCommand, State, TopicCommand, TopicReport};
 
 use super::{Divergence, Mirror, Status, TopicCommands};
 use crate::{Error, ErrorKind, Result, Session, records};

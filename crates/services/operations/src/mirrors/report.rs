@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use mirror_api::{PartitionState, State};
+use reports::mirrors::{PartitionState, State};
 use serde::Serialize;
 
 /// How far some partitions are behind the source. A figure is `None` if it is unknown for one of them.

@@ -9,7 +9,7 @@ use client::call::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use client::{Admin, OffsetSpec, TopicPartition};
-use mirror_api::{
+use reports::mirrors::{
     PartitionChange, Patterns, SOURCE_CLUSTER_ID, Settings, SettingsError, State, TopicCommand,
 };
 use serde::Serialize;
@@ -329,11 +329,15 @@ impl Status {
     }
 }
 
-fn stopped<'a>(forward: &'a Status, topic: &str, index: i32) -> Result<&'a mirror_api::PartitionMirror> {
+fn stopped<'a>(
+    forward: &'a Status,
+    topic: &str,
+    index: i32,
+) -> Result<&'a reports::mirrors::PartitionMirror> {
     let report = forward
         .partitions
         .get(&(topic.to_owned(), index))
-        .filter(|one| one.state == mirror_api::PartitionState::Stopped);
+        .filter(|one| one.state == reports::mirrors::PartitionState::Stopped);
     let report = report.ok_or_else(|| {
         Error::new(
             ErrorKind::Unavailable,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use base::ids::NodeId;
 use client::Admin;
 use futures_util::future::{FutureExt, join_all};
-use mirror_api::{CoordinatorReport, PartitionReport, PartitionState, Report, State};
+use reports::mirrors::{CoordinatorReport, PartitionReport, PartitionState, Report, State};
 
 use super::report::{Description, Lag, Loss, PartitionRow, Summary, TopicRow};
 use crate::{Error, ErrorKind, Result};
@@ -29,10 +29,11 @@ pub struct Status {
 /// Returns `None` for a broker that cannot mirror, such as Apache Kafka.
 async fn reports_of(admin: &Admin, broker: NodeId) -> Result<Option<Vec<Report>>> {
     let described =
-        tokio::time::timeout(TIMEOUT, admin.describe_broker_configs(broker, &[mirror_api::STATUS])).await;
+        tokio::time::timeout(TIMEOUT, admin.describe_broker_configs(broker, &[reports::mirrors::STATUS]))
+            .await;
     let chunks = described
         .map_err(|_| Error::new(ErrorKind::Unavailable, format!("Broker {broker} does not respond.")))??;
-    Ok(mirror_api::decode(&chunks.into_iter().filter_map(|chunk| chunk.value).collect::<String>()))
+    Ok(reports::mirrors::decode(&chunks.into_iter().filter_map(|chunk| chunk.value).collect::<String>()))
 }
 
 /// Checks that every broker can mirror. Any other would accept writes to the copies.

@@ -1,8 +1,8 @@
-//! Exports: a [line of JSON](session::record_line) for each record, to which an [`Export`] adds the topic's number of
+//! Exports: a [line of JSON](cluster_access::record_line) for each record, to which an [`Export`] adds the topic's number of
 //! `partitions`, and `key_schema` and `value_schema`.
 
 use client::ConsumerRecord;
-use session::record_line;
+use cluster_access::record_line;
 
 use super::Scan;
 use super::frame::Frame;

@@ -163,7 +163,7 @@ fn is_one_document(bytes: &[u8], options: &Options) -> bool {
     if options.declared_type().is_some()
         || options.encoding.is_some()
         || bytes.starts_with(GZIP_MAGIC)
-        || tables::workbook::is_workbook(bytes)
+        || spreadsheets::workbook::is_workbook(bytes)
     {
         return false;
     }
@@ -199,13 +199,13 @@ fn whole_file(destination: &mut Destination<'_>, bytes: &[u8], options: &Options
 
 fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     if options.separator.is_some()
-        && (tables::workbook::is_workbook(bytes)
+        && (spreadsheets::workbook::is_workbook(bytes)
             || options.file_type.is_some_and(|kind| kind != FileType::Csv))
     {
         return Err(Error::invalid("--separator applies only to CSV"));
     }
-    if tables::workbook::is_workbook(bytes) {
-        let rows = tables::workbook::rows(bytes, options.sheet.as_deref()).map_err(|cause| {
+    if spreadsheets::workbook::is_workbook(bytes) {
+        let rows = spreadsheets::workbook::rows(bytes, options.sheet.as_deref()).map_err(|cause| {
             // Any ZIP file begins like a workbook.
             let remedy = if options.declared_type().is_none() {
                 "; --file-type binary sends it as one record"
@@ -281,8 +281,10 @@ fn parse_separator(text: &str) -> Result<u8> {
 
 /// Whether most of the first rows have the same number of cells, and more than one.
 fn looks_like_table(text: &str) -> bool {
-    let widths: Vec<_> =
-        tables::records(text, tables::separator(text)).take(tables::SAMPLE).map(|row| row.len()).collect();
+    let widths: Vec<_> = spreadsheets::records(text, spreadsheets::separator(text))
+        .take(spreadsheets::SAMPLE)
+        .map(|row| row.len())
+        .collect();
     let alike = |width| widths.iter().filter(|other| *other == width).count();
     widths.iter().any(|width| *width > 1 && alike(width) > (widths.len() / 2).max(1))
 }
@@ -299,7 +301,8 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<(String, Option<String
             Ok((text.into_owned(), None))
         };
     }
-    let is_guess = tables::encoding(bytes, true).map_err(|cause| Error::invalid(cause + " (--encoding)"))?
+    let is_guess = spreadsheets::encoding(bytes, true)
+        .map_err(|cause| Error::invalid(cause + " (--encoding)"))?
         == encoding_rs::WINDOWS_1252;
     Ok((
         base::text::decode(bytes),

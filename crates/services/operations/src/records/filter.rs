@@ -2,8 +2,8 @@
 
 use client::ConsumerRecord;
 use formats::data::zone::Zone;
-pub(super) use sql_core::FieldPath;
-use sql_core::{Candidate, Predicate};
+pub(super) use ksql_language::FieldPath;
+use ksql_language::{Candidate, Predicate};
 
 use crate::{Error, Result};
 

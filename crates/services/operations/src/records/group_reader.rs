@@ -11,7 +11,7 @@ use client::{
     Admin, AutoOffsetReset, Consumer, ConsumerRecord, ErrorCode, GroupProtocol, Membership,
     OffsetAndMetadata, TopicPartition,
 };
-use session::reader;
+use cluster_access::reader;
 
 use super::{Decoder, Query, scan};
 use crate::position::Logs;

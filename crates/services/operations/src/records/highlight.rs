@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use client::ConsumerRecord;
+use ksql_language::Predicate;
 use serde::Serialize;
-use sql_core::Predicate;
 
 use super::decode::header_value;
 use super::text_search::TextSearch;

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::ControlFlow;
 
 use client::ConsumerRecord;
-use session::reader::{Reader, Span};
+use cluster_access::reader::{Reader, Span};
 
 use crate::{Error, Result};
 

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use client::{Admin, ConsumerRecord, OffsetSpec, TopicPartition};
+use cluster_access::reader::{Reader, Span, UNBOUNDED};
 use serde::Serialize;
 use serde_json::Value as Json;
-use session::reader::{Reader, Span, UNBOUNDED};
 use tokio::sync::watch::Receiver;
 
 use super::filter::Filter;

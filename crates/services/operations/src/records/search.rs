@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 
 use client::ConsumerRecord;
-use session::reader::{Reader, Span};
+use cluster_access::reader::{Reader, Span};
 
 use crate::Result;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use formats::codec::json::members;
-use sql_core::Predicate;
-use sql_core::syntax::lexer::{Placed, Token, tokens};
+use ksql_language::Predicate;
+use ksql_language::syntax::lexer::{Placed, Token, tokens};
 
 use super::registry::Typed;
 use super::sample::Sample;

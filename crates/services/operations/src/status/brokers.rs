@@ -7,8 +7,8 @@ use base::config::health_keys;
 use base::ids::NodeId;
 use client::Admin;
 use client::admin::{Health, QuorumDescription};
-use findings::{Code, Finding, Kind, Subject};
 use futures_util::future::join_all;
+use reports::findings::{Code, Finding, Kind, Subject};
 use tokio::time::timeout;
 
 use super::Status;
@@ -97,7 +97,7 @@ async fn stuck_disks(admin: &Admin) -> Vec<Finding> {
     let requests = fenced.map(|endpoint| {
         timeout(
             FENCED_TIMEOUT,
-            admin.describe_fenced_broker_configs(&endpoint.node, &[findings::BROKER_CONFIG]),
+            admin.describe_fenced_broker_configs(&endpoint.node, &[reports::findings::BROKER_CONFIG]),
         )
     });
     let entries = join_all(Vec::from_iter(requests)).await.into_iter().flatten().flatten().flatten();
@@ -108,7 +108,8 @@ async fn stuck_disks(admin: &Admin) -> Vec<Finding> {
 }
 
 async fn ask(admin: &Admin, id: NodeId) -> Result<Response> {
-    let keys = [findings::BROKER_CONFIG, health_keys::BROKER, health_keys::CLUSTER, health_keys::NOTICES];
+    let keys =
+        [reports::findings::BROKER_CONFIG, health_keys::BROKER, health_keys::CLUSTER, health_keys::NOTICES];
     let entries = admin.describe_broker_configs(id, &keys).await?;
     let lines = |key: &'static str| {
         entries
@@ -119,10 +120,10 @@ async fn ask(admin: &Admin, id: NodeId) -> Result<Response> {
     };
     let own = || Subject::new(Kind::Broker, id);
     let mut response = Response::default();
-    if entries.iter().any(|entry| entry.name == findings::BROKER_CONFIG) {
+    if entries.iter().any(|entry| entry.name == reports::findings::BROKER_CONFIG) {
         let unreadable = |row| Finding::new(own(), Code::Unclassified, row);
         let parse = |row| serde_json::from_str(row).unwrap_or_else(|_| unreadable(row));
-        response.findings.extend(lines(findings::BROKER_CONFIG).map(parse));
+        response.findings.extend(lines(reports::findings::BROKER_CONFIG).map(parse));
     } else {
         // Earlier releases have only sentences.
         response

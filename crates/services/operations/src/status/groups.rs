@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use client::{OffsetSpec, TopicPartition};
-use findings::{Code, Finding, Kind, Part, Subject};
 use futures_util::future::join_all;
+use reports::findings::{Code, Finding, Kind, Part, Subject};
 
 use crate::offset_snapshot::{self, Backlog, Group, Topics};
 use crate::{Result, Session, groups, records, time};

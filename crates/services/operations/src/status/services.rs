@@ -1,8 +1,8 @@
 //! Asks Connect and SQL for their findings.
 
-use findings::{Code, Finding, Kind, Part, Report, Subject};
 use futures_util::future::join_all;
-use service::supervisor::ON_STANDBY;
+use reports::findings::{Code, Finding, Kind, Part, Report, Subject};
+use service_runtime::supervisor::ON_STANDBY;
 
 use super::{Services, in_time};
 use crate::{Error, ErrorKind, Result, Service, Session, connectors, queries};
@@ -85,7 +85,7 @@ fn unchecked(service: Service, error: &Error) -> Finding {
 /// # Errors
 /// The service does not respond, or refuses the request.
 pub async fn report_of(session: &Session, service: Service) -> Result<Report> {
-    match session.get(service, findings::ROUTE).await {
+    match session.get(service, reports::findings::ROUTE).await {
         Ok(mut report) => {
             for finding in report["findings"].as_array_mut().into_iter().flatten() {
                 connectors::hide_secrets(&mut finding["cause"]);

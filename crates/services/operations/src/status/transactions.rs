@@ -1,6 +1,6 @@
 //! The findings about transactions that stay open. One is a problem if it holds back a part of a pipeline.
 
-use findings::{Code, Finding, Kind, PATIENCE_MS, Report, Subject};
+use reports::findings::{Code, Finding, Kind, PATIENCE_MS, Report, Subject};
 
 use crate::cluster::Transaction;
 
@@ -27,7 +27,7 @@ pub(super) fn finding(transaction: &Transaction, pipelines: &Report, now_ms: i64
 
 #[cfg(test)]
 mod tests {
-    use findings::Part;
+    use reports::findings::Part;
 
     use super::*;
 

@@ -21,7 +21,8 @@ const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retenti
 pub fn check_not_internal(topic: &str) -> Result<()> {
     // Those of Confluent's examples, Strimzi and Debezium.
     const PREFIXES: [&str; 4] = ["docker-connect-", "_connect-", "connect-cluster-", "my_connect_"];
-    service::topic_log::check_not_internal(topic).map_err(|error| Error::invalid(error.to_string()))?;
+    service_runtime::topic_log::check_not_internal(topic)
+        .map_err(|error| Error::invalid(error.to_string()))?;
     match PREFIXES.iter().find_map(|prefix| topic.strip_prefix(prefix)) {
         Some("configs" | "offsets" | "status" | "statuses") => Err(Error::invalid(format!(
             "The topic {topic} is internal: Kafka Connect keeps its state there."

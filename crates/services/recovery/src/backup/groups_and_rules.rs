@@ -6,7 +6,7 @@ use base::error_code::ErrorCode;
 use client::admin::acl::AclFilter;
 use client::admin::{ConfigSource, GroupType, ResourceType, TopicDescription};
 use client::{Admin, TopicPartition};
-use session::{Error, ErrorKind, Result, Session, access};
+use cluster_access::{Error, ErrorKind, Result, Session, access};
 
 use super::overrides;
 use crate::backup_format::{Cluster, Group};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::ResourceType;
 use client::call::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
-use session::Result;
+use cluster_access::Result;
 
 use crate::backup_format::Cluster;
 use crate::cluster::ClusterApi;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::TopicId;
-use session::Result;
+use cluster_access::Result;
 
 use super::Backup;
 use crate::backup_format::{Cluster, Folder};

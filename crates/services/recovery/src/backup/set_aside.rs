@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use base::ids::TopicId;
 use base::uuid::Uuid;
-use session::Result;
+use cluster_access::Result;
 use storage::remote::{StoreError, TopicFolder};
 
 use super::Backup;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::config::tiered_storage::RemoteSettings;
 use base::ids::TopicId;
-use session::{Error, Result, Session, time};
+use cluster_access::{Error, Result, Session, time};
 use storage::remote::{StoreError, TopicFolder};
 
 use super::plan::{describe_unsaved, unsaved_topic};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use client::admin::{ConfigChange, ConfigSource, ResourceType};
 use client::{Admin, Offset, TopicPartition};
+use cluster_access::{Error, ErrorKind, Result, Session, access};
 use serde_json::json;
-use session::{Error, ErrorKind, Result, Session, access};
 
 use super::{Offsets, Outcome, Restore};
 use crate::backup_format::{Configs, Group};

@@ -7,7 +7,7 @@ use base::config::tiered_storage::RemoteSettings;
 use base::ids::{Offset, TopicId};
 use base::time::WallTime;
 use client::admin::TopicDescription;
-use session::{Error, Result, Session};
+use cluster_access::{Error, Result, Session};
 use storage::remote::{Heartbeat, RemoteStore, StoreError, TopicFolder};
 
 use super::{Restore, Scope, is_closed};

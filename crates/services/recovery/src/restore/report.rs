@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use cluster_access::time;
 use serde::Serialize;
-use session::time;
 
 use super::segments::Layout;
 use super::{Offsets, Outcome, Restore, topic_step};

@@ -8,7 +8,7 @@ use std::ops::Range;
 use base::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use base::time::WallTime;
 use base::uuid::Uuid;
-use session::Result;
+use cluster_access::Result;
 use storage::remote::{History, ObjectKind, OpenTransactions, Rebuilt, RemotePartition, RemoteStart};
 
 use super::Restore;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use client::Record;
-use session::{Error, Result};
+use cluster_access::{Error, Result};
 
 use super::{Outcome, Restore, topic_step};
 use crate::cluster::ClusterApi;

@@ -4,7 +4,7 @@
 //! partition has with the saved records, and writes the rest.
 
 use client::admin::ConfigChange;
-use session::{Error, Result};
+use cluster_access::{Error, Result};
 
 use super::{NOT_SAVED, Offsets, Outcome, Restore, topic_step};
 use crate::cluster::ClusterApi;

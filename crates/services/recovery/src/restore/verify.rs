@@ -1,7 +1,7 @@
 //! Rehearses a restore: reads every object that it needs and checks its checksums. Writes nothing.
 
+use cluster_access::Result;
 use futures_util::{StreamExt, stream};
-use session::Result;
 use storage::remote::{ObjectKind, RemoteSegment, StoreError};
 
 use super::{NOT_SAVED, Report, Restore};
@@ -18,7 +18,7 @@ impl Restore {
     pub async fn verify(mut self, progress: impl Fn(&str)) -> Result<Report> {
         let mut problems = std::mem::take(&mut self.damage);
         // The heartbeat does not show this if the brokers cannot write to the store at all.
-        let age_ms = session::time::now_ms().saturating_sub(self.saved.time);
+        let age_ms = cluster_access::time::now_ms().saturating_sub(self.saved.time);
         if self.saved.interval_ms > 0 && self.is_stale_after(age_ms) {
             problems.push(format!("The backup is stale: it is {} s old.", age_ms / 1000));
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use base::config::tiered_storage::S3;
 use object_store::ObjectStore;
 use object_store::aws::AmazonS3Builder;
-use service::object_stores::{AccessKey, ConfigError, S3Options, s3_endpoint_variable};
+use service_runtime::object_stores::{AccessKey, ConfigError, S3Options, s3_endpoint_variable};
 
 use super::{Integrity, built, retry};
 

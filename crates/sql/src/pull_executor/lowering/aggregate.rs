@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use analytics::operators::{Aggregate, AggregateFunction, Sort};
+use standard_sql::operators::{Aggregate, AggregateFunction, Sort};
 
 use super::{Context, Outcome, Sink, out_of_memory, put_row, take_row, take_value};
 use crate::analytics_errors::to_analytics;
@@ -101,7 +101,7 @@ impl Functions {
 }
 
 impl AggregateFunction for Functions {
-    fn add(&self, entry: &mut Box<[Value]>, input: &[u8]) -> analytics::Result<isize> {
+    fn add(&self, entry: &mut Box<[Value]>, input: &[u8]) -> standard_sql::Result<isize> {
         if input.is_empty() { Ok(0) } else { self.update(entry, input).map_err(to_analytics) }
     }
 

@@ -1,6 +1,6 @@
 //! Joins. Without an equality between the sides, all rows have the same empty key.
 
-use analytics::operators::JoinCondition;
+use standard_sql::operators::JoinCondition;
 
 use super::{Context, Outcome, Sink, put_row, read_row, take_value};
 use crate::analytics_errors::to_analytics;
@@ -17,7 +17,7 @@ pub(super) fn run<'a>(context: &'a Context<'a>, join: &'a Join, sink: Sink<'_>) 
     let right_keys = compile_all(join.keys.iter().map(|(_, right)| right), &join.right)?;
     let condition = (!join.conditions.is_empty()).then(|| condition(context, join)).transpose()?;
     let (preserves_left, preserves_right) = join.preserves();
-    let mut plan = analytics::operators::Join::new(
+    let mut plan = standard_sql::operators::Join::new(
         context.operators()?,
         join.preserves().into(),
         condition,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use analytics::operators::Sort;
+use standard_sql::operators::Sort;
 
 use super::aggregate::time_of;
 use super::{Context, Outcome, Sink, put_row, take_row};

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 
-use analytics::operators::{Aggregate, AggregateFunction, Sort};
+use standard_sql::operators::{Aggregate, AggregateFunction, Sort};
 
 use super::{Context, Outcome, Sink, put_row, take_row};
 use crate::analytics_errors::to_analytics;
@@ -48,7 +48,7 @@ struct FirstRow {
 }
 
 impl AggregateFunction for FirstRow {
-    fn add(&self, state: &mut Box<[Value]>, row: &[u8]) -> analytics::Result<isize> {
+    fn add(&self, state: &mut Box<[Value]>, row: &[u8]) -> standard_sql::Result<isize> {
         if !state.is_empty() {
             return Ok(0);
         }

@@ -1,7 +1,7 @@
 //! Window functions. Rows are sorted by partition and order. Ranks and running aggregates are computed as the rows pass; other
 //! functions keep one partition in memory. DataFusion's window operators are not used, because they hold rows outside any limit.
 
-use analytics::operators::{Output, Sort};
+use standard_sql::operators::{Output, Sort};
 
 use super::{Context, Outcome, Sink, put_row, take_row};
 use crate::data::sort_key;

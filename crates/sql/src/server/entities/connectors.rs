@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
+use http_server::{Method, encode_segment};
 use serde_json::{Map, Value as Json, json};
-use service::http::{Method, encode_segment};
 
 use super::super::Server;
 use super::entity;

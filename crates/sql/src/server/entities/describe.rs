@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use http_server::{Caller, Operation, ResourceType};
 use serde_json::{Value as Json, json};
-use service::http::{Caller, Operation, ResourceType};
 
 use super::super::session::Session;
 use super::super::{Server, topics};

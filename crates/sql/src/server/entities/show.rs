@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use client::admin::MemberDescription;
+use http_server::{Operation, ResourceType};
 use serde_json::{Value as Json, json};
-use service::http::{Operation, ResourceType};
 
 use super::super::persistent_queries::Health;
 use super::super::push_query_registry::PushQuery;

@@ -1,6 +1,6 @@
 //! The findings of the persistent queries.
 
-use findings::{Code, Finding, Kind, Part, Subject};
+use reports::findings::{Code, Finding, Kind, Part, Subject};
 
 use super::{History, Round, Watched};
 use crate::engine::Persistent;
@@ -94,7 +94,7 @@ fn count_records(history: &mut History, processed: u64, rejected: u64, now_ms: i
 
 #[cfg(test)]
 mod tests {
-    use findings::PATIENCE_MS;
+    use reports::findings::PATIENCE_MS;
 
     use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use http_server::Caller;
 use pgwire::messages::PgWireBackendMessage as Backend;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
 use pgwire::messages::data::{DataRow, FieldDescription, RowDescription};
-use service::http::Caller;
 use tokio::time::Instant;
 
 use super::connection::Connection;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use http_server::{Access, Credentials, Identity, LoginBudget};
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion};
 use pgwire::messages::{
     DecodeContext, PgWireBackendMessage as Backend, PgWireFrontendMessage as Frontend, ProtocolVersion,
 };
-use service::http::{Access, Credentials, Identity, LoginBudget};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -2,8 +2,8 @@
 
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect, Response};
+use http_server::{Caller, Operation};
 use serde_json::json;
-use service::http::{Caller, Operation};
 
 use super::super::Server;
 use super::super::session::Session;
@@ -36,8 +36,10 @@ pub(super) async fn views(State(server): State<Server>, session: Session) -> Res
 /// Returns the part of the health check about materialized views.
 fn health_of_views(server: &Server, caller: &Caller) -> serde_json::Value {
     let checked = server.0.monitor.checked();
-    let problems =
-        checked.findings.iter().filter(|one| one.subject.kind == findings::Kind::View && one.is_problem());
+    let problems = checked
+        .findings
+        .iter()
+        .filter(|one| one.subject.kind == reports::findings::Kind::View && one.is_problem());
     let mut failed = Vec::from_iter(problems.map(|finding| &finding.subject.name));
     let is_healthy = failed.is_empty();
     let mut all = serde_json::Map::new();

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use bytes::BytesMut;
+use http_server::{BodyError, Upload};
 use security::quota::QuotaType;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use service::http::{BodyError, Upload};
 use tokio::sync::mpsc;
 
 use super::super::session::Session;
@@ -92,7 +92,7 @@ pub(super) async fn insert(
         lines.next().await.transpose().map_err(|error| Failure::generic(413, error))?.unwrap_or_default();
     let Target { target } = read(&first)?;
     let name = identifier(&target);
-    server.authorize_source(&session, service::http::Operation::Write, &name)?;
+    server.authorize_source(&session, http_server::Operation::Write, &name)?;
     let known = server.read(|state| insert_values::target(&state.engine.catalog, &name).cloned());
     let refused = |error| Failure::statement(&error, &target, Vec::new());
     let source = known.map_err(refused)?;

@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use base64::Engine as _;
 use client::ConsumerRecord;
 use formats::schema_id::Part;
-use service::http::{Caller, Operation, ResourceType};
+use http_server::{Caller, Operation, ResourceType};
 
 use super::super::session::Session;
 use super::super::topic_scan::pace_fetch;

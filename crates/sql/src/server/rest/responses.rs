@@ -10,9 +10,9 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_core::Stream;
+use http_server::Identity;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
-use service::http::Identity;
 use tokio::sync::mpsc;
 
 use super::super::permissions::Rejection;
@@ -72,8 +72,8 @@ impl Failure {
     }
 }
 
-impl From<service::http::Denied> for Failure {
-    fn from(denied: service::http::Denied) -> Self {
+impl From<http_server::Denied> for Failure {
+    fn from(denied: http_server::Denied) -> Self {
         Self::new(40301, "generic_error", denied.to_string())
     }
 }

@@ -2,9 +2,9 @@
 
 use axum::body::Bytes;
 use axum::extract::State;
+use http_server::Operation;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use service::http::Operation;
 
 use super::super::Server;
 use super::super::entities::{entity, views};

@@ -4,9 +4,9 @@ use axum::Extension;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
 use axum::extract::{Query, State};
 use http_body_util::BodyExt;
+use http_server::Identity;
 use serde::Deserialize;
 use serde_json::json;
-use service::http::Identity;
 
 use super::super::Server;
 use super::super::entities::fields;

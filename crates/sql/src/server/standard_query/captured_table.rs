@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use analytics::Bounds;
-use analytics::views::{Changes, Type, TypedColumn, json};
+use standard_sql::Bounds;
+use standard_sql::views::{Changes, Type, TypedColumn, json};
 
 use super::table::{Reading, matching_keys};
 use super::to_analytics;
@@ -22,7 +22,7 @@ pub(super) struct CapturedTable {
     /// As it is now.
     pub(super) current: Arc<Captured>,
     pub(super) source: Arc<Source>,
-    /// See [`analytics::Table::input`].
+    /// See [`standard_sql::Table::input`].
     pub(super) number: usize,
     pub(super) fields: Vec<Field>,
     pub(super) ranges: Ranges,
@@ -51,7 +51,7 @@ impl CapturedTable {
     }
 }
 
-impl analytics::Table for CapturedTable {
+impl standard_sql::Table for CapturedTable {
     fn columns(&self) -> &[Field] {
         &self.fields
     }
@@ -68,7 +68,12 @@ impl analytics::Table for CapturedTable {
         (self.number, Changes::Updates { key: self.table.key() })
     }
 
-    fn scan(&self, columns: &[usize], bounds: &Bounds<'_>, _: usize) -> analytics::Result<analytics::Scan> {
+    fn scan(
+        &self,
+        columns: &[usize],
+        bounds: &Bounds<'_>,
+        _: usize,
+    ) -> standard_sql::Result<standard_sql::Scan> {
         let columns = Vec::from_iter(columns.iter().map(|index| self.table.columns[*index].clone()));
         self.current
             .check_columns(&self.table, &columns)
@@ -89,7 +94,7 @@ impl analytics::Table for CapturedTable {
                 ))
             })
         });
-        Ok(analytics::Scan {
+        Ok(standard_sql::Scan {
             readers: vec![reader(self.reading.clone(), scan, self.ranges.clone(), columns, decode)],
             rows,
             description: format!("topic={}, {unit}={rows}", self.source.topic),

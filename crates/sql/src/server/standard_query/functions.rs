@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use analytics::{BoundFunction, Function};
+use standard_sql::{BoundFunction, Function};
 
 use super::to_analytics;
 use crate::data::types::SqlType;
@@ -23,7 +23,7 @@ pub(super) fn named<'a>(names: impl Iterator<Item = &'a str>, engine: &Engine) -
         let (own, engine) =
             ([name.to_owned(), name.to_uppercase()].into_iter().find(exists)?, engine.clone());
         let bind: Function = Arc::new(move |kinds| {
-            bind(&own, kinds, &engine).map_err(|error| analytics::Error::new("42883", error.message))
+            bind(&own, kinds, &engine).map_err(|error| standard_sql::Error::new("42883", error.message))
         });
         Some((name.to_owned(), bind))
     };

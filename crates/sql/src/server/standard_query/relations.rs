@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use analytics::{CatalogUse, Name, PlainView, Relation, Statement};
 use futures_util::future::BoxFuture;
-use service::http::Operation;
+use http_server::Operation;
+use standard_sql::{CatalogUse, Name, PlainView, Relation, Statement};
 
 use super::captured_table::CapturedTable;
 use super::table::{Reading, SourceTable};
@@ -168,7 +168,7 @@ impl Expansion<'_> {
             Arc::new(table.clone())
         } else {
             let found = self.server.0.captured_tables.of_topic(&table.topic).await?;
-            found.ok_or_else(|| analytics::Error::undefined_table(&table.name.to_string()))?
+            found.ok_or_else(|| standard_sql::Error::undefined_table(&table.name.to_string()))?
         };
         let source =
             Arc::new(current.as_source(self.server.read(|state| state.engine.catalog.schemas.clone())));
@@ -202,7 +202,7 @@ impl Expansion<'_> {
         if self.needs.references.expanded.len() > EXPANSIONS_MAX || self.needs.depth == DEPTH_MAX {
             let message =
                 format!("a statement can use {EXPANSIONS_MAX} plain views, nested {DEPTH_MAX} deep");
-            return Err(analytics::Error::new("54001", message).into());
+            return Err(standard_sql::Error::new("54001", message).into());
         }
         let statement = self.tenant.evaluate(false, || Statement::parse(&view.sql, Vec::new())).await?;
         self.needs.depth += 1;
@@ -210,7 +210,7 @@ impl Expansion<'_> {
             self.tables(&statement, names.iter().cloned().zip(view.inputs.clone()).collect()).await?;
         self.needs.depth -= 1;
         let columns = view.columns.iter().take(column_count).map(|column| column.name.clone()).collect();
-        let time_zone = view.time_zone.as_deref().and_then(analytics::TimeZone::parse).unwrap_or_default();
+        let time_zone = view.time_zone.as_deref().and_then(standard_sql::TimeZone::parse).unwrap_or_default();
         Ok(Relation::View(Arc::new(PlainView { statement, tables, columns, time_zone })))
     }
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use analytics::{CatalogUse, Listing, ListingKind, Name};
 use base::sync::Mutex;
-use service::http::{Operation, ResourceType};
+use http_server::{Operation, ResourceType};
+use standard_sql::{CatalogUse, Listing, ListingKind, Name};
 
 use super::relations::Needs;
 use crate::catalog::Source;
@@ -114,7 +114,7 @@ impl Server {
                         |table: &Captured| table.name == *name && is_visible(table, views, session);
                     let found = self.0.captured_tables.find(is_named).await?;
                     let missing =
-                        || analytics::Error::undefined_table(&format!("{}.{}", name.schema, name.name));
+                        || standard_sql::Error::undefined_table(&format!("{}.{}", name.schema, name.name));
                     let stored = StoredSource::of_captured(found.first().ok_or_else(missing)?);
                     resolved.push((name.clone(), Input::Source(Box::new(stored))));
                 }
@@ -124,7 +124,7 @@ impl Server {
         for (name, own) in others {
             let source =
                 engine.catalog.sources.get(own).filter(|source| session.caller.sees_topic(&source.topic));
-            let source = source.ok_or_else(|| analytics::Error::undefined_table(&name.name))?;
+            let source = source.ok_or_else(|| standard_sql::Error::undefined_table(&name.name))?;
             let owner =
                 if source.is_undeclared { session.user.as_ref() } else { engine.source_owners.get(own) };
             resolved.push((name.clone(), Input::Source(Box::new(StoredSource::of(source, owner.cloned())))));

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use analytics::views::Changes;
-use analytics::{Batch, BatchBuilder, Bounds, Reader};
+use standard_sql::views::Changes;
+use standard_sql::{Batch, BatchBuilder, Bounds, Reader};
 
 use super::to_analytics;
 use crate::catalog::Source;
@@ -31,7 +31,7 @@ pub(super) struct Reading {
 
 pub(super) struct SourceTable {
     pub(super) source: Arc<Source>,
-    /// See [`analytics::Table::input`].
+    /// See [`standard_sql::Table::input`].
     pub(super) number: usize,
     /// Whether a view has stored its columns.
     pub(super) is_in_view: bool,
@@ -86,7 +86,7 @@ impl SourceTable {
     }
 }
 
-impl analytics::Table for SourceTable {
+impl standard_sql::Table for SourceTable {
     fn input(&self) -> (usize, Changes) {
         let changes = match self.source.kind {
             Kind::Stream => Changes::Appends,
@@ -111,7 +111,7 @@ impl analytics::Table for SourceTable {
         columns: &[usize],
         bounds: &Bounds<'_>,
         readers: usize,
-    ) -> analytics::Result<analytics::Scan> {
+    ) -> standard_sql::Result<standard_sql::Scan> {
         let slots: Arc<[usize]> = columns.iter().map(|index| self.slots[*index]).collect();
         let scan = Arc::new(self.plan(&slots, bounds).map_err(to_analytics)?);
         let shares =
@@ -130,7 +130,7 @@ impl analytics::Table for SourceTable {
                 _ => Ok(()),
             })
         };
-        Ok(analytics::Scan {
+        Ok(standard_sql::Scan {
             readers: shares.into_iter().map(reader).collect(),
             rows: scan.keys.as_ref().map_or(records, Vec::len),
             description: format!("topic={}, {extent}", self.source.topic),

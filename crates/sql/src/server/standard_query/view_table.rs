@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use analytics::views::{Changes, TypedColumn, json};
-use analytics::{Batch, BatchBuilder, Bounds, Reader};
+use standard_sql::views::{Changes, TypedColumn, json};
+use standard_sql::{Batch, BatchBuilder, Bounds, Reader};
 
 use super::table::{Reading, combinations};
 use super::to_analytics;
@@ -20,7 +20,7 @@ use crate::views::{View, unreadable_row};
 pub(super) struct ViewTable {
     pub(super) view: Arc<View>,
     pub(super) source: Arc<Source>,
-    /// See [`analytics::Table::input`].
+    /// See [`standard_sql::Table::input`].
     pub(super) number: usize,
     pub(super) fields: Vec<Field>,
     pub(super) ranges: Ranges,
@@ -34,7 +34,7 @@ impl ViewTable {
 
     /// The only keys of records that can match.
     fn keys(&self, bounds: &Bounds<'_>) -> Option<Vec<Vec<Value>>> {
-        use analytics::views::Type::{Array, Duration, Interval, Map, Struct};
+        use standard_sql::views::Type::{Array, Duration, Interval, Map, Struct};
         let columns = Vec::from_iter(self.key()?.into_iter().map(|index| &self.view.columns[index]));
         // Equal values of these types can differ in their JSON.
         if columns
@@ -52,7 +52,7 @@ impl ViewTable {
     }
 }
 
-impl analytics::Table for ViewTable {
+impl standard_sql::Table for ViewTable {
     fn columns(&self) -> &[Field] {
         &self.fields
     }
@@ -76,7 +76,12 @@ impl analytics::Table for ViewTable {
         )
     }
 
-    fn scan(&self, columns: &[usize], bounds: &Bounds<'_>, _: usize) -> analytics::Result<analytics::Scan> {
+    fn scan(
+        &self,
+        columns: &[usize],
+        bounds: &Bounds<'_>,
+        _: usize,
+    ) -> standard_sql::Result<standard_sql::Scan> {
         let scan = Scan { keys: self.keys(bounds), ..Scan::of_slots(self.source.clone(), &[]) };
         self.reading.check_scan(&scan).map_err(to_analytics)?;
         let (unit, rows) = match &scan.keys {
@@ -90,7 +95,7 @@ impl analytics::Table for ViewTable {
             let row = json::read_object(record.value, columns);
             row.map(Some).ok_or_else(|| Error::statement(unreadable_row(topic, record.place.offset)))
         });
-        Ok(analytics::Scan {
+        Ok(standard_sql::Scan {
             readers: vec![reader(reading, scan, ranges, columns, decode)],
             rows,
             description: format!("topic={}, {unit}={rows}", self.source.topic),

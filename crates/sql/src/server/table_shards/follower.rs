@@ -11,7 +11,7 @@ use base::ids::Offset;
 use client::admin::TopicDescription;
 use client::{Admin, AutoOffsetReset, Consumer, ConsumerRecord, IsolationLevel, TopicPartition};
 use formats::schema_id::Part;
-use service::suspension;
+use service_runtime::suspension;
 use streams::SerdeRef;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -63,7 +63,7 @@ impl Followers {
                 .name(name.to_owned())
                 .stack_size(crate::STACK_BYTES)
                 .spawn(move || {
-                    service::panics::unwind_on_this_thread();
+                    service_runtime::panics::unwind_on_this_thread();
                     suspension::enter("");
                     run();
                 });

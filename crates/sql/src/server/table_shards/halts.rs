@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::sync::Mutex;
+use http_server::Operation;
 use registry::Shared;
-use service::http::Operation;
-use service::suspension;
+use service_runtime::suspension;
 
 use crate::catalog::Source;
 use crate::server::command_replay::State;

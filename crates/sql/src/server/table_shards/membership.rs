@@ -11,9 +11,9 @@ use base::sync::Mutex;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
+use http_server::{Client, StatusCode};
 use registry::Shared;
 use serde::{Deserialize, Serialize};
-use service::http::{Client, StatusCode};
 
 use super::{Miss, PageRequest, ShardId, placement};
 use crate::server::command_replay::State;

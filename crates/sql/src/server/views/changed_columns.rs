@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use analytics::views::{Step, TypedColumn};
 use client::ConsumerRecord;
 use formats::captured::{SCHEMA_HEADER, SchemaEntry};
 use formats::schema_id::{Frame, Part, SchemaId};
+use standard_sql::views::{Step, TypedColumn};
 
 use super::task::{Failure, Task};
 use crate::error::{Error, Result};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use findings::{Code, Finding, Kind, PATIENCE_MS, Part, Subject};
+use reports::findings::{Code, Finding, Kind, PATIENCE_MS, Part, Subject};
 use serde_json::{Value as Json, json};
 
 use super::status::{Report, Status, Trouble, shown};

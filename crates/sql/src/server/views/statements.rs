@@ -5,9 +5,9 @@ mod tables;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use analytics::views::{Plan, Step};
-use analytics::{Error, Name};
-use service::http::{Operation, ResourceType};
+use http_server::{Operation, ResourceType};
+use standard_sql::views::{Plan, Step};
+use standard_sql::{Error, Name};
 
 use crate::catalog::Source;
 use crate::data::types::SqlType;

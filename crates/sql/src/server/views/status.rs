@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use analytics::ViewStatus;
 use client::admin::CommittedOffset;
 use client::{Admin, ErrorCode, Offset, OffsetAndMetadata, TopicPartition};
+use http_server::{Operation, ResourceType};
 use serde::{Deserialize, Serialize};
-use service::http::{Operation, ResourceType};
+use standard_sql::ViewStatus;
 
 use super::changelog_topic;
 use super::task::IDLE_COMMIT_INTERVAL;

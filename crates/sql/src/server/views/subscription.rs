@@ -8,10 +8,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use analytics::Batch;
-use analytics::views::json;
 use bytes::Bytes;
 use client::ConsumerRecord;
+use standard_sql::Batch;
+use standard_sql::views::json;
 use tokio::sync::{mpsc, watch};
 
 use super::latest_rows::LatestRows;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use service::http::Operation;
-use service::suspension;
+use http_server::Operation;
+use service_runtime::suspension;
 use tokio::sync::watch;
 
 use super::changelog_topic;

@@ -66,7 +66,8 @@ impl Server {
                 .cloned()
                 .unwrap_or_else(|| "Its topic is being created.".to_owned()),
         };
-        Err(analytics::Error::new("55000", format!("The table {} is not ready. {cause}", table.name)).into())
+        Err(standard_sql::Error::new("55000", format!("The table {} is not ready. {cause}", table.name))
+            .into())
     }
 
     /// The sum of a topic's end offsets, which grows with each write.
@@ -134,7 +135,7 @@ impl Server {
                     "{} was written after this transaction read it: repeat the transaction",
                     table.name
                 );
-                return Err(analytics::Error::new("40001", message).into());
+                return Err(standard_sql::Error::new("40001", message).into());
             }
         }
         Ok(topics)

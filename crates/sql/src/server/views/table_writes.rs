@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use analytics::views::{TypedColumn, json};
-use analytics::{Error, Name};
 use client::Record;
+use standard_sql::views::{TypedColumn, json};
+use standard_sql::{Error, Name};
 
 use crate::data::value::Value;
 use crate::server::Server;
@@ -29,7 +29,7 @@ impl Session {
     }
 }
 
-fn check_row(view: &View, table: &Table, row: &[Value]) -> analytics::Result<()> {
+fn check_row(view: &View, table: &Table, row: &[Value]) -> standard_sql::Result<()> {
     for ((column, rule), value) in view.columns.iter().zip(&table.rules).zip(row) {
         let name = &column.name;
         if rule.is_required && value.is_null() {
@@ -49,7 +49,7 @@ fn check_row(view: &View, table: &Table, row: &[Value]) -> analytics::Result<()>
 }
 
 /// `values` are a whole row, or the key that a DELETE has found.
-fn record(view: &View, table: &Table, action: &Action, values: &[Value]) -> analytics::Result<Record> {
+fn record(view: &View, table: &Table, action: &Action, values: &[Value]) -> standard_sql::Result<Record> {
     let key_columns = || table.key.iter().flatten().map(|column| &view.columns[*column]);
     let mut record = Record::new(table.topic.as_str()).partition(0);
     if let Action::Delete { .. } = action {

@@ -75,8 +75,8 @@ impl Task {
             .name("sql-view".into())
             .stack_size(crate::STACK_BYTES)
             .spawn(move || {
-                service::panics::unwind_on_this_thread();
-                service::suspension::enter(&work);
+                service_runtime::panics::unwind_on_this_thread();
+                service_runtime::suspension::enter(&work);
                 self.run_with_retries();
             });
         thread.map(drop).map_err(|error| Error::server(format!("cannot start a thread: {error}")))

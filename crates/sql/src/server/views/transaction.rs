@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use http_server::{Operation, StatusCode};
 use security::quota::QuotaType;
-use service::http::{Operation, StatusCode};
 
 use super::statements::Execution;
 use crate::engine::Engine;
@@ -39,15 +39,15 @@ impl Session {
     }
 
     /// The catalog with the changes of its open transaction.
-    pub(in crate::server) fn views(&self, committed: &Views) -> analytics::Result<Views> {
+    pub(in crate::server) fn views(&self, committed: &Views) -> standard_sql::Result<Views> {
         let mut views = committed.clone();
         self.changes().try_for_each(|change| views.apply(change))?;
         Ok(views)
     }
 
-    pub(super) fn check_may_write(&self, tag: &str) -> analytics::Result<()> {
+    pub(super) fn check_may_write(&self, tag: &str) -> standard_sql::Result<()> {
         if self.is_read_only {
-            return Err(analytics::Error::new(
+            return Err(standard_sql::Error::new(
                 "25006",
                 format!("cannot execute {tag} in a read-only transaction"),
             ));
@@ -71,17 +71,17 @@ pub(super) fn entry(changes: Vec<Change>) -> Entry {
     Entry { format: FORMAT, views: changes, ..Entry::default() }
 }
 
-fn check_storable(entry: &Entry) -> analytics::Result<()> {
+fn check_storable(entry: &Entry) -> standard_sql::Result<()> {
     let bytes = serde_json::to_vec(entry).expect("entries are JSON");
     if bytes.len() > ENTRY_BYTES_MAX {
-        return Err(analytics::Error::new(
+        return Err(standard_sql::Error::new(
             "54000",
             format!("the views of one transaction can have {ENTRY_BYTES_MAX} bytes"),
         ));
     }
     serde_json::from_slice::<Entry>(&bytes)
         .map(drop)
-        .map_err(|_| analytics::Error::new("54001", "a type is nested too deeply for a view"))
+        .map_err(|_| standard_sql::Error::new("54001", "a type is nested too deeply for a view"))
 }
 
 fn check_count(session: &Session, before: &Engine, after: &Engine) -> crate::Result<()> {
@@ -112,7 +112,7 @@ impl Server {
         if self.queries_file().is_some() && !matches!(statement, Statement::Refresh(_) | Statement::Flush) {
             let message =
                 format!("This server runs the statements of {}, and accepts no others.", headless::PROPERTY);
-            return Err(analytics::Error::new("25006", message).into());
+            return Err(standard_sql::Error::new("25006", message).into());
         }
         let summary = statement.summary();
         if let Statement::Write(write) = &statement {

@@ -1,6 +1,6 @@
 //! Parses SUBSCRIBE.
 
-use analytics::{Name, Result};
+use standard_sql::{Name, Result};
 
 use super::{Parser, parse_whole, unsupported};
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use analytics::{Error, Name, Result};
+use standard_sql::{Error, Name, Result};
 
 use super::{Parser, unsupported};
 use crate::syntax::standard::tokens;

@@ -1,7 +1,7 @@
 //! Views that declare a lateness, against PostgreSQL without the records that a model of the watermark finds late.
 
-use analytics::views::Lateness;
 use serde_json::json;
+use standard_sql::views::Lateness;
 use testkit::Random;
 
 use super::oracle::{self, Event, PARTITIONS};

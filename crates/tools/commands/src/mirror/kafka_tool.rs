@@ -1,7 +1,7 @@
 //! `kafka-cluster-mirrors`, with the flags of KIP-1279.
 
-use mirror_api::{Action, PartitionState};
 use operations::mirrors::{self, Mirror, Status};
+use reports::mirrors::{Action, PartitionState};
 use serde_json::{Value as Json, json};
 use terminal::bootstrap_check::connect;
 use terminal::configuration::{BOOTSTRAP, COMMAND_CONFIG, client_options, read_properties};

@@ -2,7 +2,7 @@
 
 use base::ids::Offset;
 use bytes::Bytes;
-use mirror_api::State;
+use reports::mirrors::State;
 use storage::Ends;
 use wire::batch::Batch;
 

@@ -148,7 +148,8 @@ impl mirror::Connection for Connection {
         }
         let exchange = async move {
             link.travel(is_remote).await?;
-            let response = link.call(mirror_api::CLIENT_ID, to, &request, version_max, timeout_ms).await;
+            let response =
+                link.call(reports::mirrors::CLIENT_ID, to, &request, version_max, timeout_ms).await;
             link.travel(is_remote).await.and(response)
         };
         exchange

@@ -1,6 +1,6 @@
 //! What a standby adds to the story: a local topic of the copy's name, and a stop that is undone.
 
-use mirror_api::{Action, State};
+use reports::mirrors::{Action, State};
 
 use super::{Checked, TOPIC, World, broken};
 

@@ -1,7 +1,7 @@
 //! What happens in a run, and what must hold after each part of it.
 
 use metadata::image::ResourceType;
-use mirror_api::{
+use reports::mirrors::{
     Action, MirrorCommand, PartitionChange, PartitionState, State, TopicCommand, command_configs,
 };
 
@@ -348,7 +348,7 @@ impl World {
         let progress = self.stopped_at(copy, 0) + 1;
         self.until("the copy accepts a commit", |world| world.commit(copy, progress))?;
         for late in self.link.commits.take().iter().rev().take(2) {
-            self.send(mirror_api::CLIENT_ID, self.coordinator(copy), i16::MAX, late)?;
+            self.send(reports::mirrors::CLIENT_ID, self.coordinator(copy), i16::MAX, late)?;
         }
         match self.committed(copy)? {
             offset if offset == progress => Ok(()),

@@ -15,6 +15,7 @@ use client::admin::{
     TopicPartitionDescription,
 };
 use client::{ConsumerRecord, Record, TopicPartition};
+use cluster_access::{Error, ErrorKind, Result, Session};
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
 use metadata::image::ResourceType;
@@ -29,7 +30,6 @@ use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::MetadataResponse;
 use protocol::request::{Request, Response, decode_response_header};
 use recovery::{ClusterApi, ReplicaStatus, Reply};
-use session::{Error, ErrorKind, Result, Session};
 use wire::batch::Batch;
 use wire::builder::BatchBuilder;
 use wire::compress::{Compression, Decompressors};

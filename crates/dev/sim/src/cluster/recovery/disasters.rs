@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Runs `ottla restore` once, and returns its report.
-    fn try_restore(&mut self, cluster: usize, api: &Api) -> Checked<session::Result<Report>> {
+    fn try_restore(&mut self, cluster: usize, api: &Api) -> Checked<cluster_access::Result<Report>> {
         let config =
             NodeConfig::parse(self.plan.properties(1).into_iter().collect()).expect("brokers start with it");
         let settings =

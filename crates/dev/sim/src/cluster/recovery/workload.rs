@@ -41,7 +41,7 @@ impl World {
     pub(super) fn expect<T>(
         &mut self,
         what: &str,
-        request: impl Future<Output = session::Result<T>>,
+        request: impl Future<Output = cluster_access::Result<T>>,
     ) -> Checked<T> {
         let result = self.scheduler.block_on(what, request)?;
         result.or_else(|error| broken("every client is served", format!("{what}: {error}")))

@@ -77,7 +77,8 @@ pub(super) fn check_broker(call: &Call<'_>, resource: &ResourceChanges<'_>) -> O
     {
         return Err(invalid(format!("Unknown operations type {}", unknown.operation)));
     }
-    for change in resource.changes.iter().filter(|change| !change.name.starts_with(mirror_api::PREFIX)) {
+    for change in resource.changes.iter().filter(|change| !change.name.starts_with(reports::mirrors::PREFIX))
+    {
         apply(&mut proposed, change)?;
     }
     check_proposed(broker, resource.name, &proposed, scope)

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use base::ids::{LeaderEpoch, ProducerId, TopicId};
 use base::refusal::Refusal;
 use base::time::WallTime;
-use mirror_api::{
+use protocol::metadata_record::MetadataRecord;
+use protocol::records::producer_ids_record::ProducerIdsRecord;
+use reports::mirrors::{
     Action, PREFIX, PartitionChange, PartitionMirror, State, Stop, TopicCommand, TopicMirror, encode,
     reservation,
 };
-use protocol::metadata_record::MetadataRecord;
-use protocol::records::producer_ids_record::ProducerIdsRecord;
 
 use super::{config_record, find, refuse, reserved};
 use crate::image::{Image, METADATA_VERSION, Partition, Resource};
@@ -87,7 +87,7 @@ impl<'a> TopicDraft<'a> {
         for (index, stored) in &self.stored {
             if *stored != self.image.partition_mirror(self.name, *index) {
                 let value = (*stored != PartitionMirror::default()).then(|| encode(stored));
-                records.push(config_record(&resource, &mirror_api::key(index), value));
+                records.push(config_record(&resource, &reports::mirrors::key(index), value));
             }
         }
         records

@@ -118,7 +118,7 @@ impl CreateTopics<'_> {
         earlier: &[MetadataRecord],
     ) -> Result<CreatedTopic, Refusal> {
         let configs = topic.configs.iter().map(|config| (&config.name, &config.value));
-        let commands = mirrors::commands(self.access, configs, mirror_api::decode)?;
+        let commands = mirrors::commands(self.access, configs, reports::mirrors::decode)?;
         let replaced = mirrors::replaced_topic(self.image, &topic.name, &commands);
         if replaced.is_none() {
             self.check_name(&topic.name)?;
@@ -242,7 +242,7 @@ impl CreateTopics<'_> {
         let overrides: Properties = topic
             .configs
             .iter()
-            .filter(|config| !config.name.starts_with(mirror_api::PREFIX))
+            .filter(|config| !config.name.starts_with(reports::mirrors::PREFIX))
             .filter_map(|config| config.value.as_ref().map(|value| pair(&config.name, value)))
             .collect();
         overrides.values().try_for_each(|value| configs::validation::length(value))?;

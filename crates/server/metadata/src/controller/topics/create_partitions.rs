@@ -68,7 +68,7 @@ impl CreatePartitions<'_> {
             .ok_or(Refusal { code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message: None })?;
         let additional = additional(topic, request)?;
         if let Some(mirror) = self.image.topic_mirror(&topic.name)
-            && mirror.state != mirror_api::State::Stopped
+            && mirror.state != reports::mirrors::State::Stopped
             && (mirror.stop.is_some() || mirror.source_partitions != request.count)
         {
             let message = "The topic is a read-only mirror. Add partitions at its source.";

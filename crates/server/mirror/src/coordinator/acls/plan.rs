@@ -10,7 +10,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mirror_api::Settings;
+use reports::mirrors::Settings;
 use security::acl::{Acl, PermissionType, ResourceType};
 
 use super::scope::{Resource, Scope, covering, is_pattern};

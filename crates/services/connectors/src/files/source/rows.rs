@@ -72,13 +72,13 @@ impl Columns {
     /// first data row, or `None` if more records are needed.
     pub(super) fn find(format: &Format, first: &[String], more: bool) -> Result<Option<(Self, usize)>> {
         // Excel declares the separator in a first line.
-        let declared = first.first().and_then(|line| tables::declared_separator(line));
+        let declared = first.first().and_then(|line| spreadsheets::declared_separator(line));
         let skipped = usize::from(declared.is_some()).max(format.skipped_lines.unwrap_or(0));
         let Some(first) = first.get(skipped..) else { return Ok(None) };
         let separator = format
             .separator
             .or(declared)
-            .map_or_else(|| tables::unambiguous_separator(&first.join("\n")), Ok);
+            .map_or_else(|| spreadsheets::unambiguous_separator(&first.join("\n")), Ok);
         let separator = separator.map_err(|error| Error::data(format!("{error}; set csv.separator")))?;
         if !format.header.is_empty() {
             return Ok(Some((Self::new(separator, format.header.clone()), skipped)));
@@ -102,7 +102,8 @@ impl Columns {
             return Ok(None);
         }
         let numbered: Vec<_> = rows.iter().cloned().enumerate().filter(|(_, row)| filled(row) > 0).collect();
-        if !tables::has_evident_titles(&numbered, numbered.partition_point(|(index, _)| *index < place)) {
+        if !spreadsheets::has_evident_titles(&numbered, numbered.partition_point(|(index, _)| *index < place))
+        {
             return Err(Error::data(format!(
                 "the first row may be a title or the header; set csv.skip.lines to {} if it is a title, or to 0 if not",
                 skipped + place
@@ -129,7 +130,8 @@ impl Columns {
         if text.trim().is_empty() && !text.as_bytes().contains(&self.separator) {
             return Ok(None);
         }
-        tables::check_quotes(text, self.separator).map_err(|(_, error)| Error::data(error.to_string()))?;
+        spreadsheets::check_quotes(text, self.separator)
+            .map_err(|(_, error)| Error::data(error.to_string()))?;
         let mut cells = split(text, self.separator);
         // Spreadsheets omit trailing cells, and some programs end each row with a separator.
         while cells.len() > self.names.len() && cells.last().is_some_and(String::is_empty) {

@@ -225,7 +225,7 @@ impl Tail {
     fn set_begin(&mut self, begin: Vec<u8>) {
         // The start of a growing file can show UTF-16, but cannot tell UTF-8 from a legacy encoding.
         let has_wide_letters = begin.iter().take(8).filter(|byte| **byte == 0).count() == 4;
-        let detected = tables::encoding(&begin, false)
+        let detected = spreadsheets::encoding(&begin, false)
             .ok()
             .filter(|encoding| has_wide_letters && !encoding.is_ascii_compatible());
         self.cutter = Cutter::new(
@@ -356,7 +356,7 @@ impl Tail {
     fn separators(&self) -> &[u8] {
         let known =
             self.columns.as_ref().map(|columns| &columns.separator).or(self.format.separator.as_ref());
-        known.map_or(&tables::SEPARATORS, std::slice::from_ref)
+        known.map_or(&spreadsheets::SEPARATORS, std::slice::from_ref)
     }
 
     /// Whether the writer seems to have finished.

@@ -28,7 +28,7 @@ impl Csv {
     pub(super) fn new(mut text: Text, config: &Config) -> Result<Self> {
         let code = |name: &str| Some(config.int(name) as u8).filter(|code| *code != 0);
         // Excel names the separator in a first line.
-        let named = tables::declared_separator(text.sample());
+        let named = spreadsheets::declared_separator(text.sample());
         let mut lines = 0;
         while lines < config.size("csv.skip.lines").max(named.is_some().into()) && text.line()?.is_some() {
             lines += 1;
@@ -37,7 +37,7 @@ impl Csv {
         Ok(Self {
             separator: code("csv.separator.char")
                 .or(named)
-                .map_or_else(|| tables::unambiguous_separator(text.sample()), Ok)
+                .map_or_else(|| spreadsheets::unambiguous_separator(text.sample()), Ok)
                 .map_err(|error| Error::data(format!("{error}; set csv.separator.char")))?,
             quote: code("csv.quote.char").filter(|_| !config.boolean("csv.ignore.quotations")),
             escape: code("csv.escape.char").filter(|escape| {
@@ -101,7 +101,7 @@ impl Csv {
             } else if was_quoted && !is_open && byte != b' ' {
                 return Err(Error::data(format!(
                     "{}, unless csv.escape.char or csv.ignore.quotations is set",
-                    tables::CsvError::TextAfterQuote
+                    spreadsheets::CsvError::TextAfterQuote
                 )));
             } else {
                 cell.push(byte);

@@ -88,14 +88,14 @@ impl Items {
             guessed_encoding = text.guessed_encoding().map(|encoding| (encoding, setting));
             Ok(text)
         };
-        let is_workbook = settings.kind == Kind::Csv && tables::workbook::is_workbook(&input.start);
+        let is_workbook = settings.kind == Kind::Csv && spreadsheets::workbook::is_workbook(&input.start);
         let (ready, source, unit) = match settings.kind {
             Kind::Binary => {
                 (in_memory(vec![Content::Bytes(input.whole()?.into())]), Source::Memory, "record")
             }
             Kind::Lines => (VecDeque::new(), Source::Lines(text(input)?), "line"),
             Kind::Csv if is_workbook => {
-                let mut rows = tables::workbook::rows(&input.whole()?, config.optional("excel.sheet"))
+                let mut rows = spreadsheets::workbook::rows(&input.whole()?, config.optional("excel.sheet"))
                     .map_err(Error::data)?;
                 rows.retain(|(number, _)| *number > config.size("csv.skip.lines"));
                 let [is_null, _] = csv::nulls(config);
@@ -140,7 +140,7 @@ impl Items {
     }
 
     fn find_columns(&mut self, settings: &Settings) -> Result<()> {
-        while self.ready.len() < tables::SAMPLE
+        while self.ready.len() < spreadsheets::SAMPLE
             && let Some(item) = self.read()?
         {
             self.ready.extend((!self.ready.is_empty() || !item.is_empty_row()).then_some(item));
@@ -163,17 +163,17 @@ impl Items {
         let sample: Vec<_> = self
             .ready
             .iter()
-            .take(tables::SAMPLE)
+            .take(spreadsheets::SAMPLE)
             .filter(|item| !item.is_empty_row())
-            .map(|item| (item.number, tables::without_empty_end(texts(item))))
+            .map(|item| (item.number, spreadsheets::without_empty_end(texts(item))))
             .collect();
         let index = if settings.config.originals().contains_key("csv.skip.lines") {
             0
         } else {
-            tables::header(&sample)
+            spreadsheets::header(&sample)
         };
         let Some((number, names)) = sample.get(index) else { return Ok(()) };
-        if !tables::has_evident_titles(&sample, index) {
+        if !spreadsheets::has_evident_titles(&sample, index) {
             return Err(Error::data(format!(
                 "{unit} {first} may be a title or the header, because {unit} {number} has more cells; set csv.skip.lines to {above} if it is a title, or to {none} if not",
                 unit = self.unit,

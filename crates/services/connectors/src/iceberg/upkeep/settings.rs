@@ -30,7 +30,7 @@ fn history_ms(config: &Config) -> Option<i64> {
 }
 
 fn is_s3_tables(config: &Config) -> bool {
-    service::object_stores::is_s3_tables_catalog(config.originals())
+    service_runtime::object_stores::is_s3_tables_catalog(config.originals())
 }
 
 /// Either retention property turns off the expiry of S3 Tables, and the sink must then do it.

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use client::{Record, RecordHeader};
+use cluster_access::record_line;
 use serde_json::Value as Json;
-use session::record_line;
 
 use super::Item;
 use crate::records::encode::Printed;

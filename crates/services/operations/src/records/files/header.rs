@@ -1,6 +1,6 @@
 //! Finds the row of a table that names its columns.
 
-use tables::Row;
+use spreadsheets::Row;
 
 use super::column::number;
 use crate::{Error, Result};
@@ -12,7 +12,7 @@ pub(super) fn find(rows: &[Row], chosen: Option<usize>, unit: &str) -> Result<us
         return index
             .ok_or_else(|| Error::invalid(format!("{unit} {chosen} is empty, so it is not the header")));
     }
-    let index = tables::header(rows);
+    let index = spreadsheets::header(rows);
     // Years may head columns, but hardly the first.
     if let [(row, names), _, ..] = &rows[index..]
         && let Some(cell) = names.first().filter(|name| number(name, true).is_some())

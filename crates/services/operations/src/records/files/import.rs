@@ -1,7 +1,7 @@
 //! Turns the items of a file or stream into records. The first item decides what all of them are.
 
 use client::Record;
-use session::record_line;
+use cluster_access::record_line;
 
 use super::{Item, copies, dump};
 use crate::records::filter::FieldPath;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
-use tables::{Row, check_quotes, records, unambiguous_separator, without_empty_end};
+use spreadsheets::{Row, check_quotes, records, unambiguous_separator, without_empty_end};
 
 use super::column::{Column, DecimalMark, number};
 use super::{Contents, Options, header};
@@ -22,7 +22,7 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, options: &Options) -> Result<C
     let separator =
         chosen.or(named).map_or_else(|| unambiguous_separator(&text), Ok).unwrap_or_else(|error| {
             doubt = Some(format!("In the file, {error}. The first was used; --separator chooses another."));
-            tables::separator(&text)
+            spreadsheets::separator(&text)
         });
     // An unclosed quote swallows the rest of the file, and this marker with it.
     let text = format!("{text}\n\0");

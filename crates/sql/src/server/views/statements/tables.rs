@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use analytics::Name;
-use analytics::views::{Type, TypedColumn};
-use service::http::{Operation, ResourceType};
+use http_server::{Operation, ResourceType};
+use standard_sql::Name;
+use standard_sql::views::{Type, TypedColumn};
 
 use super::{Execution, Result, noun_of, refuse};
 use crate::data::types::SqlType;

@@ -1,0 +1,10 @@
+//! Generates the error codes and config tables from `defs/`.
+
+use std::path::Path;
+
+/// Runs in the crate's directory.
+fn main() {
+    let defs = Path::new("../../../defs");
+    codegen::output::write("configs.rs", codegen::configs::generate(&defs.join("configs")));
+    codegen::output::write("error_codes.rs", codegen::errors::generate(&defs.join("errors.def")));
+}
