@@ -1,6 +1,7 @@
-//! Values, their types, and their encoding in state stores.
+//! Values, their types, the columns of a source, and their encoding in state stores.
 
 pub(crate) mod codec;
+pub(crate) mod schema;
 pub(crate) mod slab;
 pub(crate) mod value;
 

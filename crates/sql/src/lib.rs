@@ -1,55 +1,39 @@
-//! SQL over streams: ksqlDB's language for Kafka's topics.
+//! The SQL server: ksqlDB's dialect and standard SQL over Kafka's topics.
+//!
+//! A program that embeds the server begins with [`Server`] and [`Options`].
 //!
 //! ```text
-//! text ──► syntax trees ──► engine (catalog, running queries) ──► streaming_query ──► a topology of `streams`
-//!               └──► pull_plan ──► pull_executor ──► `analytics`     └──► expression, functions, aggregates ──► data
+//!  prompt ──► server::rest      postgres             the protocols, each for both dialects
+//!                   └─────┬────────┘
+//!                       server                       sessions, permissions, and the log of statements
+//!           ┌─────────────┼─────────────┐
+//!         ksql        standard ◄───── views          ksqlDB's dialect; standard SQL's queries; its views and tables
+//!           └─────────────┼─────────────┘
+//!           storage, record_formats, data            tables on disk; records as rows; values
 //! ```
-//! Syntax, expressions and functions are in the crate `ksql_language`.
+//! To read the source, begin with `server`, and go on with the dialect that interests you. The languages themselves are in the
+//! crates `ksql_language` and `standard_sql`.
 //!
-//! Invariant: the engine has no clock, no thread and no broker. The same statements over the same records give the same results,
-//! on the test driver of `streams` as in a cluster.
+//! Without the feature `analytics`, `standard` and `views` are replaced by modules that refuse their statements.
 
 #![cfg_attr(
     not(feature = "analytics"),
     expect(dead_code, reason = "joins, groups and sorts are planned, but not run")
 )]
 
-#[cfg(feature = "analytics")]
-mod analytics_errors;
-#[cfg(test)]
-mod budget_tests;
-mod catalog;
-#[cfg(test)]
-mod conformance_tests;
 mod data;
-mod embedded_server;
-mod engine;
-mod formats;
-mod function_reference;
 mod http_client;
-mod insert_values;
-mod json_column_inference;
+mod ksql;
+mod postgres;
 mod processing_errors;
 pub mod prompt;
-mod pull_executor;
-mod pull_plan;
-mod schema;
-mod schema_inference;
+mod record_formats;
 mod server;
 mod settings;
-mod sorted_runs;
-#[cfg(feature = "analytics")]
-mod standard_names;
-mod state_dir;
-mod stored_plan;
-mod streaming_query;
-mod table_store;
-mod throttle;
-mod user_functions;
-#[cfg(feature = "analytics")]
-mod views;
-#[cfg(not(feature = "analytics"))]
-#[path = "without_views.rs"]
+#[cfg_attr(not(feature = "analytics"), path = "standard/absent.rs")]
+mod standard;
+mod storage;
+#[cfg_attr(not(feature = "analytics"), path = "views/absent.rs")]
 mod views;
 
 use ksql_language::{
@@ -57,12 +41,12 @@ use ksql_language::{
     table_functions,
 };
 
-pub use ::formats::data::value::Value;
 pub use data::types::{Field, SqlType};
-pub use embedded_server::{Beside, beside_node, beside_node_with, registry_on_demand};
 pub use error::{Error, ErrorKind, Result};
+pub use formats::data::value::Value;
+pub use ksql::user_functions::Function;
 pub use ksql_language::{Candidate, Predicate, STACK_BYTES, script};
+pub use server::embedded::{Beside, beside_node, beside_node_with, registry_on_demand};
 pub use server::{Options, Server};
-pub use user_functions::Function;
 
 const NEEDS_ANALYTICS: &str = "Standard SQL and Parquet output need a build with the feature `analytics`.";

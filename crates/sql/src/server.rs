@@ -1,63 +1,38 @@
-//! The server: ksqlDB's REST API over an engine that all servers of a service share.
+//! What both dialects share in a server: its start, sessions, permissions, the REST API, and the log of statements.
 //!
 //! ```text
-//! rest, postgres ──► session ──► command_topic ──► command_replay (the engine) ──► persistent_queries
-//!                      ├──► pull_query ──► topic_scan, table_shards (on disk, here or on peers)
-//!                      ├──► standard_query ──► the crate `standard_sql`, over the same scans
-//!                      ├──► views ──► a task for each materialized view
-//!                      └──► push_query
+//! rest, postgres ──► session ──► command_topic ──► command_replay ──► the persistent queries of `ksql`, and `views`
+//!                       └──► query_dispatch ──► a query of `ksql` or `standard` ──► topic_scan, `storage` ──► results
 //! ```
 //! Invariant: a server starts whatever the command topic contains. A statement that fails on replay is
 //! skipped and reported.
 
-mod audit;
-mod bounded_queue;
-#[cfg(feature = "analytics")]
-mod captured_tables;
-mod command_replay;
-mod command_topic;
-mod connect_schemas;
-mod dropped_tables;
-mod entities;
-mod guarantee;
-mod headless;
-mod internal_topics;
-mod join_backlog;
-mod key_framing;
-mod listeners;
-mod lost_rows;
-mod monitor;
-mod owners;
-mod permissions;
-mod persistent_queries;
-mod postgres;
-mod processing_log;
-mod pull_query;
-mod push_query;
-mod push_query_registry;
-mod query_dispatch;
-mod read_only_topics;
-mod rest;
-mod results;
-mod schema_access;
-mod schema_registry;
-mod session;
-mod shared_memory;
-mod sink_retention;
-#[cfg(feature = "analytics")]
-mod standard_query;
-mod statement_inputs;
-mod table_inference;
-mod table_shards;
-mod tenants;
-mod topic_ids;
-mod topic_scan;
-mod topics;
-mod undeclared_topics;
-#[cfg(feature = "analytics")]
-mod views;
-#[cfg(not(feature = "analytics"))]
-mod without_analytics;
+pub(crate) mod audit;
+pub(crate) mod bounded_queue;
+pub(crate) mod command_replay;
+pub(crate) mod command_topic;
+pub(crate) mod connect_schemas;
+pub(crate) mod embedded;
+pub(crate) mod internal_topics;
+pub(crate) mod listeners;
+pub(crate) mod lost_rows;
+pub(crate) mod monitor;
+pub(crate) mod owners;
+pub(crate) mod permissions;
+pub(crate) mod push_query_registry;
+pub(crate) mod query_dispatch;
+pub(crate) mod read_only_topics;
+pub(crate) mod rest;
+pub(crate) mod results;
+pub(crate) mod schema_access;
+pub(crate) mod schema_registry;
+pub(crate) mod session;
+pub(crate) mod shared_memory;
+pub(crate) mod tenants;
+pub(crate) mod throttle;
+pub(crate) mod topic_scan;
+pub(crate) mod topics;
+pub(crate) mod undeclared_topics;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -66,26 +41,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use base::sync::Mutex;
 use client::{Admin, ClientOptions, Producer, Secured, Security};
 use registry::{SchemaRegistry, Shared};
-#[cfg(feature = "analytics")]
-use standard_sql::TimeZone;
 
 use crate::error::{Error, Result};
+use crate::ksql::runtime::persistent_queries::{Queries, Supervision};
+use crate::ksql::runtime::processing_log::ProcessingLog;
+use crate::ksql::runtime::{key_framing, topic_ids};
+use crate::ksql::user_functions::{Function, check_name};
 use crate::settings::{Properties, limits};
-use crate::state_dir;
-use crate::user_functions::{Function, check_name};
+use crate::storage::state_dir;
+use crate::storage::table_shards::Tables;
 use command_replay::State;
 use command_topic::Statements;
 use owners::Owners;
-use persistent_queries::{Queries, Supervision};
-use processing_log::ProcessingLog;
 use push_query_registry::Clients;
 use read_only_topics::ReadOnlyTopics;
-use table_shards::Tables;
 use tenants::Tenants;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-#[cfg(not(feature = "analytics"))]
-use without_analytics::TimeZone;
 
 /// The configuration of a server.
 #[derive(Clone, Debug)]
@@ -164,47 +136,47 @@ impl Options {
     }
 }
 
-struct Inner {
-    options: Secured<Options>,
-    client: Secured,
-    properties: Properties,
-    cluster_id: String,
-    admin: Admin,
-    producer: Producer,
-    registry: schema_registry::Registry,
-    state: Shared<State>,
-    statements: Statements,
-    tables: Arc<Tables>,
-    queries: Queries,
-    monitor: monitor::Monitor,
-    clients: Clients,
-    processing_log: ProcessingLog,
-    owners: Arc<Owners>,
-    tenants: Arc<Tenants>,
-    read_only: ReadOnlyTopics,
-    key_samples: key_framing::KeySamples,
-    recent_topics: undeclared_topics::RecentTopics,
-    connect_schemas: connect_schemas::ConnectSchemas,
+pub(crate) struct Inner {
+    pub(crate) options: Secured<Options>,
+    pub(crate) client: Secured,
+    pub(crate) properties: Properties,
+    pub(crate) cluster_id: String,
+    pub(crate) admin: Admin,
+    pub(crate) producer: Producer,
+    pub(crate) registry: schema_registry::Registry,
+    pub(crate) state: Shared<State>,
+    pub(crate) statements: Statements,
+    pub(crate) tables: Arc<Tables>,
+    pub(crate) queries: Queries,
+    pub(crate) monitor: monitor::Monitor,
+    pub(crate) clients: Clients,
+    pub(crate) processing_log: ProcessingLog,
+    pub(crate) owners: Arc<Owners>,
+    pub(crate) tenants: Arc<Tenants>,
+    pub(crate) read_only: ReadOnlyTopics,
+    pub(crate) key_samples: key_framing::KeySamples,
+    pub(crate) recent_topics: undeclared_topics::RecentTopics,
+    pub(crate) connect_schemas: connect_schemas::ConnectSchemas,
     #[cfg(feature = "analytics")]
-    captured_tables: Arc<captured_tables::CapturedTables>,
+    pub(crate) captured_tables: Arc<crate::standard::captured_tables::CapturedTables>,
     #[cfg(feature = "analytics")]
-    sampled_columns: standard_query::SampledColumns,
+    pub(crate) sampled_columns: crate::standard::query::SampledColumns,
     #[cfg(feature = "analytics")]
-    views: views::ViewRuntime,
+    pub(crate) views: crate::views::runtime::ViewRuntime,
     /// One for each pull query that has a thread.
-    pull_permits: Arc<Semaphore>,
-    pull_permits_max: usize,
-    shared_memory: shared_memory::SharedMemory,
-    spilled_bytes: AtomicU64,
+    pub(crate) pull_permits: Arc<Semaphore>,
+    pub(crate) pull_permits_max: usize,
+    pub(crate) shared_memory: shared_memory::SharedMemory,
+    pub(crate) spilled_bytes: AtomicU64,
     /// Whether the cluster has accepted a transactional producer.
-    has_transactions: AtomicBool,
+    pub(crate) has_transactions: AtomicBool,
     /// Background tasks, which stop with the server.
-    tasks: Mutex<JoinSet<()>>,
+    pub(crate) tasks: Mutex<JoinSet<()>>,
 }
 
 /// A handle to a running server. Clones share it.
 #[derive(Clone)]
-pub struct Server(Arc<Inner>);
+pub struct Server(pub(crate) Arc<Inner>);
 
 impl Server {
     /// Replays the command topic and starts the queries on the current Tokio runtime.
@@ -255,7 +227,8 @@ impl Server {
         let producer = client.producer().build().await.map_err(unreachable)?;
         let owners = Arc::new(Owners::new(admin.clone(), !options.security.properties().is_empty()));
         #[cfg(feature = "analytics")]
-        let captured_tables = Arc::new(captured_tables::CapturedTables::new(client.clone(), admin.clone()));
+        let captured_tables =
+            Arc::new(crate::standard::captured_tables::CapturedTables::new(client.clone(), admin.clone()));
         let mut state = State::new(registry.schemas(), properties.clone());
         let runtime = tokio::runtime::Handle::current();
         state.schema_access = Some(schema_access::SchemaAccess { owners: owners.clone(), runtime });
@@ -336,12 +309,12 @@ impl Server {
         Ok(server)
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.0.tasks.lock().spawn(task);
     }
 
     #[cfg(test)]
-    pub(crate) fn snapshot(&self) -> crate::engine::Engine {
+    pub(crate) fn snapshot(&self) -> crate::ksql::engine::Engine {
         self.read(|state| state.engine.clone())
     }
 
@@ -359,15 +332,15 @@ impl Server {
         tokio::join!(self.0.queries.close(), self.0.tables.close());
     }
 
-    fn read<T>(&self, ask: impl FnOnce(&State) -> T) -> T {
+    pub(crate) fn read<T>(&self, ask: impl FnOnce(&State) -> T) -> T {
         ask(&self.0.state.read())
     }
 }
 
-fn client_of(options: &Secured<Options>) -> Secured {
+pub(crate) fn client_of(options: &Secured<Options>) -> Secured {
     options.security.attach(options.client.clone())
 }
 
-fn unreachable(error: client::Error) -> Error {
+pub(crate) fn unreachable(error: client::Error) -> Error {
     Error::server(error.to_string())
 }

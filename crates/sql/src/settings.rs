@@ -7,9 +7,9 @@ pub(crate) mod session_limits;
 use std::collections::BTreeMap;
 
 use crate::budget::Budget;
-use crate::catalog::{TimestampColumn, Windowing};
 use crate::error::{Error, Result, did_you_mean};
-use crate::formats::{Encoding, Format, Nulls};
+use crate::ksql::catalog::{TimestampColumn, Windowing};
+use crate::record_formats::{Encoding, Format, Nulls};
 use crate::syntax::expression::Unit;
 use crate::syntax::statement::Setting;
 

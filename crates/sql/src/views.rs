@@ -1,4 +1,5 @@
-//! Views in standard SQL: their statements, their catalog, and the operators that maintain the materialized ones. Pure.
+//! Views in standard SQL: their statements, their catalog, and the operators that maintain the materialized ones.
+//! Only [`runtime`], which runs them on a server, has a clock, threads and a broker.
 //!
 //! ```text
 //! records ──► input ──► table_versions, watermark ──► dataflow (the other operators) ──► output ──► records
@@ -22,6 +23,7 @@ mod join;
 mod lists;
 mod output;
 mod recent;
+pub(crate) mod runtime;
 pub(crate) mod state;
 pub(crate) mod statement;
 mod stored_source;

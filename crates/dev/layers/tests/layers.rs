@@ -145,7 +145,7 @@ fn only_the_module_that_maps_names_to_paths_deletes_recursively() {
             !path.starts_with("dev") && path.iter().all(|part| part != "tests" && part != "tests.rs")
         })
         .collect();
-    assert_eq!(callers, [Path::new("sql/src/state_dir.rs")]);
+    assert_eq!(callers, [Path::new("sql/src/storage/state_dir.rs")]);
 }
 
 /// Returns, for each source file of a crate, its top-level module, its path and the top-level modules that it imports.

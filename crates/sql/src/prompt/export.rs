@@ -122,7 +122,7 @@ impl Export {
                 let values = cells
                     .iter()
                     .zip(kinds)
-                    .map(|(cell, kind)| crate::formats::json::read_value(cell.get(), &kind));
+                    .map(|(cell, kind)| crate::record_formats::json::read_value(cell.get(), &kind));
                 writer
                     .write(&values.collect::<Result<Vec<_>, _>>().map_err(failed)?, line.len())
                     .map_err(failed)?;

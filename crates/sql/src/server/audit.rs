@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::engine::Engine;
+use crate::ksql::engine::Engine;
 use crate::syntax::statement::Statement;
 
 /// Longer names are truncated.
 const NAME_MAX: usize = 249;
 
 /// A statement that may change something.
-pub(super) struct Change {
+pub(crate) struct Change {
     action: String,
     topics: BTreeSet<String>,
     queries: BTreeSet<String>,
@@ -21,7 +21,7 @@ fn quoted(name: &str) -> String {
 
 impl Change {
     /// Returns `None` for a statement that only reads. `engine` is the state before the statement.
-    pub(super) fn of(statement: &Statement, engine: &Engine) -> Option<Self> {
+    pub(crate) fn of(statement: &Statement, engine: &Engine) -> Option<Self> {
         let source = |verb: &str, kind: crate::syntax::statement::Kind, name: &str| {
             format!("{verb} {} {}", kind.word().to_uppercase(), quoted(name))
         };
@@ -61,7 +61,7 @@ impl Change {
     }
 
     /// Adds what the statement refers to in this state. `started` is the query that it has started.
-    pub(super) fn add_resources(&mut self, statement: &Statement, engine: &Engine, started: Option<&str>) {
+    pub(crate) fn add_resources(&mut self, statement: &Statement, engine: &Engine, started: Option<&str>) {
         let (name, id) = match statement {
             Statement::Create(create) => (Some(&create.name), started),
             Statement::InsertSelect { target, .. } => (Some(target), started),

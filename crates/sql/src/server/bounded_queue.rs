@@ -11,7 +11,7 @@ fn slots<T>(sender: &Sender<T>, size: usize) -> usize {
     (sender.max_capacity() - 1).saturating_sub(QUEUED_BYTES / size.max(1)).max(1)
 }
 
-pub(super) fn try_send<T>(sender: &Sender<T>, item: T, size: usize) -> Result<(), TrySendError<T>> {
+pub(crate) fn try_send<T>(sender: &Sender<T>, item: T, size: usize) -> Result<(), TrySendError<T>> {
     match sender.try_reserve_many(slots(sender, size)) {
         Ok(mut permits) => permits.next().expect("there is at least one").send(item),
         Err(TrySendError::Full(())) => return Err(TrySendError::Full(item)),
@@ -21,7 +21,7 @@ pub(super) fn try_send<T>(sender: &Sender<T>, item: T, size: usize) -> Result<()
 }
 
 /// Returns `false` if the receiver is gone.
-pub(super) async fn send<T>(sender: &Sender<T>, item: T, size: usize) -> bool {
+pub(crate) async fn send<T>(sender: &Sender<T>, item: T, size: usize) -> bool {
     let permits = sender.reserve_many(slots(sender, size)).await;
     permits.map(|mut permits| permits.next().expect("there is at least one").send(item)).is_ok()
 }

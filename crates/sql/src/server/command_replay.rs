@@ -6,17 +6,17 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::dropped_tables::TableTopics;
 use super::schema_access::SchemaAccess;
-use super::statement_inputs::{Facts, Subjects};
-use super::table_shards::membership::Announcement;
-use crate::engine::{Effect, Engine, Owner};
 use crate::error::{Error, Result};
-use crate::formats::schema_registry::SchemasRef;
+use crate::ksql::engine::{Effect, Engine, Owner};
+use crate::ksql::runtime::dropped_tables::TableTopics;
+use crate::ksql::runtime::statement_inputs::{Facts, Subjects};
+use crate::ksql::stored_plan::StoredPlan;
+use crate::record_formats::schema_registry::SchemasRef;
 use crate::settings::Properties;
 use crate::settings::limits::IDLE_TIMEOUT;
 use crate::settings::property_validation::EAGER_OUTER_JOIN;
-use crate::stored_plan::StoredPlan;
+use crate::storage::table_shards::membership::Announcement;
 
 /// Format 2 repartitions join sides whose key formats differ, and is subject to more checks. Format 3 checks the columns
 /// of a source against its registered schemas. Format 4 stores the plan of a query, and writes a bare Avro `bytes` value
@@ -24,70 +24,70 @@ use crate::stored_plan::StoredPlan;
 /// and format 7 those of version 3, with the ids of their input topics. Format 8 has plans of version 4, and entries that add
 /// those ids to older queries. Format 9 has plans of version 5. Format 10 tells whose records a table's topic has, and
 /// generates no query id that is in use. Format 11 has plans of version 6, and views.
-pub(super) const FORMAT: u32 = 11;
+pub(crate) const FORMAT: u32 = 11;
 
 /// A statement in the command topic, with all inputs needed to replay it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// [`FORMAT`] when it was written. Format 1 did not have this field.
     #[serde(default)]
-    pub(super) format: u32,
-    pub(super) sql: String,
+    pub(crate) format: u32,
+    pub(crate) sql: String,
     #[serde(default)]
-    pub(super) properties: BTreeMap<String, String>,
+    pub(crate) properties: BTreeMap<String, String>,
     #[serde(default)]
-    pub(super) subjects: Subjects,
+    pub(crate) subjects: Subjects,
     /// Partition counts by topic.
     #[serde(default)]
-    pub(super) partitions: BTreeMap<String, i32>,
+    pub(crate) partitions: BTreeMap<String, i32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) plan: Option<StoredPlan>,
+    pub(crate) plan: Option<StoredPlan>,
     /// The owner of what the statement creates or assigns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) owner: Option<Owner>,
-    /// See [`crate::engine::Persistent::topic_ids`].
+    pub(crate) owner: Option<Owner>,
+    /// See [`crate::ksql::engine::Persistent::topic_ids`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) topic_ids: BTreeMap<String, String>,
+    pub(crate) topic_ids: BTreeMap<String, String>,
     /// The same for queries that were stored without them, by query id. Such an entry has no statement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) added_topic_ids: BTreeMap<String, BTreeMap<String, String>>,
+    pub(crate) added_topic_ids: BTreeMap<String, BTreeMap<String, String>>,
     /// Whether the topic of the source that the statement creates keeps records from before it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_earlier_records: bool,
+    pub(crate) has_earlier_records: bool,
     /// The end offsets of a dropped table's partitions, by topic. Such an entry has no statement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) dropped_table_ends: BTreeMap<String, Vec<i64>>,
+    pub(crate) dropped_table_ends: BTreeMap<String, Vec<i64>>,
     /// For a CREATE TABLE without columns, which a server before 1.2 sets aside.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) inferred_table: Option<crate::schema_inference::InferredTable>,
+    pub(crate) inferred_table: Option<crate::ksql::schema_inference::InferredTable>,
     /// One transaction of standard SQL. Such an entry has no statement, so servers of earlier formats ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) views: Vec<crate::views::Change>,
+    pub(crate) views: Vec<crate::views::Change>,
 }
 
 /// A statement that failed on replay.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct SetAside {
-    pub(super) offset: i64,
-    pub(super) sql: String,
-    pub(super) why: String,
+pub(crate) struct SetAside {
+    pub(crate) offset: i64,
+    pub(crate) sql: String,
+    pub(crate) why: String,
 }
 
 /// The result of a statement.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Outcome {
-    pub(super) message: String,
-    pub(super) query: Option<String>,
+pub(crate) struct Outcome {
+    pub(crate) message: String,
+    pub(crate) query: Option<String>,
 }
 
-pub(super) struct State {
-    pub(super) engine: Engine,
-    pub(super) set_aside: Vec<SetAside>,
-    pub(super) table_topics: TableTopics,
+pub(crate) struct State {
+    pub(crate) engine: Engine,
+    pub(crate) set_aside: Vec<SetAside>,
+    pub(crate) table_topics: TableTopics,
     /// The latest announcement of each server.
-    pub(super) servers: BTreeMap<u64, Arc<Announcement>>,
+    pub(crate) servers: BTreeMap<u64, Arc<Announcement>>,
     schemas: SchemasRef,
-    pub(super) schema_access: Option<SchemaAccess>,
+    pub(crate) schema_access: Option<SchemaAccess>,
     /// The outcomes of recent statements, for the requests that wait for them.
     outcomes: VecDeque<(String, Result<Outcome>)>,
     changed: watch::Sender<u64>,
@@ -96,7 +96,7 @@ pub(super) struct State {
 const OUTCOMES: usize = 1000;
 
 impl State {
-    pub(super) fn new(schemas: SchemasRef, properties: Properties) -> Self {
+    pub(crate) fn new(schemas: SchemasRef, properties: Properties) -> Self {
         let mut engine = Engine { properties, ..Engine::default() };
         engine.catalog.schemas = schemas.clone();
         Self {
@@ -112,7 +112,7 @@ impl State {
     }
 
     /// The registry for the sources that this user declares.
-    pub(super) fn restricted(&self, schemas: SchemasRef, owner: Option<&Owner>) -> SchemasRef {
+    pub(crate) fn restricted(&self, schemas: SchemasRef, owner: Option<&Owner>) -> SchemasRef {
         match &self.schema_access {
             Some(access) => access.restrict(schemas, owner),
             None => schemas,
@@ -120,18 +120,18 @@ impl State {
     }
 
     /// Returns a receiver that is notified of every change.
-    pub(super) fn changes(&self) -> watch::Receiver<u64> {
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    pub(super) fn announce(&mut self, announcement: Announcement) {
+    pub(crate) fn announce(&mut self, announcement: Announcement) {
         self.servers.retain(|_, known| known.url != announcement.url);
         self.servers.insert(announcement.id, Arc::new(announcement));
     }
 
     /// Executes an entry on a copy of the engine, and records its facts and plan in the entry. A stored plan
     /// must still be compatible.
-    pub(super) fn attempt(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
+    pub(crate) fn attempt(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
         let mut engine = self.engine.clone();
         let queries_before = entry.plan.as_ref().map_or(engine.next_query, |plan| plan.queries_before);
         engine.next_query = queries_before;
@@ -181,7 +181,7 @@ impl State {
     }
 
     /// Like [`Self::attempt`], for a statement that is not stored yet.
-    pub(super) fn attempt_new(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
+    pub(crate) fn attempt_new(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
         let (engine, effects) = self.attempt(entry)?;
         let known = self.engine.views.conflicts(&self.engine.catalog);
         if let Some(conflict) = engine.views.conflicts(&engine.catalog).difference(&known).next() {
@@ -199,7 +199,7 @@ impl State {
     }
 
     /// Applies an entry of the command topic, or records it as skipped if it fails.
-    pub(super) fn apply(&mut self, offset: i64, id: &str, mut entry: Entry) {
+    pub(crate) fn apply(&mut self, offset: i64, id: &str, mut entry: Entry) {
         self.engine.catalog.offset = offset;
         let outcome = match self.attempt(&mut entry) {
             Ok((engine, effects)) => {
@@ -230,17 +230,17 @@ impl State {
         self.changed.send_modify(|count| *count += 1);
     }
 
-    pub(super) fn set_aside(&mut self, offset: i64, sql: &str, error: &Error) {
+    pub(crate) fn set_aside(&mut self, offset: i64, sql: &str, error: &Error) {
         self.set_aside.push(SetAside { offset, sql: sql.to_owned(), why: error.message.clone() });
     }
 
-    pub(super) fn outcome(&self, id: &str) -> Option<&Result<Outcome>> {
+    pub(crate) fn outcome(&self, id: &str) -> Option<&Result<Outcome>> {
         self.outcomes.iter().rfind(|(known, _)| known == id).map(|(_, outcome)| outcome)
     }
 }
 
 /// Converts an effect to the outcome reported to the client.
-pub(super) fn told(effect: &Effect) -> Outcome {
+pub(crate) fn told(effect: &Effect) -> Outcome {
     let (message, query) = match effect {
         Effect::Done(text) => (text.clone(), None),
         Effect::Created(source) => (format!("{} created", capital(source.kind.word())), None),
@@ -538,7 +538,9 @@ mod tests {
         (
             results,
             logged
-                .map(|record| crate::throttle::record_size(record.key.as_ref(), record.value.as_ref()))
+                .map(|record| {
+                    crate::server::throttle::record_size(record.key.as_ref(), record.value.as_ref())
+                })
                 .sum(),
         )
     }
@@ -635,7 +637,7 @@ mod tests {
 
     #[test]
     fn a_topic_of_an_older_statement_keeps_the_length_of_bare_avro_bytes() {
-        let schemas = SchemasRef(Arc::new(crate::conformance_tests::memory::Memory::default()));
+        let schemas = SchemasRef(Arc::new(crate::ksql::conformance_tests::memory::Memory::default()));
         let mut state = State::new(schemas, Properties::default());
         for (format, sql) in [
             (
@@ -673,7 +675,8 @@ mod tests {
 
     #[test]
     fn a_stored_statement_keeps_its_columns() {
-        let schemas = SchemasRef(std::sync::Arc::new(crate::conformance_tests::memory::Memory::default()));
+        let schemas =
+            SchemasRef(std::sync::Arc::new(crate::ksql::conformance_tests::memory::Memory::default()));
         for subject in ["t-key", "t-value"] {
             schemas
                 .0

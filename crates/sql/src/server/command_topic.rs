@@ -6,12 +6,12 @@ use bytes::Bytes;
 use registry::{Journal, JournalOptions, Shared};
 
 use super::command_replay::{Entry, Outcome, State};
-use super::table_shards::membership::Announcement;
 use super::{Options, unreachable};
-use crate::engine::{Effect, Engine};
 use crate::error::{Error, Result};
+use crate::ksql::engine::{Effect, Engine};
+use crate::storage::table_shards::membership::Announcement;
 
-pub(super) struct Statements {
+pub(crate) struct Statements {
     journal: Journal,
     state: Shared<State>,
 }
@@ -29,7 +29,7 @@ impl From<client::Error> for Refused {
 }
 
 impl Statements {
-    pub(super) async fn open(options: &client::Secured<Options>, state: Shared<State>) -> Result<Self> {
+    pub(crate) async fn open(options: &client::Secured<Options>, state: Shared<State>) -> Result<Self> {
         let told = state.clone();
         let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
             let id = String::from_utf8_lossy(key);
@@ -60,14 +60,14 @@ impl Statements {
         Ok(Self { journal, state })
     }
 
-    pub(super) async fn announce(&self, announcement: &Announcement) -> Result<()> {
+    pub(crate) async fn announce(&self, announcement: &Announcement) -> Result<()> {
         let value = Bytes::from(serde_json::to_vec(announcement).expect("announcements are JSON"));
         self.journal.write(|| Ok(((), vec![(MARK.into(), Some(value.clone()))]))).await.map_err(unreachable)
     }
 
     /// Writes an entry, unless it or `check` is refused on the latest state, and waits until it was executed here. `check` gets
     /// the engines before and after the entry, and its effects.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &self,
         entry: &Entry,
         check: impl Fn(&Engine, &Engine, &[Effect]) -> Result<()>,

@@ -13,15 +13,15 @@ use serde_json::Value as Json;
 
 use super::topic_scan::TopicScan;
 use super::{Server, unreachable};
-use crate::catalog::Source;
 use crate::data::types::SqlType;
 use crate::error::Result;
-use crate::json_column_inference::misfit;
+use crate::ksql::catalog::Source;
+use crate::record_formats::json_column_inference::misfit;
 
 const CACHED_MAX: usize = 1000;
 
 /// By their hashes.
-pub(super) type ConnectSchemas = Mutex<BTreeMap<String, Arc<Json>>>;
+pub(crate) type ConnectSchemas = Mutex<BTreeMap<String, Arc<Json>>>;
 
 fn schema_hash(record: &ConsumerRecord) -> Option<String> {
     let header = record.headers.last(SCHEMA_HEADER)??;
@@ -56,7 +56,7 @@ fn widened(kind: &SqlType, schema: &Json) -> SqlType {
 }
 
 impl Server {
-    pub(super) async fn connect_schema(&self, hash: String) -> Result<Option<Arc<Json>>> {
+    pub(crate) async fn connect_schema(&self, hash: String) -> Result<Option<Arc<Json>>> {
         if let Some(schema) = self.0.connect_schemas.lock().get(&hash) {
             return Ok(Some(schema.clone()));
         }
@@ -84,7 +84,7 @@ impl Server {
     }
 
     /// Keeps the inferred types if the schema cannot be read, or a sampled number would lose digits.
-    pub(super) async fn with_connect_types(&self, source: Source, sample: &[ConsumerRecord]) -> Source {
+    pub(crate) async fn with_connect_types(&self, source: Source, sample: &[ConsumerRecord]) -> Source {
         let Some(hash) = sample.iter().rev().find_map(schema_hash).filter(|_| source.is_sampled()) else {
             return source;
         };

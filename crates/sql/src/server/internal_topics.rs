@@ -5,16 +5,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::engine::{Engine, Persistent};
 use crate::error::{Error, Result};
-use crate::streaming_query::Planned;
+use crate::ksql::engine::{Engine, Persistent};
+use crate::ksql::streaming_query::Planned;
 
 const TOPIC_NAME_LENGTH_MAX: usize = 249;
 /// Leaves room for suffixes in a string of Kafka's protocol.
 const APPLICATION_LENGTH_MAX: usize = 32_000;
 
 /// Returns the consumer group of a query, which is also the prefix of its internal topics.
-pub(super) fn application(service_id: &str, id: &str) -> String {
+pub(crate) fn application(service_id: &str, id: &str) -> String {
     format!("_confluent-ksql-{service_id}query_{id}")
 }
 
@@ -24,7 +24,7 @@ fn internal_topics(service_id: &str, query: &Persistent) -> BTreeSet<String> {
 }
 
 /// Returns the internal topics of a terminated query, except those that `engine` still reads or writes.
-pub(super) fn obsolete_topics(service_id: &str, terminated: &Persistent, engine: &Engine) -> Vec<String> {
+pub(crate) fn obsolete_topics(service_id: &str, terminated: &Persistent, engine: &Engine) -> Vec<String> {
     let mut topics = internal_topics(service_id, terminated);
     for query in engine.queries.values() {
         topics = &topics - &internal_topics(service_id, query);
@@ -35,7 +35,7 @@ pub(super) fn obsolete_topics(service_id: &str, terminated: &Persistent, engine:
     topics.into_iter().collect()
 }
 
-pub(super) fn is_topic_name(name: &str) -> bool {
+pub(crate) fn is_topic_name(name: &str) -> bool {
     let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
     (1..=TOPIC_NAME_LENGTH_MAX).contains(&name.len())
         && name.chars().all(is_legal)
@@ -43,7 +43,7 @@ pub(super) fn is_topic_name(name: &str) -> bool {
 }
 
 /// Checks that the names in a query can be those of its threads, group, stores and topics.
-pub(super) fn check_names(application: &str, planned: &Planned) -> Result<()> {
+pub(crate) fn check_names(application: &str, planned: &Planned) -> Result<()> {
     if application.contains('\0') || application.len() > APPLICATION_LENGTH_MAX {
         return Err(Error::statement(
             "The query's id is too long, or has a NUL character. Choose another name.",
@@ -59,7 +59,7 @@ pub(super) fn check_names(application: &str, planned: &Planned) -> Result<()> {
 }
 
 /// Checks a query that a new statement starts. A stored statement is replayed without this check.
-pub(super) fn check_new(query: &Persistent, is_id_given: bool, engine: &Engine) -> Result<()> {
+pub(crate) fn check_new(query: &Persistent, is_id_given: bool, engine: &Engine) -> Result<()> {
     let id = &query.id;
     let is_path = id.contains(['/', '\\']) || matches!(id.as_str(), "." | "..");
     let has_valid_length = (1..=TOPIC_NAME_LENGTH_MAX).contains(&id.len());

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use http_server::Access;
 use tokio::net::TcpListener;
 
-use super::table_shards::membership::{PAGE_PATH, STATUS_PATH};
-use super::{Server, postgres};
+use super::Server;
 use crate::error::{Error, Result};
+use crate::postgres;
 use crate::script::Dialect;
 use crate::settings::property_validation::STANDARD_LISTENER;
+use crate::storage::table_shards::membership::{PAGE_PATH, STATUS_PATH};
 
 impl Server {
     /// Serves the REST API on `listener`, and the PostgreSQL protocol on `postgres.listener` and `ksql.postgres.listener`, until

@@ -2,7 +2,7 @@
 
 use super::topic_scan::Ranges;
 use super::{Server, topics};
-use crate::catalog::Source;
+use crate::ksql::catalog::Source;
 use crate::syntax::statement::Kind;
 
 fn is_input_table(source: &Source) -> bool {
@@ -11,7 +11,7 @@ fn is_input_table(source: &Source) -> bool {
 
 impl Server {
     /// `ranges` are those of the source's topic.
-    pub(super) async fn notice_of_lost_rows(&self, source: &Source, ranges: &Ranges) -> Option<String> {
+    pub(crate) async fn notice_of_lost_rows(&self, source: &Source, ranges: &Ranges) -> Option<String> {
         if !is_input_table(source) || ranges.values().all(|range| range.start == 0) {
             return None;
         }
@@ -25,7 +25,7 @@ impl Server {
     }
 
     /// The same for the sources that a statement declares or starts to read.
-    pub(super) async fn notes_of_lost_rows(&self, sources: &[std::sync::Arc<Source>]) -> Vec<String> {
+    pub(crate) async fn notes_of_lost_rows(&self, sources: &[std::sync::Arc<Source>]) -> Vec<String> {
         let mut notes = Vec::new();
         for source in sources.iter().filter(|source| is_input_table(source)) {
             if let Ok(ranges) = topics::ranges(&self.0.admin, &source.topic).await {

@@ -19,7 +19,7 @@ use super::{Inner, Server};
 use crate::clock_and_random::now;
 use crate::error::{Error, Result};
 use crate::processing_errors::HIDDEN;
-pub(super) use offsets::Offsets;
+pub(crate) use offsets::Offsets;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(20);
@@ -28,75 +28,75 @@ const MISSING_TOPIC_MS: i64 = 10_000;
 
 /// The result of the last round.
 #[derive(Default)]
-pub(super) struct Monitor(Mutex<Arc<Checked>>);
+pub(crate) struct Monitor(Mutex<Arc<Checked>>);
 
 #[derive(Clone, Default)]
-pub(super) struct Checked {
-    pub(super) findings: Vec<Finding>,
-    pub(super) views: BTreeMap<Subject, ViewFigures>,
+pub(crate) struct Checked {
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) views: BTreeMap<Subject, ViewFigures>,
 }
 
 /// How a materialized view is doing.
 #[derive(Clone)]
 #[cfg_attr(not(feature = "analytics"), expect(dead_code, reason = "there are no views"))]
-pub(super) struct ViewFigures {
-    pub(super) state: &'static str,
-    pub(super) lag: Option<i64>,
-    pub(super) errors: i64,
+pub(crate) struct ViewFigures {
+    pub(crate) state: &'static str,
+    pub(crate) lag: Option<i64>,
+    pub(crate) errors: i64,
     /// It can quote records.
-    pub(super) message: Option<String>,
+    pub(crate) message: Option<String>,
 }
 
 /// A query or a view, as the catalog has it.
-pub(super) struct Watched {
-    pub(super) part: Part,
-    pub(super) group: String,
-    pub(super) owner: Option<String>,
+pub(crate) struct Watched {
+    pub(crate) part: Part,
+    pub(crate) group: String,
+    pub(crate) owner: Option<String>,
 }
 
 /// What can only be judged over time. It is kept by group, which stays the same through a RENAME.
 #[derive(Default)]
-pub(super) struct History {
-    pub(super) progress: Progress,
-    pub(super) skips: Skips,
+pub(crate) struct History {
+    pub(crate) progress: Progress,
+    pub(crate) skips: Skips,
     /// The counts of the last round.
-    pub(super) processed: u64,
-    pub(super) rejected: u64,
+    pub(crate) processed: u64,
+    pub(crate) rejected: u64,
     /// The records that were rejected then, but not yet counted as processed.
-    pub(super) uncounted: u64,
+    pub(crate) uncounted: u64,
     /// The offsets that a stopped view would miss if it were resumed.
     #[cfg(feature = "analytics")]
-    pub(super) gap: u64,
+    pub(crate) gap: u64,
     /// Those that RESUME has skipped.
     #[cfg(feature = "analytics")]
-    pub(super) missed: u64,
+    pub(crate) missed: u64,
 }
 
 /// One look at all queries and views.
-pub(super) struct Round<'a> {
-    pub(super) offsets: &'a Offsets,
-    pub(super) now_ms: i64,
+pub(crate) struct Round<'a> {
+    pub(crate) offsets: &'a Offsets,
+    pub(crate) now_ms: i64,
     histories: &'a mut BTreeMap<String, History>,
     /// Each with how long it must last before it is reported.
     suspicions: Vec<(Finding, i64)>,
-    pub(super) views: BTreeMap<Subject, ViewFigures>,
+    pub(crate) views: BTreeMap<Subject, ViewFigures>,
 }
 
 impl Round<'_> {
-    pub(super) fn history(&mut self, watched: &Watched) -> &mut History {
+    pub(crate) fn history(&mut self, watched: &Watched) -> &mut History {
         self.histories.entry(watched.group.clone()).or_default()
     }
 
-    pub(super) fn report(&mut self, finding: Finding) {
+    pub(crate) fn report(&mut self, finding: Finding) {
         self.suspect(finding, 0);
     }
 
-    pub(super) fn suspect(&mut self, finding: Finding, patience_ms: i64) {
+    pub(crate) fn suspect(&mut self, finding: Finding, patience_ms: i64) {
         self.suspicions.push((finding, patience_ms));
     }
 
     /// Reports an input that does not exist, and returns whether there is one.
-    pub(super) fn lacks_input(&mut self, watched: &Watched) -> bool {
+    pub(crate) fn lacks_input(&mut self, watched: &Watched) -> bool {
         let Some(topic) = watched.part.reads.iter().find(|topic| self.offsets.is_missing(topic)) else {
             return false;
         };
@@ -106,7 +106,7 @@ impl Round<'_> {
     }
 
     /// Samples its offsets. Returns its lag and the time of its last progress, if it is stalled.
-    pub(super) fn stall(&mut self, watched: &Watched, position: i64) -> Option<(i64, i64)> {
+    pub(crate) fn stall(&mut self, watched: &Watched, position: i64) -> Option<(i64, i64)> {
         let lag = self.offsets.lag(watched);
         let now_ms = self.now_ms;
         let progress = &mut self.history(watched).progress;
@@ -116,7 +116,7 @@ impl Round<'_> {
 }
 
 impl Monitor {
-    pub(super) fn checked(&self) -> Arc<Checked> {
+    pub(crate) fn checked(&self) -> Arc<Checked> {
         self.0.lock().clone()
     }
 }
@@ -130,7 +130,7 @@ struct Sampler {
     failing_since_ms: Option<i64>,
 }
 
-pub(super) async fn run(server: Weak<Inner>) {
+pub(crate) async fn run(server: Weak<Inner>) {
     let mut sampler = Sampler::default();
     while let Some(server) = server.upgrade().map(Server) {
         let checked = tokio::time::timeout(ROUND_TIMEOUT, sampler.check(&server)).await;
@@ -195,7 +195,7 @@ impl Server {
     }
 
     /// Returns the queries and views that the session's user owns or whose output it may describe, with their findings.
-    pub(super) fn health_report(&self, session: &Session) -> Report {
+    pub(crate) fn health_report(&self, session: &Session) -> Report {
         let checked = self.0.monitor.checked();
         let caller = &session.caller;
         let mut report = Report::default();

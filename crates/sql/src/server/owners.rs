@@ -11,15 +11,15 @@ use client::Admin;
 use http_server::{Access, Operation, ResourceType};
 
 use super::unreachable;
-use crate::engine::{Owner, Persistent};
 use crate::error::{Error, Result};
+use crate::ksql::engine::{Owner, Persistent};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) const DEAD_LETTER_TOPIC: &str = "errors.dead.letter.queue.topic.name";
+pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.dead.letter.queue.topic.name";
 
 /// The permissions that a query needs for as long as it runs.
-pub(super) fn needs(query: &Persistent) -> impl Iterator<Item = (Operation, &str)> {
+pub(crate) fn needs(query: &Persistent) -> impl Iterator<Item = (Operation, &str)> {
     let read = query.planned.reads.iter().map(|source| (Operation::Read, source.topic.as_str()));
     let written = [query.sink.topic.as_str()].into_iter().chain(query.properties.get(DEAD_LETTER_TOPIC));
     read.chain(written.map(|topic| (Operation::Write, topic)))
@@ -30,14 +30,14 @@ type Needs<'a> = Vec<(Operation, &'a str)>;
 
 /// The result of checking an owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Allowed,
     Denied(String),
     /// The evidence cannot be read now.
     Unknown(String),
 }
 
-pub(super) struct Owners {
+pub(crate) struct Owners {
     admin: Admin,
     /// The rules of the server's listener, once it listens.
     access: OnceLock<Access>,
@@ -46,20 +46,20 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    pub(super) fn new(admin: Admin, is_secured: bool) -> Self {
+    pub(crate) fn new(admin: Admin, is_secured: bool) -> Self {
         Self { admin, access: OnceLock::new(), is_secured }
     }
 
-    pub(super) fn set_access(&self, access: &Access) {
+    pub(crate) fn set_access(&self, access: &Access) {
         self.access.get_or_init(|| access.clone());
     }
 
-    pub(super) fn has_listener(&self) -> bool {
+    pub(crate) fn has_listener(&self) -> bool {
         self.access.get().is_some()
     }
 
     /// Until the server listens, a secured cluster is assumed to have ACLs.
-    pub(super) fn has_acls(&self) -> bool {
+    pub(crate) fn has_acls(&self) -> bool {
         self.access.get().map_or(self.is_secured, Access::has_cluster_users)
     }
 
@@ -71,13 +71,13 @@ impl Owners {
     }
 
     /// Notes whether a new owner has a password that can be deleted.
-    pub(super) async fn with_password(&self, owner: Owner) -> Result<Owner> {
+    pub(crate) async fn with_password(&self, owner: Owner) -> Result<Owner> {
         let has_scram_password = self.has_acls() && self.scram_users().await?.contains(owner.name());
         Ok(Owner { has_scram_password, ..owner })
     }
 
     /// Returns a verdict for each query that has an owner, by id.
-    pub(super) async fn check(&self, queries: &[Persistent]) -> BTreeMap<String, Verdict> {
+    pub(crate) async fn check(&self, queries: &[Persistent]) -> BTreeMap<String, Verdict> {
         let owned = queries
             .iter()
             .filter_map(|query| Some((query.id.clone(), query.owner.as_ref()?, needs(query).collect())));
@@ -85,7 +85,7 @@ impl Owners {
     }
 
     /// Returns a verdict for each id of some work, from its owner and the permissions that it needs.
-    pub(super) async fn verdicts<K: Ord>(&self, owned: Vec<(K, &Owner, Needs<'_>)>) -> BTreeMap<K, Verdict> {
+    pub(crate) async fn verdicts<K: Ord>(&self, owned: Vec<(K, &Owner, Needs<'_>)>) -> BTreeMap<K, Verdict> {
         let scram_users = match self.has_acls() && owned.iter().any(|(_, owner, _)| owner.has_scram_password)
         {
             true => Some(self.scram_users().await),
@@ -120,7 +120,7 @@ impl Owners {
         verdicts
     }
 
-    pub(super) async fn permissions(&self, owner: &Owner) -> Result<http_server::Caller> {
+    pub(crate) async fn permissions(&self, owner: &Owner) -> Result<http_server::Caller> {
         let access = self.access.get().ok_or_else(|| Error::server("this server has no listener"))?;
         let principal = security::Principal::parse(&owner.principal);
         let principal = principal.ok_or_else(|| Error::server("it is not a principal"))?;

@@ -10,14 +10,14 @@ use http_server::{Caller, Denied, ResourceType};
 
 use super::session::Session;
 use super::{Server, internal_topics, owners, topics};
-use crate::engine::{Effect, Engine};
 use crate::error::Error;
+use crate::ksql::engine::{Effect, Engine};
 use crate::settings::property_validation::bare;
 use crate::settings::{Properties, With, limits};
 use crate::syntax::statement::{Assert, Query, Settings, Show, Statement};
 
 /// Why a statement does not run.
-pub(super) enum Rejection {
+pub(crate) enum Rejection {
     Denied(Denied),
     Invalid(Error),
     /// An error of standard SQL, with its SQLSTATE.
@@ -37,7 +37,7 @@ impl std::convert::From<Error> for Rejection {
 }
 
 impl Rejection {
-    pub(super) fn into_error(self) -> Error {
+    pub(crate) fn into_error(self) -> Error {
         match self {
             Self::Denied(denied) => Error::statement(denied.to_string()),
             Self::Invalid(error) | Self::Coded(_, error) => error,
@@ -51,7 +51,7 @@ fn authorize_properties(session: &Session) -> Result<(), Denied> {
 }
 
 /// Checks a query against the engine that will plan it.
-pub(super) fn authorize_query(query: &Query, engine: &Engine, session: &Session) -> Result<(), Denied> {
+pub(crate) fn authorize_query(query: &Query, engine: &Engine, session: &Session) -> Result<(), Denied> {
     authorize_properties(session)?;
     Checker { session, engine }.query(query)
 }
@@ -63,7 +63,7 @@ struct Checker<'a> {
 
 impl Server {
     /// Checks what a statement names. [`Self::check_creation`] follows for the topic that it declares.
-    pub(super) fn authorize(&self, statement: &Statement, session: &Session) -> Result<(), Denied> {
+    pub(crate) fn authorize(&self, statement: &Statement, session: &Session) -> Result<(), Denied> {
         if !session.caller.is_restricted() {
             return Ok(());
         }
@@ -73,7 +73,7 @@ impl Server {
 
     /// Returns the query that a TERMINATE names, if its owner may no longer read an input that the caller may delete. Otherwise a
     /// former reader could keep that source from being dropped.
-    pub(super) async fn revoked_reader(
+    pub(crate) async fn revoked_reader(
         &self,
         statement: &Statement,
         session: &Session,
@@ -96,7 +96,7 @@ impl Server {
     }
 
     /// Like [`Self::authorize`], for one source.
-    pub(super) fn authorize_source(
+    pub(crate) fn authorize_source(
         &self,
         session: &Session,
         operation: Operation,
@@ -106,13 +106,13 @@ impl Server {
     }
 
     /// Checks the topic that a statement or request is about to write.
-    pub(super) fn authorize_write(&self, caller: &Caller, topic: &str) -> Result<(), Rejection> {
+    pub(crate) fn authorize_write(&self, caller: &Caller, topic: &str) -> Result<(), Rejection> {
         caller.topic(Write, topic)?;
         Ok(self.0.read_only.check(topic)?)
     }
 
     /// Checks a statement by what it does to the engine.
-    pub(super) fn authorize_effects(
+    pub(crate) fn authorize_effects(
         &self,
         statement: &Statement,
         session: &Session,
@@ -147,7 +147,7 @@ impl Server {
     }
 
     /// Returns whether a topic that a statement declares or writes has to be created, and checks that it may be.
-    pub(super) async fn check_creation(&self, caller: &Caller, topic: &str) -> Result<bool, Rejection> {
+    pub(crate) async fn check_creation(&self, caller: &Caller, topic: &str) -> Result<bool, Rejection> {
         if topics::describe(&self.0.admin, topic).await?.is_some() {
             return Ok(false);
         }
@@ -159,7 +159,7 @@ impl Server {
     }
 
     /// The first dead letter of a query may create its topic, with the server's login.
-    pub(super) async fn check_dead_letter_topic(
+    pub(crate) async fn check_dead_letter_topic(
         &self,
         caller: &Caller,
         properties: &Properties,

@@ -9,67 +9,67 @@ use super::Server;
 use super::permissions::Rejection;
 use super::results::Results;
 use super::session::Session;
-use crate::engine::Engine;
+use crate::data::schema::Schema;
 use crate::error::{Error, Result};
-use crate::pull_plan::Plan;
-use crate::schema::Schema;
-use crate::stored_plan::Step;
-use crate::streaming_query::Target;
+use crate::ksql::engine::Engine;
+use crate::ksql::pull_plan::Plan;
+use crate::ksql::stored_plan::Step;
+use crate::ksql::streaming_query::Target;
 use crate::syntax::statement::{Query, Statement};
 
 /// A query in standard SQL.
 #[cfg_attr(not(feature = "analytics"), expect(dead_code, reason = "it is refused unread"))]
-pub(super) struct StandardRequest<'a> {
-    pub(super) sql: &'a str,
+pub(crate) struct StandardRequest<'a> {
+    pub(crate) sql: &'a str,
     /// PostgreSQL's type of each, or 0 if that is unknown, and its value as text.
-    pub(super) parameters: &'a [(u32, Option<String>)],
+    pub(crate) parameters: &'a [(u32, Option<String>)],
     /// The name of a user without a login.
-    pub(super) user: &'a str,
-    pub(super) settings: BTreeMap<String, String>,
+    pub(crate) user: &'a str,
+    pub(crate) settings: BTreeMap<String, String>,
     /// Otherwise the results have only their columns.
-    pub(super) is_run: bool,
+    pub(crate) is_run: bool,
     /// Applied to each value of the results, with its type.
-    pub(super) convert: fn(&mut crate::Value, u32),
+    pub(crate) convert: fn(&mut crate::Value, u32),
 }
 
 impl<'a> StandardRequest<'a> {
     /// A query without a PostgreSQL session, whose results are for JSON.
-    pub(super) fn new(sql: &'a str) -> Self {
+    pub(crate) fn new(sql: &'a str) -> Self {
         Self {
             sql,
             parameters: &[],
             user: "anonymous",
-            settings: super::postgres::Settings::default().all(),
+            settings: crate::postgres::Settings::default().all(),
             is_run: true,
-            convert: super::postgres::make_readable,
+            convert: crate::postgres::make_readable,
         }
     }
 
     /// The same parameters and settings for another text, whose values are not converted.
     #[cfg(feature = "analytics")]
-    pub(super) fn of_query(&self, sql: &'a str, is_run: bool) -> Self {
+    pub(crate) fn of_query(&self, sql: &'a str, is_run: bool) -> Self {
         Self { sql, is_run, settings: self.settings.clone(), convert: |_, _| (), ..*self }
     }
 }
 
 /// What a query would do.
-pub(super) struct Explained {
-    pub(super) schema: Schema,
-    pub(super) outline: Step,
-    pub(super) sources: Vec<String>,
+pub(crate) struct Explained {
+    pub(crate) schema: Schema,
+    pub(crate) outline: Step,
+    pub(crate) sources: Vec<String>,
     /// Of a push query.
-    pub(super) planned: Option<crate::streaming_query::Planned>,
+    pub(crate) planned: Option<crate::ksql::streaming_query::Planned>,
 }
 
-pub(super) fn plan_pull(query: &Query, engine: &Engine, session: &Session) -> Result<(Plan, Schema)> {
-    crate::pull_plan::plan(query, &engine.catalog, &engine.properties, &|source| {
+pub(crate) fn plan_pull(query: &Query, engine: &Engine, session: &Session) -> Result<(Plan, Schema)> {
+    crate::ksql::pull_plan::plan(query, &engine.catalog, &engine.properties, &|source| {
         session.caller.sees_topic(&source.topic)
     })
 }
 
 impl Server {
     /// Authorizes a query. Returns the session's engine, with a stream for each topic that the query names directly.
-    pub(super) async fn engine_for(&self, query: &Query, session: &Session) -> Result<Engine, Rejection> {
+    pub(crate) async fn engine_for(&self, query: &Query, session: &Session) -> Result<Engine, Rejection> {
         let mut engine = self.engine(session);
         self.declare_topics(query.sources(), &mut engine, session).await?;
         super::permissions::authorize_query(query, &engine, session)?;
@@ -78,7 +78,7 @@ impl Server {
 
     /// Whether a statement is a pull query whose names or constructs ksqlDB's dialect does not know. One that is denied, or that
     /// fails for a limit or the state of its tables, is not.
-    pub(super) async fn cannot_plan(&self, statement: &Statement, session: &Session) -> bool {
+    pub(crate) async fn cannot_plan(&self, statement: &Statement, session: &Session) -> bool {
         let Statement::Select(query) = statement else { return false };
         if query.emit.is_some() {
             return false;
@@ -91,7 +91,7 @@ impl Server {
         plan_pull(query, &engine, session).is_err()
     }
 
-    pub(super) async fn query(
+    pub(crate) async fn query(
         &self,
         query: &Query,
         text: &str,
@@ -123,7 +123,7 @@ impl Server {
         Ok(results)
     }
 
-    pub(super) async fn explain(&self, query: &Query, session: &Session) -> Result<Explained, Rejection> {
+    pub(crate) async fn explain(&self, query: &Query, session: &Session) -> Result<Explained, Rejection> {
         let engine = self.engine_for(query, session).await?;
         let sources = query
             .sources()
@@ -135,7 +135,7 @@ impl Server {
         let tenant = self.0.tenants.of_session(session).await;
         let _turn = tenant.turn().await;
         let push = || {
-            crate::streaming_query::plan(
+            crate::ksql::streaming_query::plan(
                 query,
                 &engine.catalog,
                 &engine.properties,

@@ -8,19 +8,19 @@ use crate::settings::property_validation::{READ_ONLY_TOPICS, topic_patterns};
 
 /// With the patterns that the operator has added.
 #[derive(Clone)]
-pub(super) struct ReadOnlyTopics(Vec<Regex>);
+pub(crate) struct ReadOnlyTopics(Vec<Regex>);
 
 impl ReadOnlyTopics {
-    pub(super) fn new(properties: &Properties) -> Result<Self> {
+    pub(crate) fn new(properties: &Properties) -> Result<Self> {
         topic_patterns(properties.get(READ_ONLY_TOPICS).unwrap_or_default()).map(Self)
     }
 
-    pub(super) fn contains(&self, topic: &str) -> bool {
+    pub(crate) fn contains(&self, topic: &str) -> bool {
         service_runtime::topic_log::check_not_internal(topic).is_err()
             || self.0.iter().any(|pattern| pattern.is_match(topic))
     }
 
-    pub(super) fn check(&self, topic: &str) -> Result<()> {
+    pub(crate) fn check(&self, topic: &str) -> Result<()> {
         if self.contains(topic) {
             return Err(Error::statement(format!(
                 "The topic '{topic}' is read-only: it is an internal topic, or matches {READ_ONLY_TOPICS}."

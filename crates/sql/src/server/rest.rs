@@ -14,12 +14,12 @@ use axum::routing::{get, post};
 use http_server::{Caller, Denied, Operation, buffer_body};
 
 use super::Server;
-use super::table_shards::membership::{PAGE_PATH, STATUS_PATH};
+use crate::storage::table_shards::membership::{PAGE_PATH, STATUS_PATH};
 
 /// The limit of any request but a stream of inserts.
 const REQUEST_MAX: usize = 2 << 20;
 
-pub(super) fn router(server: Server) -> Router {
+pub(crate) fn router(server: Server) -> Router {
     Router::new()
         .route("/", get(info::home))
         .route("/info", get(info::info))

@@ -6,53 +6,53 @@ use tokio::sync::mpsc;
 
 use super::Server;
 use super::permissions::Rejection;
+use crate::data::schema::Schema;
 use crate::data::value::Value;
 use crate::error::{Error, Result};
 use crate::processing_errors::Problems;
-use crate::schema::Schema;
 
 /// The number of rows buffered for a slow client before the query blocks.
-pub(super) const WAITING: usize = 256;
+pub(crate) const WAITING: usize = 256;
 
 /// A row of the results.
-pub(super) struct Found {
-    pub(super) values: Vec<Value>,
+pub(crate) struct Found {
+    pub(crate) values: Vec<Value>,
     /// Whether the row was deleted.
-    pub(super) is_gone: bool,
+    pub(crate) is_gone: bool,
 }
 
 impl Found {
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         crate::data::value::memory_size(&self.values)
     }
 }
 
-pub(super) struct Results {
+pub(crate) struct Results {
     /// Empty for a pull query.
-    pub(super) id: String,
-    pub(super) schema: Schema,
+    pub(crate) id: String,
+    pub(crate) schema: Schema,
     /// An error is the last item.
-    pub(super) rows: mpsc::Receiver<Result<Found>>,
-    pub(super) limit: Option<i64>,
+    pub(crate) rows: mpsc::Receiver<Result<Found>>,
+    pub(crate) limit: Option<i64>,
     /// Whether it is a pull query of a table.
-    pub(super) is_lookup: bool,
+    pub(crate) is_lookup: bool,
     /// Whether it is a subscription, so that FETCH returns the rows that are ready.
-    pub(super) is_endless: bool,
-    pub(super) problems: Arc<Problems>,
+    pub(crate) is_endless: bool,
+    pub(crate) problems: Arc<Problems>,
     /// For standard SQL, PostgreSQL's type of each column.
-    pub(super) type_ids: Option<Vec<u32>>,
+    pub(crate) type_ids: Option<Vec<u32>>,
     /// In which a `timestamptz` is written.
-    pub(super) time_zone: super::TimeZone,
+    pub(crate) time_zone: crate::standard::TimeZone,
     /// For standard SQL, the code of the error in `rows`.
-    pub(super) sqlstate: Arc<OnceLock<&'static str>>,
+    pub(crate) sqlstate: Arc<OnceLock<&'static str>>,
     /// What the planner has pointed out, until the next warning.
-    pub(super) notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
     reported: u64,
     server: Server,
 }
 
 impl Results {
-    pub(super) fn new(
+    pub(crate) fn new(
         server: &Server,
         schema: Schema,
         rows: mpsc::Receiver<Result<Found>>,
@@ -76,7 +76,7 @@ impl Results {
     }
 
     /// Gives the error in `rows` its SQLSTATE.
-    pub(super) fn rejection(&self, error: Error) -> Rejection {
+    pub(crate) fn rejection(&self, error: Error) -> Rejection {
         match self.sqlstate.get() {
             Some(code) => Rejection::Coded(code, error),
             None => Rejection::Invalid(error),
@@ -84,7 +84,7 @@ impl Results {
     }
 
     /// Returns what the client has not been warned of yet.
-    pub(super) fn warning(&mut self) -> Option<String> {
+    pub(crate) fn warning(&mut self) -> Option<String> {
         let mut warnings = std::mem::take(&mut self.notes);
         warnings.extend(self.omissions());
         (!warnings.is_empty()).then(|| warnings.join(" "))

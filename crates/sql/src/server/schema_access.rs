@@ -13,9 +13,9 @@ use service_runtime::blocking::off_workers;
 use tokio::runtime::Handle;
 
 use super::owners::Owners;
-use crate::engine::Owner;
 use crate::error::{Error, Result};
-use crate::formats::schema_registry::{Schemas, SchemasRef};
+use crate::ksql::engine::Owner;
+use crate::record_formats::schema_registry::{Schemas, SchemasRef};
 
 /// How long a record waits while the ACLs cannot be read, because an error skips it.
 const ACL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,14 +24,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const REFUSAL_VALIDITY: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub(super) struct SchemaAccess {
-    pub(super) owners: Arc<Owners>,
-    pub(super) runtime: Handle,
+pub(crate) struct SchemaAccess {
+    pub(crate) owners: Arc<Owners>,
+    pub(crate) runtime: Handle,
 }
 
 impl SchemaAccess {
     /// The registry for the sources of this owner.
-    pub(super) fn restrict(&self, schemas: SchemasRef, owner: Option<&Owner>) -> SchemasRef {
+    pub(crate) fn restrict(&self, schemas: SchemasRef, owner: Option<&Owner>) -> SchemasRef {
         let Some(owner) = owner.cloned() else { return schemas };
         let (access, refused) = (self.clone(), Arc::default());
         SchemasRef(Arc::new(Restricted { schemas, access, owner, topic: None, refused }))

@@ -10,22 +10,24 @@ use base::sync::Mutex;
 use formats::{RegistryClient, SchemaChoice};
 use registry::{Definition, Kind, Schema, SchemaRegistry};
 
-use crate::catalog::Source;
 use crate::error::{Error, Result};
-use crate::formats::schema_registry::{Schemas, SchemasRef, covers, definition, subject, unknown_guid};
+use crate::ksql::catalog::Source;
+use crate::record_formats::schema_registry::{
+    Schemas, SchemasRef, covers, definition, subject, unknown_guid,
+};
 
 /// The registry, and when a wait for each unknown id or GUID last failed.
 struct Local(SchemaRegistry, Mutex<HashMap<String, Instant>>);
 
 /// Where schemas are registered.
-pub(super) enum Registry {
+pub(crate) enum Registry {
     Embedded(SchemaRegistry),
     Remote(RegistryClient),
     Absent,
 }
 
 impl Registry {
-    pub(super) fn schemas(&self) -> SchemasRef {
+    pub(crate) fn schemas(&self) -> SchemasRef {
         match self {
             Self::Embedded(registry) => SchemasRef(Arc::new(Local(registry.clone(), Mutex::default()))),
             Self::Remote(client) => SchemasRef(Arc::new(Remote(client.clone()))),
@@ -92,7 +94,7 @@ impl Schemas for Remote {
     }
 }
 
-pub(super) fn failed(error: formats::Error) -> Error {
+pub(crate) fn failed(error: formats::Error) -> Error {
     if matches!(error, formats::Error::Unavailable(_)) {
         Error::server(error.to_string())
     } else {
@@ -170,7 +172,7 @@ impl Schemas for Local {
 
 /// Registers the schemas of a source. A declared source leaves an existing subject alone, unless SQL `writes` columns that the
 /// subject's newest schema lacks.
-pub(super) async fn register(registry: &Registry, source: &Source, writes: bool) -> Result<()> {
+pub(crate) async fn register(registry: &Registry, source: &Source, writes: bool) -> Result<()> {
     for is_key in [true, false] {
         let Some((kind, schema)) = definition(source, is_key)? else { continue };
         let existing = source.schemas.0.current(&subject(&source.topic, is_key))?;
@@ -186,7 +188,7 @@ pub(super) async fn register(registry: &Registry, source: &Source, writes: bool)
 }
 
 /// Soft-deletes the subjects of a source whose topic is deleted.
-pub(super) async fn delete(registry: &Registry, source: &Source) -> Result<()> {
+pub(crate) async fn delete(registry: &Registry, source: &Source) -> Result<()> {
     for (encoding, is_key) in [(&source.key, true), (&source.value, false)] {
         if encoding.format.registers().is_some() {
             registry.delete_subject(&subject(&source.topic, is_key)).await?;

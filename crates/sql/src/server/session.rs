@@ -11,19 +11,20 @@ use super::audit::Change;
 use super::command_replay::{Entry, FORMAT, Outcome};
 use super::permissions::Rejection;
 use super::undeclared_topics::named_sources;
-use super::{
-    Server, dropped_tables, entities, guarantee, headless, internal_topics, join_backlog, persistent_queries,
-    schema_registry, sink_retention, topic_ids, topics, unreachable,
-};
-use crate::catalog::Source;
-use crate::engine::{Effect, Engine, Owner, Persistent};
+use super::{Server, internal_topics, schema_registry, topics, unreachable};
 use crate::error::{Error, ErrorKind, Result};
+use crate::ksql::catalog::Source;
+use crate::ksql::engine::{Effect, Engine, Owner, Persistent};
+use crate::ksql::runtime::{
+    dropped_tables, entities, guarantee, headless, join_backlog, persistent_queries, sink_retention,
+    topic_ids,
+};
+use crate::ksql::user_functions::Function;
+use crate::server::throttle::{Quotas, record_size};
 use crate::settings::limits::IDLE_TIMEOUT;
 use crate::settings::property_validation::EAGER_OUTER_JOIN;
 use crate::settings::{With, property_validation, session_limits};
 use crate::syntax::statement::{Kind, Statement};
-use crate::throttle::{Quotas, record_size};
-use crate::user_functions::Function;
 
 /// The most bytes in the names and values of a session's properties. They are stored with each of its statements.
 const PROPERTY_BYTES_MAX: usize = 64 << 10;
@@ -32,61 +33,61 @@ const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// A client's session state. Each request supplies its own.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Session {
-    pub(super) properties: BTreeMap<String, String>,
-    pub(super) variables: BTreeMap<String, String>,
-    pub(super) caller: Caller,
+pub(crate) struct Session {
+    pub(crate) properties: BTreeMap<String, String>,
+    pub(crate) variables: BTreeMap<String, String>,
+    pub(crate) caller: Caller,
     /// `None` on a listener without logins and ACLs.
-    pub(super) user: Option<Owner>,
+    pub(crate) user: Option<Owner>,
     /// Additional functions of the client's protocol.
-    pub(super) functions: Vec<Function>,
+    pub(crate) functions: Vec<Function>,
     /// The server executes its own statements.
-    pub(super) is_startup: bool,
+    pub(crate) is_startup: bool,
     /// The query of another user that the current statement may terminate. See [`Server::revoked_reader`].
-    pub(super) revoked_reader: Option<String>,
+    pub(crate) revoked_reader: Option<String>,
     /// For standard SQL.
-    pub(super) time_zone: super::TimeZone,
+    pub(crate) time_zone: crate::standard::TimeZone,
     /// Those of its open transaction.
-    pub(super) definitions: Vec<Definition>,
+    pub(crate) definitions: Vec<Definition>,
     /// Whether that transaction may write no table.
-    pub(super) is_read_only: bool,
+    pub(crate) is_read_only: bool,
     /// The offset after its last committed record in each table, by the table's id.
-    pub(super) written: BTreeMap<u64, i64>,
+    pub(crate) written: BTreeMap<u64, i64>,
     /// Under REPEATABLE READ, the offsets that each topic had when the transaction first read it.
-    pub(super) snapshot: Option<Arc<base::sync::Mutex<BTreeMap<String, super::topic_scan::Ranges>>>>,
+    pub(crate) snapshot: Option<Arc<base::sync::Mutex<BTreeMap<String, super::topic_scan::Ranges>>>>,
 }
 
 /// A statement that changes views, tables or schemas when its transaction commits.
 #[derive(Clone, Debug)]
-pub(super) struct Definition {
+pub(crate) struct Definition {
     /// For the audit log.
-    pub(super) summary: String,
-    pub(super) changes: Vec<crate::views::Change>,
+    pub(crate) summary: String,
+    pub(crate) changes: Vec<crate::views::Change>,
     /// Whether the commit waits until the view that it creates is current.
-    pub(super) waits: bool,
-    pub(super) rows: Option<Arc<WrittenRows>>,
+    pub(crate) waits: bool,
+    pub(crate) rows: Option<Arc<WrittenRows>>,
 }
 
 /// What one statement writes to a table of standard SQL.
 #[derive(Debug)]
-pub(super) struct WrittenRows {
+pub(crate) struct WrittenRows {
     /// The table's id.
-    pub(super) table: u64,
-    pub(super) records: Vec<client::Record>,
+    pub(crate) table: u64,
+    pub(crate) records: Vec<client::Record>,
     /// The memory of the records.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     /// The end of the table's topic before an UPDATE or a DELETE read it.
-    pub(super) read_end: Option<i64>,
+    pub(crate) read_end: Option<i64>,
 }
 
 impl Session {
-    pub(super) async fn identify(&mut self, identity: &Identity) -> security::Result<()> {
+    pub(crate) async fn identify(&mut self, identity: &Identity) -> security::Result<()> {
         let principal = identity.principal().await?;
         self.user = principal.map(|(principal, address)| Owner::new(principal.to_string(), address));
         Ok(())
     }
 
-    pub(super) fn owns(&self, query: &Persistent) -> bool {
+    pub(crate) fn owns(&self, query: &Persistent) -> bool {
         self.user
             .as_ref()
             .zip(query.owner.as_ref())
@@ -119,15 +120,15 @@ impl Session {
 }
 
 /// The error of a statement, with the responses to the statements before it.
-pub(super) struct Refused {
-    pub(super) error: Rejection,
-    pub(super) statement: String,
-    pub(super) before: Vec<Json>,
+pub(crate) struct Refused {
+    pub(crate) error: Rejection,
+    pub(crate) statement: String,
+    pub(crate) before: Vec<Json>,
 }
 
 impl Server {
     /// The engine as this session sees it.
-    pub(super) fn engine(&self, session: &Session) -> Engine {
+    pub(crate) fn engine(&self, session: &Session) -> Engine {
         let mut engine = self.read(|state| state.engine.clone());
         let mut properties = session.properties.clone();
         for (name, value) in &mut properties {
@@ -169,7 +170,7 @@ impl Server {
     }
 
     /// Checks the properties of a session. Returns a warning for each that has no effect or is lowered.
-    pub(super) fn check_properties(&self, session: &Session) -> Result<Vec<String>> {
+    pub(crate) fn check_properties(&self, session: &Session) -> Result<Vec<String>> {
         self.check_limits(session)?;
         let mut warnings = session.warnings()?;
         warnings
@@ -178,7 +179,7 @@ impl Server {
     }
 
     /// Executes SET or UNSET. A refused one leaves the session as it was.
-    pub(super) fn set_property(
+    pub(crate) fn set_property(
         &self,
         statement: &Statement,
         session: &mut Session,
@@ -192,7 +193,7 @@ impl Server {
     }
 
     /// Executes all statements of a script.
-    pub(super) async fn execute(&self, sql: &str, session: &mut Session) -> Result<Vec<Json>, Refused> {
+    pub(crate) async fn execute(&self, sql: &str, session: &mut Session) -> Result<Vec<Json>, Refused> {
         let whole =
             |error: Error| Refused { error: error.into(), statement: sql.to_owned(), before: Vec::new() };
         let statements = self.engine(session).prepare(sql).map_err(whole)?;
@@ -280,7 +281,7 @@ impl Server {
             Statement::Undefine(name) => drop(session.variables.remove(name)),
             Statement::InsertValues { target, values, .. } => {
                 let mut engine = self.engine(session);
-                let source = crate::insert_values::target(&engine.catalog, target)?;
+                let source = crate::ksql::insert_values::target(&engine.catalog, target)?;
                 self.authorize_write(&session.caller, &source.topic)?;
                 schema_registry::register(&self.0.registry, source, true).await?;
                 let framing = self.key_framing(source).await;

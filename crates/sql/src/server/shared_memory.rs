@@ -5,20 +5,20 @@ use std::sync::Arc;
 use base::sync::Mutex;
 
 /// The free bytes.
-pub(super) struct SharedMemory(Arc<Mutex<u64>>);
+pub(crate) struct SharedMemory(Arc<Mutex<u64>>);
 
 /// It is returned when this is dropped.
-pub(super) struct Loan {
-    pub(super) bytes: u64,
+pub(crate) struct Loan {
+    pub(crate) bytes: u64,
     free: Arc<Mutex<u64>>,
 }
 
 impl SharedMemory {
-    pub(super) fn new(bytes: u64) -> Self {
+    pub(crate) fn new(bytes: u64) -> Self {
         Self(Arc::new(Mutex::new(bytes)))
     }
 
-    pub(super) fn lend(&self, wanted: u64) -> Loan {
+    pub(crate) fn lend(&self, wanted: u64) -> Loan {
         let mut free = self.0.lock();
         let bytes = wanted.min(*free / 2);
         *free -= bytes;

@@ -12,10 +12,10 @@ use security::quota::{CLIENT_ID, QuotaType, USER};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::session::Session;
-use crate::engine::Owner;
 use crate::error::{Error, Result};
+use crate::ksql::engine::Owner;
+use crate::server::throttle::{Quotas, Rates};
 use crate::settings::limits;
-use crate::throttle::{Quotas, Rates};
 
 /// A changed quota takes effect after this time.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ struct Known {
     users: BTreeMap<String, Tenant>,
 }
 
-pub(super) struct Tenants {
+pub(crate) struct Tenants {
     admin: Admin,
     concurrency: usize,
     known: Mutex<Known>,
@@ -45,23 +45,23 @@ pub(super) struct Tenants {
 
 /// The share of one request in its user's limits. The default has none.
 #[derive(Clone, Default)]
-pub(super) struct Tenant {
-    pub(super) quotas: Arc<Quotas>,
+pub(crate) struct Tenant {
+    pub(crate) quotas: Arc<Quotas>,
     slots: Option<(Arc<Semaphore>, usize)>,
     turns: Option<Arc<Semaphore>>,
 }
 
 /// Counts a running query until it is dropped.
-pub(super) type QuerySlot = Option<OwnedSemaphorePermit>;
+pub(crate) type QuerySlot = Option<OwnedSemaphorePermit>;
 
 impl Tenant {
     /// Waits until the user has few requests that evaluate expressions outside a query.
-    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         self.turns.as_ref()?.acquire().await.ok()
     }
 
     /// Runs work that evaluates expressions, without holding up other requests.
-    pub(super) async fn evaluate<T>(&self, is_brief: bool, work: impl FnOnce() -> T) -> T {
+    pub(crate) async fn evaluate<T>(&self, is_brief: bool, work: impl FnOnce() -> T) -> T {
         if is_brief {
             return work();
         }
@@ -69,7 +69,7 @@ impl Tenant {
         service_runtime::blocking::off_workers(work)
     }
 
-    pub(super) async fn slot(&self) -> Result<QuerySlot> {
+    pub(crate) async fn slot(&self) -> Result<QuerySlot> {
         let Some((slots, limit)) = &self.slots else { return Ok(None) };
         match tokio::time::timeout(SLOT_TIMEOUT, slots.clone().acquire_owned()).await {
             Ok(permit) => Ok(permit.ok()),
@@ -82,7 +82,7 @@ impl Tenant {
 }
 
 impl Tenants {
-    pub(super) fn new(admin: Admin, concurrency: u64) -> Self {
+    pub(crate) fn new(admin: Admin, concurrency: u64) -> Self {
         let concurrency = (concurrency as usize).min(Semaphore::MAX_PERMITS);
         Self { admin, concurrency, known: Mutex::default(), loaded: OnceCell::new() }
     }
@@ -92,7 +92,7 @@ impl Tenants {
     }
 
     /// Quotas apply to every user, as in Kafka. The number of queries is not limited for administrators.
-    pub(super) async fn of_session(&self, session: &Session) -> Tenant {
+    pub(crate) async fn of_session(&self, session: &Session) -> Tenant {
         let Some(user) = &session.user else { return Tenant::default() };
         let tenant = self.of(user).await;
         Tenant {
@@ -101,7 +101,7 @@ impl Tenants {
         }
     }
 
-    pub(super) async fn of(&self, user: &Owner) -> Tenant {
+    pub(crate) async fn of(&self, user: &Owner) -> Tenant {
         self.loaded.get_or_init(|| self.refresh()).await;
         let Known { table, users, .. } = &mut *self.known();
         let tenant = users.entry(user.name().to_owned()).or_insert_with(|| {
@@ -114,7 +114,7 @@ impl Tenants {
     }
 
     /// Follows the cluster's quotas, from the first user on.
-    pub(super) async fn maintain(self: Arc<Self>) {
+    pub(crate) async fn maintain(self: Arc<Self>) {
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
             if self.loaded.initialized() {

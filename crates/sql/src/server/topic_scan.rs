@@ -11,17 +11,17 @@ use security::quota::QuotaType;
 
 use super::{Server, unreachable};
 use crate::error::{Error, Result};
-use crate::pull_executor::RawRecord;
-use crate::streaming_query::Place;
-use crate::throttle::{Quotas, record_size};
+use crate::ksql::pull_executor::RawRecord;
+use crate::ksql::streaming_query::Place;
+use crate::server::throttle::{Quotas, record_size};
 
 /// A bounded scan fails when it has made no progress for so long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The offsets to read of each partition.
-pub(super) type Ranges = BTreeMap<TopicPartition, Range<i64>>;
+pub(crate) type Ranges = BTreeMap<TopicPartition, Range<i64>>;
 
-pub(super) struct TopicScan {
+pub(crate) struct TopicScan {
     consumer: Consumer,
     /// The next offset and the end of each partition that has not been read to its end.
     open: Ranges,
@@ -30,12 +30,12 @@ pub(super) struct TopicScan {
 
 impl TopicScan {
     /// Continues after records that are deleted before it reads them.
-    pub(super) async fn connect(server: &Server, quotas: &Arc<Quotas>) -> Result<Self> {
+    pub(crate) async fn connect(server: &Server, quotas: &Arc<Quotas>) -> Result<Self> {
         Self::with_reset(server, quotas, AutoOffsetReset::Earliest).await
     }
 
     /// Fails at such records.
-    pub(super) async fn connect_exact(server: &Server, quotas: &Arc<Quotas>) -> Result<Self> {
+    pub(crate) async fn connect_exact(server: &Server, quotas: &Arc<Quotas>) -> Result<Self> {
         Self::with_reset(server, quotas, AutoOffsetReset::None).await
     }
 
@@ -50,7 +50,7 @@ impl TopicScan {
     }
 
     /// What these partitions of a topic hold now, from the first record whose timestamp is not before `since`.
-    pub(super) async fn ranges(
+    pub(crate) async fn ranges(
         &self,
         topic: &str,
         partitions: &RangeInclusive<i64>,
@@ -73,7 +73,7 @@ impl TopicScan {
     }
 
     /// Adds ranges to those that are being read.
-    pub(super) fn add(&mut self, mut ranges: Ranges) -> Result<()> {
+    pub(crate) fn add(&mut self, mut ranges: Ranges) -> Result<()> {
         ranges.retain(|_, range| !range.is_empty());
         self.open.extend(ranges.clone());
         self.consumer.assign(self.open.keys().cloned()).map_err(unreachable)?;
@@ -83,12 +83,12 @@ impl TopicScan {
             .map_err(unreachable)
     }
 
-    pub(super) fn partitions(&self) -> usize {
+    pub(crate) fn partitions(&self) -> usize {
         self.open.len()
     }
 
     /// Returns the records that arrive within a moment, or `None` at the end.
-    pub(super) async fn poll(&mut self) -> Result<Option<Vec<ConsumerRecord>>> {
+    pub(crate) async fn poll(&mut self) -> Result<Option<Vec<ConsumerRecord>>> {
         if self.open.is_empty() {
             return Ok(None);
         }
@@ -114,7 +114,7 @@ impl TopicScan {
     }
 
     /// Like [`Self::poll`], but waits for records.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<ConsumerRecord>>> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<ConsumerRecord>>> {
         let (mut progress_at, mut before) = (Instant::now(), None);
         loop {
             match self.poll().await? {
@@ -135,7 +135,7 @@ impl TopicScan {
     }
 }
 
-pub(super) fn deleted(detail: impl std::fmt::Display) -> Error {
+pub(crate) fn deleted(detail: impl std::fmt::Display) -> Error {
     Error::server(format!("Records were deleted before the query could read them: {detail}"))
 }
 
@@ -148,7 +148,7 @@ fn read_failed(error: client::Error) -> Error {
 }
 
 /// Waits until a user's quota allows these records.
-pub(super) async fn pace_fetch(quotas: &Quotas, records: &[ConsumerRecord]) {
+pub(crate) async fn pace_fetch(quotas: &Quotas, records: &[ConsumerRecord]) {
     if !records.is_empty() {
         let sizes = records.iter().map(|record| record_size(record.key.as_ref(), record.value.as_ref()));
         quotas.pace(QuotaType::Fetch, sizes.sum()).await;
@@ -156,7 +156,7 @@ pub(super) async fn pace_fetch(quotas: &Quotas, records: &[ConsumerRecord]) {
 }
 
 /// Passes a record to `visit`, unless it is a tombstone.
-pub(super) fn with_raw<T>(record: &ConsumerRecord, visit: impl FnOnce(RawRecord<'_>) -> T) -> Option<T> {
+pub(crate) fn with_raw<T>(record: &ConsumerRecord, visit: impl FnOnce(RawRecord<'_>) -> T) -> Option<T> {
     let headers = if record.headers.is_empty() { Vec::new() } else { record.headers.iter().collect() };
     let place = Place {
         timestamp: record.timestamp,

@@ -8,19 +8,19 @@ use client::{Admin, TopicPartition};
 
 use super::topic_scan::Ranges;
 use super::unreachable;
-use crate::catalog::{Source, Windowing};
 use crate::error::{Error, Result};
+use crate::ksql::catalog::{Source, Windowing};
 use crate::syntax::statement::Kind;
 
 const DEFAULT_RETENTION_MS: i64 = 7 * 86_400_000;
 
-pub(super) async fn config(admin: &Admin, topic: &str, name: &str) -> Result<String> {
+pub(crate) async fn config(admin: &Admin, topic: &str, name: &str) -> Result<String> {
     let entries = admin.describe_config(ResourceType::Topic, topic, false).await.map_err(unreachable)?;
     Ok(entries.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value).unwrap_or_default())
 }
 
 /// Describes a topic, or returns `None` if it does not exist.
-pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Option<TopicDescription>> {
+pub(crate) async fn describe(admin: &Admin, topic: &str) -> Result<Option<TopicDescription>> {
     let found = admin.describe_topics(&[Arc::from(topic)]).await.map_err(unreachable)?;
     match found.into_iter().next() {
         Some(Ok(found)) => Ok(Some(found)),
@@ -30,7 +30,7 @@ pub(super) async fn describe(admin: &Admin, topic: &str) -> Result<Option<TopicD
 }
 
 /// Returns the ids of those topics that exist.
-pub(super) async fn ids(
+pub(crate) async fn ids(
     admin: &Admin,
     topics: impl Iterator<Item = String>,
 ) -> Result<BTreeMap<String, String>> {
@@ -40,7 +40,7 @@ pub(super) async fn ids(
 }
 
 /// Returns the offsets that each partition holds, including those of open transactions.
-pub(super) async fn ranges(admin: &Admin, topic: &str) -> Result<Ranges> {
+pub(crate) async fn ranges(admin: &Admin, topic: &str) -> Result<Ranges> {
     let Some(found) = describe(admin, topic).await? else { return Ok(Ranges::new()) };
     let count = found.partitions.len() as i32;
     let all =
@@ -58,7 +58,7 @@ pub(super) async fn ranges(admin: &Admin, topic: &str) -> Result<Ranges> {
 /// Creates a source's topic if it is missing, and returns its partition count. A new topic keeps records for
 /// at least `retention` milliseconds, unless the WITH clause says otherwise. Without `names_partitions`, the
 /// source's count is only the topic's earlier one and is not enforced.
-pub(super) async fn ensure(
+pub(crate) async fn ensure(
     admin: &Admin,
     source: &Source,
     names_partitions: bool,
@@ -126,7 +126,7 @@ pub(super) async fn ensure(
     Ok(count)
 }
 
-pub(super) async fn delete(admin: &Admin, topics: &[String]) -> Result<()> {
+pub(crate) async fn delete(admin: &Admin, topics: &[String]) -> Result<()> {
     let topics: Vec<TopicName> =
         topics.iter().map(|topic| TopicName::Name(Arc::from(topic.as_str()))).collect();
     if topics.is_empty() {

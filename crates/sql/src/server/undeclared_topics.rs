@@ -12,14 +12,14 @@ use super::permissions::Rejection;
 use super::session::Session;
 use super::topic_scan::{Ranges, TopicScan};
 use super::{Server, unreachable};
-use crate::catalog::Source;
+use crate::data::schema::is_pseudo;
 use crate::data::types::{Field, SqlType};
-use crate::engine::{Engine, Owner};
 use crate::error::{Error, Result};
-use crate::formats::Format;
-use crate::formats::schema_registry::{Readers, subject};
-use crate::json_column_inference;
-use crate::schema::is_pseudo;
+use crate::ksql::catalog::Source;
+use crate::ksql::engine::{Engine, Owner};
+use crate::record_formats::Format;
+use crate::record_formats::json_column_inference;
+use crate::record_formats::schema_registry::{Readers, subject};
 use crate::syntax::statement::{Constraint, Create, Element, Kind, Setting, Statement};
 
 /// This many of the oldest and of the newest records are sampled, spread over the partitions.
@@ -31,7 +31,7 @@ type Names = Arc<[Arc<str>]>;
 
 /// The names of all topics, and when they were requested. Lookups by key are too frequent for a request each.
 #[derive(Default)]
-pub(super) struct RecentTopics(tokio::sync::Mutex<Option<(Instant, Names)>>);
+pub(crate) struct RecentTopics(tokio::sync::Mutex<Option<(Instant, Names)>>);
 
 /// Whether a name in FROM can mean this topic.
 fn names_topic(name: &str, topic: &str) -> bool {
@@ -39,7 +39,7 @@ fn names_topic(name: &str, topic: &str) -> bool {
 }
 
 /// The existing sources that a statement reads, writes, describes or takes for its own. DROP is the remedy for an ambiguous one.
-pub(super) fn named_sources(statement: &Statement) -> Vec<&str> {
+pub(crate) fn named_sources(statement: &Statement) -> Vec<&str> {
     match statement {
         Statement::Create(create) => {
             let kept = create.if_not_exists.then_some(&*create.name);
@@ -80,14 +80,14 @@ impl Server {
 
     /// Refuses another user's source that has the name of a topic which that user may not read. Otherwise any user could
     /// supply the rows of a statement that means the topic, or receive them.
-    pub(super) async fn check_not_shadowing(&self, names: &[&str], session: &Session) -> Result<()> {
+    pub(crate) async fn check_not_shadowing(&self, names: &[&str], session: &Session) -> Result<()> {
         if names.is_empty() || !self.0.owners.has_acls() {
             return Ok(());
         }
         self.check_sources(self.read(|state| foreign_sources(names, &state.engine, session)), session).await
     }
 
-    pub(super) async fn check_sources(
+    pub(crate) async fn check_sources(
         &self,
         foreign: Vec<(Arc<Source>, Owner)>,
         session: &Session,
@@ -113,7 +113,7 @@ impl Server {
     }
 
     /// Adds a stream for each name that is no source that the caller may see, but such a topic.
-    pub(super) async fn declare_topics(
+    pub(crate) async fn declare_topics(
         &self,
         mut names: Vec<&str>,
         engine: &mut Engine,
@@ -158,12 +158,12 @@ impl Server {
     }
 
     /// Makes an engine infer columns only from schemas that the user may read.
-    pub(super) fn restrict_schemas(&self, engine: &mut Engine, session: &Session) {
+    pub(crate) fn restrict_schemas(&self, engine: &mut Engine, session: &Session) {
         let schemas = engine.catalog.schemas.clone();
         engine.catalog.schemas = self.read(|state| state.restricted(schemas, session.user.as_ref()));
     }
 
-    pub(super) async fn sample(&self, topic: &str, session: &Session) -> Result<Vec<ConsumerRecord>> {
+    pub(crate) async fn sample(&self, topic: &str, session: &Session) -> Result<Vec<ConsumerRecord>> {
         let tenant = self.0.tenants.of_session(session).await;
         let _slot = tenant.slot().await?;
         let mut scan = TopicScan::connect(self, &tenant.quotas).await?;
@@ -223,7 +223,7 @@ fn sampled_message(topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> R
     Ok(names.pop())
 }
 
-pub(super) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> Result<Source> {
+pub(crate) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> Result<Source> {
     let keys: Vec<&Bytes> = sample.iter().filter_map(|record| record.key.as_ref()).collect();
     let values: Vec<&Bytes> = sample.iter().filter_map(|record| record.value.as_ref()).collect();
     let registered = |is_key: bool, data: &[&Bytes]| {

@@ -4,7 +4,7 @@ use formats::regex::Regex;
 
 use super::{limits, session_limits};
 use crate::error::{Error, Result, did_you_mean};
-use crate::formats::Format;
+use crate::record_formats::Format;
 
 pub(crate) const READ_ONLY_TOPICS: &str = "ksql.readonly.topics";
 pub(crate) const LOG_VALUES: &str = "ksql.logging.processing.rows.include";

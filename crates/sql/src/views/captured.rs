@@ -6,8 +6,8 @@ use serde_json::Value as Json;
 use standard_sql::Name;
 use standard_sql::views::{Type, TypedColumn, Unit};
 
-use crate::catalog::Source;
-use crate::formats::schema_registry::SchemasRef;
+use crate::ksql::catalog::Source;
+use crate::record_formats::schema_registry::SchemasRef;
 use crate::syntax::statement::Kind;
 
 /// A `numeric` without limits. It leaves room for a product.

@@ -9,7 +9,7 @@ use standard_sql::views::{Type, TypedColumn, json};
 use super::Captured;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
-use crate::formats::schema_registry::{Readers, SchemasRef};
+use crate::record_formats::schema_registry::{Readers, SchemasRef};
 
 const NO_EVENT: &str = "it is not a change event";
 

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use standard_sql::{Error, Name, Result};
 
 use super::{Body, Input, Materialized, TopicIds, View, ViewId};
-use crate::catalog::{Catalog, Source};
-use crate::engine::Owner;
-use crate::standard_names;
+use crate::ksql::catalog::{Catalog, Source};
+use crate::ksql::engine::Owner;
+use crate::standard::names;
 
 /// A transaction's changes are one entry of the command topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -143,7 +143,7 @@ impl Views {
     pub(crate) fn changed(self: &Arc<Self>, changes: &[Change]) -> crate::Result<Arc<Self>> {
         let mut views = self.clone();
         for change in changes {
-            Arc::make_mut(&mut views).apply(change).map_err(crate::analytics_errors::from_analytics)?;
+            Arc::make_mut(&mut views).apply(change).map_err(crate::standard::errors::from_analytics)?;
         }
         Ok(views)
     }
@@ -309,7 +309,7 @@ impl Views {
     pub(crate) fn conflicts(&self, catalog: &Catalog) -> BTreeSet<String> {
         let is_taken = |name: &str| catalog.sources.contains_key(name);
         let names: BTreeSet<String> =
-            catalog.sources.keys().map(|name| standard_names::folded(name, is_taken)).collect();
+            catalog.sources.keys().map(|name| names::folded(name, is_taken)).collect();
         let mut conflicts = BTreeSet::new();
         for view in self.iter() {
             if view.name.is_public() && names.contains(&view.name.name) {

@@ -14,10 +14,10 @@ use super::output::Output;
 use super::state::{self, Cursor, FastMap, KEY_HEADER_BYTES, Store};
 use super::watermark::{self, Activity};
 use super::{View, aggregate, clock, errors, hold, join, recent, table_versions, top_n, window};
-use crate::analytics_errors::from_analytics;
 use crate::data::sort_key;
 use crate::data::value::{Value, memory_size};
 use crate::error::{Error, Result};
+use crate::standard::errors::from_analytics;
 
 pub(super) const BATCH_ROWS: usize = 1024;
 pub(super) const BATCH_BYTES: usize = 4 << 20;
@@ -408,7 +408,7 @@ impl<'a> Context<'a> {
     /// Passes what it has emitted through the operators above it.
     pub(super) fn pass_on(&mut self) -> Result<()> {
         // One record can yield any number of rows.
-        ::formats::interruption::poll();
+        formats::interruption::poll();
         let deltas = std::mem::take(&mut self.emitted);
         self.emitted_bytes = 0;
         if deltas.is_empty() {

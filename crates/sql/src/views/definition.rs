@@ -8,8 +8,8 @@ use standard_sql::Name;
 use standard_sql::views::{Plan, TypedColumn};
 
 use super::StoredSource;
-use crate::catalog::Source;
-use crate::engine::Owner;
+use crate::ksql::catalog::Source;
+use crate::ksql::engine::Owner;
 use crate::syntax::statement::Kind;
 
 /// Stays the same through RENAME and OR REPLACE. It is random, because a transaction needs it before it has an offset.

@@ -11,14 +11,14 @@ use super::dataflow::Context;
 use super::state::inconsistent;
 use super::table_versions::{Changes, Content, Version};
 use super::{Captured, EventReader};
-use crate::catalog::Source;
 use crate::data::value::{Key, Value};
 use crate::error::Result;
-use crate::formats::Codec;
-use crate::pull_executor::{Decoder, RawRecord};
-use crate::pull_plan::Scan;
-use crate::standard_names;
-use crate::streaming_query::{Place, key_serde};
+use crate::ksql::catalog::Source;
+use crate::ksql::pull_executor::{Decoder, RawRecord};
+use crate::ksql::pull_plan::Scan;
+use crate::ksql::streaming_query::{Place, key_serde};
+use crate::record_formats::Codec;
+use crate::standard::names;
 use crate::syntax::statement::Kind;
 
 /// An input of a materialized view.
@@ -77,8 +77,7 @@ impl Reader {
                 Rows::Capture(EventReader::new(table, used(&table.columns)?, &source.schemas))
             }
             (None, None) => {
-                let (columns, all_slots) =
-                    standard_names::columns(source, &standard_sql::Statement::SYSTEM_COLUMNS);
+                let (columns, all_slots) = names::columns(source, &standard_sql::Statement::SYSTEM_COLUMNS);
                 let slots = names
                     .iter()
                     .map(|name| Some(all_slots[columns.iter().position(|column| column.name == *name)?]));

@@ -3,14 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::Captured;
-use crate::catalog::{Source, TimestampColumn, Windowing};
 use crate::data::codec;
+use crate::data::schema::{Column, Role, Schema};
 use crate::data::types::SqlType;
 use crate::data::value::{Key, Row};
-use crate::engine::Owner;
-use crate::formats::Encoding;
-use crate::formats::schema_registry::SchemasRef;
-use crate::schema::{Column, Role, Schema};
+use crate::ksql::catalog::{Source, TimestampColumn, Windowing};
+use crate::ksql::engine::Owner;
+use crate::record_formats::Encoding;
+use crate::record_formats::schema_registry::SchemasRef;
 use crate::syntax::statement::Kind;
 
 /// What reading a [`Source`] needs. The names in it, and in the types of its fields, are part of the command topic's format.
@@ -152,8 +152,8 @@ impl Source {
                 column("ROWVAL", SqlType::Bytes, Role::Value),
             ]),
             topic: topic.to_owned(),
-            key: Encoding::new(crate::formats::Format::Kafka),
-            value: Encoding::new(crate::formats::Format::Kafka),
+            key: Encoding::new(crate::record_formats::Format::Kafka),
+            value: Encoding::new(crate::record_formats::Format::Kafka),
             windowing: None,
             timestamp: None,
             partitions: None,

@@ -1,5 +1,5 @@
 //! Keeps the rows of a table, to retract them. A key has a version for each partition that it was written to, and they rank as in
-//! [`crate::table_store::row`]. A tombstone is kept for a while, because an older version in another partition can be read after it.
+//! [`crate::storage::table_store::row`]. A tombstone is kept for a while, because an older version in another partition can be read after it.
 //!
 //! ```text
 //! k | key               → (timestamp | is in the default partition | partition | content)…

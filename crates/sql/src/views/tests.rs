@@ -19,7 +19,7 @@ use testkit::Random;
 use super::state::{self, Store};
 use super::watermark::Activity;
 use super::{Body, Dataflow, Feed, Input, Materialized, StoredSource, View, ViewId, errors};
-use crate::engine::Engine;
+use crate::ksql::engine::Engine;
 use crate::{Field, Result};
 
 #[derive(Default, Debug, PartialEq)]
@@ -110,7 +110,7 @@ fn plan_with(sql: &str, lateness: Option<Lateness>) -> standard_sql::Result<View
     let tables = sources.clone().enumerate().map(|(index, source)| {
         (
             Name::public(&source.topic),
-            Relation::Table(Arc::new(Declared(index, crate::standard_names::columns(source, &[]).0))),
+            Relation::Table(Arc::new(Declared(index, crate::standard::names::columns(source, &[]).0))),
         )
     });
     let limits = Limits {

@@ -28,7 +28,7 @@ pub(super) fn evaluate(
     let partition = Partition::new(&window.order, rows);
     let mut results = vec![Some(Vec::new()); rows.len()];
     for (call, kind) in window.calls.iter().zip(types) {
-        ::formats::interruption::poll();
+        formats::interruption::poll();
         let mut frame = Frame::default();
         for (index, values) in results.iter_mut().enumerate() {
             match (partition.result(call, kind, index, &mut frame)?, &mut *values) {

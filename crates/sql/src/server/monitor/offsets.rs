@@ -14,7 +14,7 @@ use crate::server::{Server, unreachable};
 type Committed = BTreeMap<TopicPartition, CommittedOffset>;
 
 #[derive(Default)]
-pub(in crate::server) struct Offsets {
+pub(crate) struct Offsets {
     /// By group.
     committed: BTreeMap<String, Committed>,
     /// By topic, for its partitions that have a leader. They end at the last stable offset.
@@ -23,20 +23,17 @@ pub(in crate::server) struct Offsets {
 }
 
 impl Offsets {
-    pub(in crate::server) fn committed(
-        &self,
-        group: &str,
-    ) -> impl Iterator<Item = (&TopicPartition, &CommittedOffset)> {
+    pub(crate) fn committed(&self, group: &str) -> impl Iterator<Item = (&TopicPartition, &CommittedOffset)> {
         self.committed.get(group).into_iter().flatten()
     }
 
-    pub(in crate::server) fn is_missing(&self, topic: &str) -> bool {
+    pub(crate) fn is_missing(&self, topic: &str) -> bool {
         self.missing.contains(topic)
     }
 
     /// Returns the offsets of its inputs that were deleted before it committed them.
     #[cfg(feature = "analytics")]
-    pub(in crate::server) fn deleted_unread(&self, watched: &Watched) -> u64 {
+    pub(crate) fn deleted_unread(&self, watched: &Watched) -> u64 {
         let Some(committed) = self.committed.get(&watched.group) else { return 0 };
         let deleted = |(partition, range): &(TopicPartition, Range<i64>)| {
             u64::try_from(range.start - committed.get(partition)?.offset.0).ok()
@@ -46,7 +43,7 @@ impl Offsets {
     }
 
     /// Returns the offsets of its inputs that it has yet to commit.
-    pub(in crate::server) fn lag(&self, watched: &Watched) -> i64 {
+    pub(crate) fn lag(&self, watched: &Watched) -> i64 {
         let committed = self.committed.get(&watched.group);
         let lag = |(partition, range): &(TopicPartition, Range<i64>)| {
             let next = committed.and_then(|all| all.get(partition)).map_or(0, |committed| committed.offset.0);

@@ -3,8 +3,8 @@
 use reports::findings::{Code, Finding, Kind, Part, Subject};
 
 use super::{History, Round, Watched};
-use crate::engine::Persistent;
-use crate::server::persistent_queries::Health;
+use crate::ksql::engine::Persistent;
+use crate::ksql::runtime::persistent_queries::Health;
 use crate::server::{Server, internal_topics};
 
 /// A query is also paused for a moment while its owner cannot be checked.

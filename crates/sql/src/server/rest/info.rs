@@ -92,7 +92,7 @@ pub(super) async fn statuses(State(server): State<Server>, caller: Caller) -> An
     caller.cluster(Operation::Describe)?;
     let all = server.read(|state| {
         let sources = state.engine.catalog.sources.values();
-        let id = |source: &std::sync::Arc<crate::catalog::Source>| {
+        let id = |source: &std::sync::Arc<crate::ksql::catalog::Source>| {
             format!("{}/{}/create", source.kind.word(), source.name)
         };
         sources.map(|source| (id(source), "SUCCESS".into())).collect::<serde_json::Map<_, _>>()

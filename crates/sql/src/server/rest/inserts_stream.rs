@@ -16,10 +16,10 @@ use super::super::session::Session;
 use super::super::{Server, unreachable};
 use super::responses::{Answer, Failure, JSON, read, streamed};
 use crate::budget::decoded_json_size;
-use crate::catalog::Source;
-use crate::insert_values;
+use crate::ksql::catalog::Source;
+use crate::ksql::insert_values;
+use crate::server::throttle::{Quotas, record_size};
 use crate::syntax::parser::identifier;
-use crate::throttle::{Quotas, record_size};
 
 /// The pending delivery of a row, or its error.
 type Sent = Result<client::Delivery, String>;

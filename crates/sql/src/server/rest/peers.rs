@@ -6,8 +6,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 
 use super::super::Server;
-use super::super::table_shards::Miss;
-use super::super::table_shards::membership::{PageParameters, SECRET_HEADER, encode_page};
+use crate::storage::table_shards::Miss;
+use crate::storage::table_shards::membership::{PageParameters, SECRET_HEADER, encode_page};
 
 fn respond<R: IntoResponse>(server: &Server, headers: &HeaderMap, response: impl FnOnce() -> R) -> Response {
     match headers.get(SECRET_HEADER).and_then(|secret| server.0.tables.peers.admit(secret.as_bytes())) {

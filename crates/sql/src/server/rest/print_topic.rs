@@ -12,13 +12,13 @@ use super::super::session::Session;
 use super::super::topic_scan::pace_fetch;
 use super::super::{Server, topics, unreachable};
 use super::responses::{Answer, Failure, streamed};
-use crate::catalog::Source;
 use crate::data::cast::display;
 use crate::data::value::Value;
 use crate::error::Error;
-use crate::formats::prefixed;
-use crate::formats::schema_registry::{Readers, SchemasRef, subject};
-use crate::streaming_query::key_serde;
+use crate::ksql::catalog::Source;
+use crate::ksql::streaming_query::key_serde;
+use crate::record_formats::prefixed;
+use crate::record_formats::schema_registry::{Readers, SchemasRef, subject};
 use crate::syntax::statement::Statement;
 
 /// Decodes records by their registered schemas.

@@ -18,9 +18,9 @@ use super::super::session::Session;
 use super::super::{Server, bounded_queue};
 use super::responses::{Answer, Failure, JSON, json, read, streamed, texts};
 use super::statements::Request;
+use crate::data::schema::{Column, Role, Schema};
 use crate::error::Error;
-use crate::formats::json::write_value;
-use crate::schema::{Column, Role, Schema};
+use crate::record_formats::json::write_value;
 use crate::syntax::standard;
 use crate::syntax::statement::Statement;
 

@@ -7,9 +7,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
 use super::super::Server;
-use super::super::entities::{entity, views};
 use super::super::session::{Refused, Session};
 use super::responses::{Answer, Failure, json, read, texts};
+use crate::ksql::runtime::entities::{entity, views};
 use crate::syntax::statement::Statement;
 
 #[derive(Debug, Deserialize)]
@@ -92,9 +92,9 @@ pub(super) async fn terminate(State(server): State<Server>, mut session: Session
     }
     session.caller.cluster(Operation::Alter)?;
     let Terminate { delete_topic_list } = if bytes.is_empty() { Terminate::default() } else { read(&bytes)? };
-    let patterns: Vec<::formats::regex::Regex> = delete_topic_list
+    let patterns: Vec<formats::regex::Regex> = delete_topic_list
         .iter()
-        .map(|pattern| ::formats::regex::Regex::new(&format!("^(?:{pattern})$")))
+        .map(|pattern| formats::regex::Regex::new(&format!("^(?:{pattern})$")))
         .collect::<Result<_, _>>()
         .map_err(|error| Failure::generic(400, format!("invalid pattern in deleteTopicList: {error}")))?;
     let sources: Vec<_> = server.read(|state| state.engine.catalog.sources.values().cloned().collect());

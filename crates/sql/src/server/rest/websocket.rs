@@ -9,12 +9,12 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::super::Server;
-use super::super::entities::fields;
 use super::super::session::Session;
 use super::queries::{WARN_EVERY, begin, only, row};
 use super::responses::{Answer, Failure, read};
 use super::statements::Request;
 use crate::error::Error;
+use crate::ksql::runtime::entities::fields;
 use crate::syntax::statement::Statement;
 
 #[derive(Deserialize)]

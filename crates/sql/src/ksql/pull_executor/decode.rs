@@ -1,0 +1,210 @@
+//! Turns records into the rows of a scan. Columns that the query does not use are checked but not built, so that all queries
+//! skip the same unreadable records.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use formats::data::loss::Loss;
+use streams::{BoxError, SerdeRef};
+
+use super::RawRecord;
+use super::exact_values::{has_placeholder, report_placeholder, used_loss};
+use super::omissions::Omissions;
+use crate::data::schema::Role;
+use crate::data::value::{Key, Row, Value};
+use crate::error::{Error, Result};
+use crate::ksql::catalog::Source;
+use crate::ksql::pull_plan::Scan;
+use crate::ksql::streaming_query::{Columns, Part, Place, TimeOf, key_serde};
+use crate::processing_errors::Problems;
+use crate::record_formats::json_column_inference;
+use crate::record_formats::{Codec, prefixed};
+
+/// A codec, the columns to build, and the buffer for them.
+struct Half(Box<dyn Codec>, Vec<bool>, Vec<Value>);
+
+pub(crate) struct Decoder {
+    source: Arc<Source>,
+    columns: Columns,
+    key: Half,
+    windowed_key: Option<SerdeRef<Key>>,
+    value: Half,
+    omissions: Option<Omissions>,
+    time: Option<TimeOf>,
+    timestamps: RangeInclusive<i64>,
+    /// The width of the rows, if only columns of the record's value are used. The others then stay null.
+    width_if_plain: Option<usize>,
+    /// Makes a value of the microseconds of a timestamp. Without it, they are cut.
+    exact_timestamp: Option<fn(i64) -> Value>,
+}
+
+impl Decoder {
+    pub(crate) fn new(scan: &Scan) -> Result<Self> {
+        let source = scan.source.clone();
+        let (columns, scope, _) = Columns::of(&source, &source.name);
+        let half = |is_key: bool| -> Result<Half> {
+            let (part, role) = if is_key { (Part::Key, Role::Key) } else { (Part::Value, Role::Value) };
+            let slots = scope.0.iter().zip(&scan.used).filter(|(slot, _)| slot.part == part);
+            let own = source.schema.0.iter().filter(|column| (column.role == Role::Key) == is_key);
+            let is_time = |name: &str| source.timestamp.as_ref().is_some_and(|time| time.column == name);
+            let used = slots
+                .zip(own)
+                .filter(|(_, column)| column.role == role)
+                .map(|((slot, is_used), _)| *is_used || is_time(&slot.name));
+            Ok(Half(source.codec(is_key)?, used.collect(), Vec::new()))
+        };
+        let is_plain =
+            scope.0.iter().zip(&scan.used).all(|(slot, is_used)| !is_used || slot.part == Part::Value)
+                && source.schema.0.iter().all(|column| matches!(column.role, Role::Key | Role::Value));
+        Ok(Self {
+            width_if_plain: is_plain.then_some(scope.0.len()),
+            omissions: Omissions::of(&source, &scan.used),
+            exact_timestamp: None,
+            key: half(true)?,
+            windowed_key: source.windowing.map(|_| key_serde(&source, None)).transpose()?,
+            value: half(false)?,
+            time: source.timestamp.as_ref().map(|column| TimeOf::new(column, &source.schema)).transpose()?,
+            timestamps: scan.timestamps.clone(),
+            columns,
+            source,
+        })
+    }
+
+    #[cfg(feature = "analytics")]
+    pub(crate) fn for_standard_sql(scan: &Scan) -> Result<Self> {
+        Ok(Self { exact_timestamp: Some(standard_sql::exact_timestamp), ..Self::new(scan)? })
+    }
+
+    #[cfg(feature = "analytics")]
+    pub(crate) fn for_view(scan: &Scan) -> Result<Self> {
+        let decoder = Self::for_standard_sql(scan)?;
+        Ok(Self { omissions: decoder.omissions.and_then(Omissions::within_columns), ..decoder })
+    }
+
+    /// Returns `None` for a record that is out of bounds, or unreadable and therefore counted as a problem.
+    pub(super) fn decode(&mut self, record: &RawRecord<'_>, problems: &Problems) -> Result<Option<&[Value]>> {
+        if !self.timestamps.contains(&record.place.timestamp) {
+            return Ok(None);
+        }
+        if let Err(reason) = self.try_decode(record)? {
+            problems.add_unreadable(&self.source.topic, reason);
+            return Ok(None);
+        }
+        Ok(Some(&self.value.2))
+    }
+
+    /// Returns the row, or where and why the record is unreadable.
+    #[inline]
+    pub(crate) fn try_decode(&mut self, record: &RawRecord<'_>) -> Result<Result<&[Value], String>> {
+        let (read, loss) = Loss::during(|| self.read(record));
+        self.report_losses(loss, record);
+        let Place { partition, offset, .. } = record.place;
+        let topic = &self.source.topic;
+        if read.is_ok() && has_placeholder(&self.value.2) {
+            report_placeholder(topic, record);
+        }
+        if self.source.is_sampled()
+            && let Some(reason) = json_column_inference::misfit(&self.source, record.value, read.is_err())
+        {
+            return Err(Error::statement(format!(
+                "The record at {topic}-{partition} offset {offset} does not fit the columns that were inferred from other \
+                 records: {reason}. Declare the columns with CREATE STREAM in `ottla sql`, and create the topic's views again."
+            )));
+        }
+        if let Some(omissions) = &self.omissions {
+            omissions.check_json(record);
+        }
+        Ok(read
+            .map(|()| &self.value.2[..])
+            .map_err(|error| format!("{topic}-{partition} offset {offset}: {error}")))
+    }
+
+    /// Returns the worst loss in the used columns, after it has restored their microseconds.
+    #[cold]
+    fn remaining_loss(&mut self, noted: Loss, record: &RawRecord<'_>) -> Option<Loss> {
+        let Half(_, used, row) = &mut self.value;
+        let in_value = used_loss(&self.source, used, record.value, noted, |slot, micros| {
+            // The decoder of columns has no row here, and has kept them itself.
+            if let (Some(exact), Some(value @ Value::Timestamp(_))) =
+                (self.exact_timestamp, row.get_mut(slot))
+            {
+                *value = exact(micros);
+            }
+            self.exact_timestamp.is_some()
+        });
+        let Half(codec, used, _) = &self.key;
+        let Some(key) = record.key.filter(|_| used.contains(&true)) else { return in_value };
+        let key = key
+            .slice(..key.len().saturating_sub(crate::ksql::catalog::Windowing::bytes(self.source.windowing)));
+        let read_key = || codec.read(&*prefixed(&**codec, &key, record.place.key_id_header()).ok()?).ok();
+        in_value.max(Loss::during(read_key).1)
+    }
+
+    /// Adds warnings to the query for a record that has been decoded.
+    #[inline]
+    pub(super) fn report_losses(&mut self, loss: Option<Loss>, record: &RawRecord<'_>) {
+        // A user who declares a STRING has asked for text.
+        let is_undeclared = self.source.is_undeclared;
+        let matters = |loss: &Loss| *loss != Loss::NumberAsText || is_undeclared;
+        if let Some(loss) =
+            loss.filter(matters).and_then(|loss| self.remaining_loss(loss, record)).filter(matters)
+        {
+            let Place { partition, offset, .. } = record.place;
+            crate::expression::problem(format!(
+                "{loss} at {}-{partition} offset {offset}",
+                self.source.topic
+            ));
+        }
+        if let Some(omissions) = &mut self.omissions {
+            omissions.check_key_and_schema(record, &*self.value.0);
+        }
+    }
+
+    /// See [`Source::initial_row`].
+    pub(crate) fn initial_row(&self) -> Option<Vec<Value>> {
+        let (key, Row(mut values)) = self.source.initial_row.clone()?;
+        self.columns.complete(
+            &mut values,
+            Some(&key),
+            &Place { timestamp: 0, partition: 0, offset: -1, headers: &[] },
+        );
+        Some(values)
+    }
+
+    fn read(&mut self, record: &RawRecord<'_>) -> Result<(), BoxError> {
+        let header = record.place.key_id_header();
+        let key = match (record.key, &self.windowed_key, &mut self.key) {
+            (None, ..) => None,
+            (Some(bytes), Some(keys), _) => {
+                Some(keys.deserialize_with_schema_id(&self.source.topic, bytes, header)?)
+            }
+            (Some(bytes), None, Half(codec, used, columns)) => {
+                let bytes = prefixed(&**codec, bytes, header)?;
+                codec.read_used(&bytes, used, columns)?;
+                Some(Key::of(std::mem::take(columns)))
+            }
+        };
+        let Half(codec, used, values) = &mut self.value;
+        if self.width_if_plain.is_none() {
+            values.clear();
+        }
+        let value = prefixed(&**codec, record.value, record.place.value_id_header())?;
+        codec.read_used(&value, used, values)?;
+        let row = Row(std::mem::take(values));
+        let timestamp =
+            self.time.as_ref().map_or(record.place.timestamp, |time| time.find(key.as_ref(), Some(&row)));
+        if timestamp < 0 && self.time.is_some() {
+            return Err("the TIMESTAMP column is null, negative or unreadable".into());
+        }
+        *values = row.0;
+        match self.width_if_plain {
+            Some(width) if values.len() == width => {}
+            Some(width) => values.resize(width, Value::Null),
+            None => self.columns.complete(values, key.as_ref(), &Place { timestamp, ..record.place }),
+        }
+        if let Some(key) = key {
+            self.key.2 = key.columns;
+        }
+        Ok(())
+    }
+}

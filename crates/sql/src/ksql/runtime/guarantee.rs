@@ -1,0 +1,75 @@
+//! The processing guarantee of a new persistent query. It is stored with the statement, so that the query keeps it.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use base::error_code::ErrorCode;
+use client::TransactionError;
+
+use crate::error::Result;
+use crate::ksql::engine::Persistent;
+use crate::server::{Server, internal_topics, unreachable};
+
+pub(crate) const PROPERTY: &str = "processing.guarantee";
+pub(crate) const EXACTLY_ONCE: &str = "exactly_once_v2";
+const AT_LEAST_ONCE: &str = "at_least_once";
+/// A cluster with too few brokers for its transaction log never gets a coordinator.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Server {
+    /// Returns the guarantee of a query whose properties name none, and a warning if that is not the best one.
+    pub(crate) async fn default_guarantee(
+        &self,
+        query: &Persistent,
+        replaced: Option<&Persistent>,
+    ) -> Result<(String, Option<String>)> {
+        if let Some(replaced) = replaced {
+            return Ok((replaced.properties.get(PROPERTY).unwrap_or(AT_LEAST_ONCE).to_owned(), None));
+        }
+        let application = internal_topics::application(&self.0.options.service_id, &query.id);
+        let Some(refusal) = self.refusal_of_transactions(&application).await? else {
+            return Ok((EXACTLY_ONCE.to_owned(), None));
+        };
+        let warning = format!(
+            "The query runs with {PROPERTY}={AT_LEAST_ONCE}, so a crash can make it count records twice. The cluster \
+             refuses transactions: {refusal}"
+        );
+        Ok((AT_LEAST_ONCE.to_owned(), Some(warning)))
+    }
+
+    pub(crate) async fn refusal_of_transactions(&self, application: &str) -> Result<Option<String>> {
+        if self.0.has_transactions.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        // ACLs may name a prefix of the query's own transactional ids.
+        let id = format!("{application}-probe");
+        let mut options = self.0.client.producer();
+        options.transaction_timeout = Duration::from_secs(10);
+        let error = match tokio::time::timeout(COORDINATOR_TIMEOUT, options.transactional(id)).await {
+            Ok(Ok(_)) => {
+                self.0.has_transactions.store(true, Ordering::Relaxed);
+                return Ok(None);
+            }
+            Ok(Err(
+                TransactionError::Retriable(error)
+                | TransactionError::Abortable(error)
+                | TransactionError::Fatal(error),
+            )) => error,
+            Err(_) => {
+                self.0.admin.describe_cluster().await.map_err(unreachable)?;
+                return Ok(Some("it has no transaction coordinator".to_owned()));
+            }
+        };
+        let is_refusal = matches!(error, client::Error::Unsupported(_))
+            || matches!(
+                error.code(),
+                Some(
+                    ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+                        | ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+                        | ErrorCode::COORDINATOR_NOT_AVAILABLE
+                        | ErrorCode::UNSUPPORTED_VERSION
+                )
+            );
+        if is_refusal { Ok(Some(error.to_string())) } else { Err(unreachable(error)) }
+    }
+}

@@ -1,0 +1,608 @@
+//! GROUP BY, windows and HAVING.
+//!
+//! ```text
+//! row ──► group key | arguments of all aggregates ──► a state for each aggregate ──► results | window | group columns
+//! ```
+//! SELECT and HAVING are rewritten, so that aggregates and grouping expressions refer to slots of the
+//! aggregated row.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use streams::{
+    BoxError, EmitStrategy, KGroupedStream, Materialized, SessionSideStore, SessionWindows, StoreBuilder,
+    TimeWindows, Windowed,
+};
+
+use super::aggregate_calls::{Input, Totals, Used};
+use super::distinct_values::DistinctValues;
+use super::extremes::Extremes;
+use super::idle_timeout::{IdleTimeout, is_heartbeat};
+use super::partitioning::Partitioning;
+use super::plan::{Changes, Route, Time};
+use super::projection::{Item, Projection, assemble, check_not_reserved, items};
+use super::repartition::NULL_GROUP;
+use super::sequence_numbers;
+use super::session_values::SessionValues;
+use super::topology::{Builder, Flow};
+use super::{Guard, KeyColumn, Node, Part, Planner, Relation, Scope, Slot};
+use crate::aggregates;
+use crate::budget::Budget;
+use crate::data::schema::is_window_bound;
+use crate::data::types::SqlType;
+use crate::data::value::{Key, Row, Value};
+use crate::error::{Error, Result};
+use crate::expression::Compiled;
+use crate::ksql::catalog::{Catalog, Windowing};
+use crate::ksql::stored_plan::aggregation;
+use crate::settings::{Properties, limits};
+use crate::syntax::expression::{At, Comparison, Expression};
+use crate::syntax::statement::{Emit, Query, SelectItem, WindowClause, WindowKind};
+
+pub(crate) fn is_call(expression: &Expression) -> bool {
+    matches!(expression, Expression::Call { name, .. } if aggregates::is_aggregate(name))
+}
+
+pub(crate) fn has_aggregates(query: &Query) -> bool {
+    let has = |expression: &Expression| expression.any(&is_call);
+    let selected = query.select.iter().any(|item| match item {
+        SelectItem::One { value, .. } | SelectItem::AllFields { value } => has(value),
+        SelectItem::All { .. } => false,
+    });
+    selected || query.having.as_ref().is_some_and(has)
+}
+
+fn ms(millis: i64) -> Duration {
+    Duration::from_millis(millis.max(0) as u64)
+}
+
+const ONLY_SELECT: &str =
+    "Window bounds column WINDOWSTART can only be used in the SELECT clause of windowed aggregations";
+
+pub(crate) const NO_INITIAL_ROW: &str =
+    "For this query, an aggregate without GROUP BY has no row before its first record.";
+
+/// The default grace period of windows, except with EMIT FINAL.
+const GRACE: i64 = 86_400_000;
+
+/// The aggregation of a query, shared by streaming and batch execution.
+pub(crate) struct Grouping {
+    /// The grouping expressions, over the input rows.
+    pub(crate) groups: Vec<Expression>,
+    pub(crate) totals: Totals,
+    /// Over the rows of [`Totals::results`], like the following fields.
+    pub(crate) having: Option<Expression>,
+    pub(crate) items: Vec<Item>,
+    pub(crate) scope: Scope,
+    keys: Vec<KeyColumn>,
+}
+
+/// Adds WINDOWSTART and WINDOWEND as names for SELECT. No input row has them: [`Grouping::of`] rewrites them.
+pub(crate) fn add_window_bounds(scope: &mut Scope, query: &Query) {
+    if query.window.is_some() && scope.named(None, "WINDOWSTART").is_empty() {
+        let source = scope.0.first().and_then(|slot| slot.source.clone());
+        let bound = |name: &str| Slot {
+            source: source.clone(),
+            name: name.to_owned(),
+            kind: SqlType::Bigint,
+            part: Part::Pseudo,
+        };
+        scope.0.extend(["WINDOWSTART", "WINDOWEND"].map(bound));
+    }
+}
+
+impl Grouping {
+    pub(crate) fn of(
+        input: &Scope,
+        mut items: Vec<Item>,
+        query: &Query,
+        catalog: &Catalog,
+        properties: &Properties,
+        is_client: bool,
+        rows: Input,
+    ) -> Result<Self> {
+        // A query without GROUP BY aggregates all rows as one group.
+        let all = [Expression::Integer(1)];
+        let groups = query.group_by.as_deref().unwrap_or(&all);
+        items.iter().filter(|_| !is_client).try_for_each(|item| check_not_reserved(&item.name, item.at))?;
+        if query.partition_by.is_some() {
+            return Err(Error::statement("Only one of PARTITION BY or GROUP BY is allowed"));
+        }
+        let resolve = |one: &Expression| input.resolve(one, "GROUP BY", catalog);
+        let groups = groups.iter().map(resolve).collect::<Result<Vec<_>>>()?;
+        let is_bound = |slot: &usize| is_window_bound(&input.0[*slot].name);
+        if groups.is_empty() {
+            return Err(Error::statement("GROUP BY requires at least one expression"));
+        }
+        let having =
+            query.having.as_ref().map(|having| input.resolve(having, "HAVING", catalog)).transpose()?;
+        let has_sessions =
+            query.window.is_some_and(|window| matches!(window.kind, WindowKind::Session { .. }));
+        let mut used: Vec<Used> = Vec::new();
+        for expression in items.iter().map(|item| &item.value).chain(&having) {
+            collect(expression, &mut |call| {
+                if query.window.is_some() && call.slots().iter().any(is_bound) {
+                    return Err(Error::statement(ONLY_SELECT));
+                }
+                if !used.iter().any(|known| known.call == *call) {
+                    used.push(Used::new(call, input, catalog, properties, rows, has_sessions)?);
+                }
+                Ok(())
+            })?;
+        }
+        if used.is_empty() {
+            // Report a misspelt function name first.
+            items.iter().try_for_each(|item| input.compile(&item.value).map(drop))?;
+            return Err(Error::statement(if is_client && query.emit.is_none() {
+                "Pull queries don't support GROUP BY clauses without aggregate functions. Use SELECT DISTINCT."
+            } else {
+                "GROUP BY requires aggregate functions in either the SELECT or HAVING clause."
+            }));
+        }
+        if query.window.is_some() && groups.iter().any(|group| group.slots().iter().any(is_bound)) {
+            return Err(Error::statement(ONLY_SELECT));
+        }
+        // A group exists only while it has rows.
+        let mut has_rows = None;
+        if rows == Input::Updates && query.group_by.is_some() && catalog.plan_version().deletes_empty_groups()
+        {
+            let count = Expression::Call {
+                name: "COUNT".to_owned(),
+                arguments: vec![Expression::Star],
+                at: At::default(),
+            };
+            let slot = Box::new(Expression::Slot(used.len()));
+            has_rows = Some(Expression::Compare(Comparison::Greater, slot, Box::new(Expression::Bigint(0))));
+            used.push(Used::new(&count, input, catalog, properties, rows, has_sessions)?);
+        }
+
+        // The columns of the aggregated rows.
+        let slot = |name: &str, kind: &SqlType, part| Slot {
+            source: None,
+            name: name.to_owned(),
+            kind: kind.clone(),
+            part,
+        };
+        let mut scope: Vec<Slot> =
+            used.iter().map(|used| slot(&used.shown, &used.result, Part::Value)).collect();
+        if query.window.is_some() {
+            scope.extend(["WINDOWSTART", "WINDOWEND"].map(|name| slot(name, &SqlType::Bigint, Part::Pseudo)));
+        }
+        let (bounds, first_group) = (used.len(), scope.len());
+        let mut keys = Vec::new();
+        for (place, group) in groups.iter().enumerate() {
+            let kind = input
+                .compile(group)?
+                .kind
+                .ok_or_else(|| Error::statement("a group that is NULL has no type"))?;
+            scope.push(slot(&input.shown(group), &kind, Part::Key));
+            keys.push(KeyColumn::new(Expression::Slot(first_group + place), kind));
+        }
+        let calls: Vec<Expression> = used.iter().map(|used| used.call.clone()).collect();
+        let is_windowed = query.window.is_some();
+        let rewrite = |expression: &Expression, in_select: bool| -> Result<Expression> {
+            let changed = expression.rewrite(&mut |part| {
+                if let Some(place) = calls.iter().position(|call| call == part) {
+                    return Ok(Some(Expression::Slot(place)));
+                }
+                if let Some(place) = groups.iter().position(|group| group == part) {
+                    return Ok(Some(Expression::Slot(first_group + place)));
+                }
+                match part {
+                    Expression::Slot(slot) if is_windowed && in_select && is_bound(slot) => {
+                        let is_end = input.0[*slot].name == "WINDOWEND";
+                        Ok(Some(Expression::Slot(bounds + usize::from(is_end))))
+                    }
+                    Expression::Slot(slot) if is_bound(slot) => Err(Error::statement(ONLY_SELECT)),
+                    Expression::Slot(_) => Err(Error::statement(format!(
+                        "Non-aggregate {clause} expression(s) not part of GROUP BY: {}\nEither add the column(s) to the GROUP BY or remove them from the {clause}.", input.shown(expression), clause = if in_select { "SELECT" } else { "HAVING" }
+                    ))),
+                    _ => Ok(None),
+                }
+            })?;
+            Ok(changed)
+        };
+        for Item { value, .. } in &mut items {
+            *value = rewrite(value, true)?;
+        }
+        let only_group = Expression::Slot(first_group);
+        if query.group_by.is_none() && !is_client && items.iter().all(|item| item.value != only_group) {
+            // A table needs a key.
+            items.push(Item { name: "ROWKEY".to_owned(), value: only_group, at: 0 });
+        }
+        let having = having.as_ref().map(|having| rewrite(having, false)).transpose()?;
+
+        let scope = Scope(scope);
+        let compiled = having.as_ref().map(|having| scope.compile(having)).transpose().map_err(|error| {
+            let message = format!("Error in HAVING expression: {}", error.message);
+            Error { message, ..error }
+        })?;
+        if compiled.is_some_and(|having| !matches!(having.kind, None | Some(SqlType::Boolean))) {
+            return Err(Error::statement("Type error in HAVING expression: Should evaluate to boolean"));
+        }
+        let having =
+            has_rows.into_iter().chain(having).reduce(|a, b| Expression::And(Box::new(a), Box::new(b)));
+        Ok(Self { groups, totals: Totals(used), having, items, scope, keys })
+    }
+}
+
+/// The aggregate of a persistent or push query.
+pub(super) struct Aggregation {
+    /// Over the rows of a table. A stream has its groups as its key.
+    groups: Vec<Compiled>,
+    totals: Arc<Totals>,
+    window: Option<WindowClause>,
+    emit: Option<Emit>,
+    store: String,
+    distinct_values: Option<DistinctValues>,
+    session_values: Option<Arc<dyn SessionSideStore<Row>>>,
+    /// Whether the records of each group are in one partition, although they have a new key.
+    is_in_place: bool,
+    extremes: Option<Extremes>,
+    idle_timeout: Option<IdleTimeout>,
+}
+
+/// The row rule of a query that holds back its results.
+pub(crate) const EMIT_FINAL: &str = "EMIT FINAL";
+
+impl Planner<'_> {
+    pub(super) fn aggregated(
+        &mut self,
+        relation: Relation,
+        query: &Query,
+        is_client: bool,
+    ) -> Result<(Relation, Projection)> {
+        if let Some(window) = query.window
+            && self.catalog.plan_version().validates_windows()
+        {
+            check_window(window)?;
+            if window.retention() != window.retention {
+                self.notes
+                    .insert("Its RETENTION is raised to the window's size plus its GRACE PERIOD.".to_owned());
+            }
+        }
+        let (input, mut names) = (&relation.output, relation.output.scope.clone());
+        add_window_bounds(&mut names, query);
+        let free_names = is_client || query.window.is_some();
+        for item in query.select.iter().filter(|_| !free_names && query.joins.is_empty()) {
+            if let SelectItem::One { value: Expression::Column { name, .. }, alias: None, at } = item {
+                check_not_reserved(name, at.0)?;
+            }
+        }
+        let items = items(&names, input.new_keys(), &query.select, self.catalog, is_client, free_names)?;
+        let rows = if input.is_table() { Input::Updates } else { Input::Appends };
+        let Grouping { groups, mut totals, having, items, scope, keys } =
+            Grouping::of(&names, items, query, self.catalog, self.properties, is_client, rows)?;
+        let mut projection = assemble(items, &keys, &scope.kinds(), &scope, is_client)?;
+        if let Some(having) = &having {
+            self.note_volatile(having, "HAVING");
+        }
+        let having = having.map(|having| scope.compile(&having)).transpose()?;
+        if query.group_by.is_none() && query.window.is_none() && !is_client {
+            projection.initial_row = initial_row(&totals, having.as_ref(), &projection);
+            // A table that HAVING has emptied would look like one without input.
+            if having.is_some() && projection.initial_row.take().is_some() {
+                self.notes.insert(NO_INITIAL_ROW.to_owned());
+            }
+        }
+        if input.is_table() {
+            check_retractable(&totals, query)?;
+            self.pins_row_rules = true;
+            for expression in groups.iter().chain(totals.0.iter().map(|used| &used.call)) {
+                self.note_volatile(expression, "An aggregate over a table");
+            }
+        }
+        let shown: Vec<_> =
+            groups.iter().chain(totals.0.iter().map(|used| &used.call)).map(|one| names.shown(one)).collect();
+        let (window, stored) =
+            (query.window.map(|window| window.kind), input.is_table().then(|| names.kinds()));
+        self.state.push(format!("{shown:?} {window:?} {stored:?}"));
+        groups.iter().chain(totals.0.iter().map(|used| &used.call)).for_each(|one| self.pin_functions(one));
+        self.row_rules.extend((query.emit == Some(Emit::Final)).then(|| EMIT_FINAL.to_owned()));
+        let (by, calls) = shown.split_at(groups.len());
+        let name = self.next_name("Aggregate");
+        let is_first = name == "Aggregate-1" || !self.catalog.plan_version().numbers_aggregate_stores();
+        let clause = query.window.map(|window| with_delay(window, query.emit, input.delay));
+        let distinct_values = if self.catalog.plan_version().stores_distinct_values() {
+            DistinctValues::plan(&mut totals, clause, format!("{name}-Distinct"))
+        } else {
+            None
+        };
+        let has_sessions = matches!(window, Some(WindowKind::Session { .. }));
+        let session_values = if has_sessions && self.catalog.plan_version().stores_distinct_values() {
+            SessionValues::plan(&mut totals, format!("{name}-Distinct"))
+        } else {
+            None
+        };
+        let extremes = if input.is_table() && self.catalog.plan_version().stores_extremes() {
+            Extremes::plan(&mut totals, &name)
+        } else {
+            None
+        };
+        let timeout_ms = self.properties.limit(limits::IDLE_TIMEOUT) as i64;
+        let has_timeout = timeout_ms > 0
+            && query.emit == Some(Emit::Final)
+            && self.catalog.plan_version().has_idle_timeout();
+        let mut operator = Aggregation {
+            is_in_place: false,
+            session_values,
+            idle_timeout: clause
+                .filter(|_| has_timeout)
+                .map(|window| IdleTimeout::new(&name, timeout_ms, window)),
+            extremes,
+            distinct_values,
+            groups: groups.iter().map(|group| names.compile(group)).collect::<Result<_>>()?,
+            totals: Arc::new(totals),
+            window: clause,
+            emit: query.emit,
+            store: format!("{}-Materialize", if is_first { "Aggregate" } else { &name }),
+        };
+        let keyed = if input.is_table() { relation } else { self.keyed_for_grouping(relation, &groups)? };
+        let is_gathered =
+            query.emit == Some(Emit::Final) && self.catalog.plan_version().waits_in_one_partition();
+        let keyed = if is_gathered {
+            self.in_partition_of_key(keyed, Route::OnePartition)
+        } else if operator.distinct_values.is_some() {
+            self.in_partition_of_key(keyed, Route::ByKey)
+        } else {
+            keyed
+        };
+        operator.is_in_place =
+            !keyed.output.is_table() && keyed.output.partitioning == Partitioning::ByPartOfKey;
+        let partitioning = if is_gathered {
+            Partitioning::Unknown
+        } else if operator.is_in_place {
+            Partitioning::ByPartOfKey
+        } else {
+            Partitioning::ByKey
+        };
+        let mut result = keyed.then(|input| Node::Aggregate(input, operator));
+        let output = &mut result.output;
+        (output.scope, output.keys, output.changes, output.time) =
+            (scope, keys, Changes::Update, Time::Derived);
+        output.partitioning = partitioning;
+        output.is_partitioned = false;
+        output.windowing = window.map(|kind| match kind {
+            WindowKind::Session { .. } => Windowing::Session,
+            WindowKind::Tumbling { size } => Windowing::Time { size, hops: false },
+            WindowKind::Hopping { size, .. } => Windowing::Time { size, hops: true },
+        });
+        let by = if query.group_by.is_some() { by } else { &[] };
+        result = result.labeled("Aggregate", aggregation(calls, by, window));
+        if let Some(having) = having {
+            result = result.then(|input| Node::Filter(input, having));
+        }
+        if let Some(having) = &query.having {
+            self.row_rules.push(having.to_string());
+            self.pin_functions(having);
+            result = result.labeled("Filter", having.to_string());
+        }
+        Ok((result, projection))
+    }
+}
+
+/// Returns the result of an aggregate without GROUP BY for no input.
+fn initial_row(totals: &Totals, having: Option<&Compiled>, projection: &Projection) -> Option<(Key, Row)> {
+    let key = Key::of(vec![Value::Integer(1)]);
+    let Row(results) = totals.results(&key, None, &totals.initial()).ok()?;
+    let values: Vec<Compiled> = projection.values.iter().map(|(_, value)| value.clone()).collect();
+    let row = Budget::run_parameter(&Expression::Null, || {
+        let mut row = Vec::new();
+        crate::expression::project(&values, &results, &mut row).ok()?;
+        having.is_none_or(|having| having.holds(&results)).then_some(Row(row))
+    });
+    // An expression that fails, such as a division by the count, is null. No record has caused that.
+    crate::expression::problems();
+    Some((key, row.ok()??))
+}
+
+fn grace(window: &WindowClause, emit: Option<Emit>) -> i64 {
+    window.grace.unwrap_or(if emit == Some(Emit::Final) { 0 } else { GRACE })
+}
+
+/// Keeps the windows open for the rows that an outer join of the query holds back.
+fn with_delay(window: WindowClause, emit: Option<Emit>, delay: i64) -> WindowClause {
+    WindowClause { grace: Some(grace(&window, emit).saturating_add(delay)), ..window }
+}
+
+/// Plans before version 3 adjust such durations instead.
+fn check_window(window: WindowClause) -> Result<()> {
+    Err(Error::statement(match window.kind {
+        WindowKind::Tumbling { size: ..=0 } => "A window's SIZE must be positive.",
+        WindowKind::Hopping { size, advance } if !(1..=size).contains(&advance) => {
+            "A window's ADVANCE BY must be positive, and at most its SIZE."
+        }
+        _ => return Ok(()),
+    }))
+}
+
+fn check_retractable(totals: &Totals, query: &Query) -> Result<()> {
+    let names = totals.0.iter().map(Used::name);
+    let names: Vec<&str> =
+        names.filter(|name| aggregates::find(name).is_some_and(|found| !found.undoes)).collect();
+    if !names.is_empty() {
+        return Err(Error::statement(format!(
+            "The aggregation functions {} cannot be applied to a table source, only to a stream source.",
+            names.join(" and ")
+        )));
+    }
+    query.window.map_or(Ok(()), |_| Err(Error::statement("WINDOW clause is only supported for streams")))
+}
+
+impl Aggregation {
+    pub(super) fn build(self, input: &Flow, builder: &Builder) -> Flow {
+        let guard = builder.guard.clone();
+        let stream = match input {
+            Flow::Stream(stream) if self.is_in_place => &stream.mark_as_partitioned(),
+            Flow::Stream(stream) => stream,
+            Flow::Table(table) => return grouped_table(table, self, builder),
+            Flow::Windows(_) => unreachable!("the result of a subquery has its windows in its keys"),
+        };
+        let copies = match self.window.map(|window| window.kind) {
+            Some(WindowKind::Hopping { size, advance }) => (size / advance.max(1)).max(1) as usize,
+            _ => 1,
+        };
+        let (calls, own) = (self.totals.clone(), guard.clone());
+        let arguments = move |row: &Row| {
+            let arguments = own.run_exactly(|| calls.arguments(row, copies));
+            own.problems.collect();
+            Ok(arguments??)
+        };
+        let arguments = match self.totals.needs_sequence_number() {
+            true => sequence_numbers::append(builder, stream, &self.store, arguments),
+            false => stream.try_map_values(arguments),
+        };
+        let arguments = match self.distinct_values.clone() {
+            Some(distinct_values) => distinct_values.build(&arguments, builder),
+            None => arguments,
+        };
+        if let Some(values) = &self.session_values {
+            builder.streams.add_state_store(StoreBuilder::key_value(values.name()));
+        }
+        let arguments = match self.idle_timeout.clone() {
+            Some(idle_timeout) => idle_timeout.build(&arguments, builder),
+            None => arguments,
+        };
+        let (grouped, store) = (arguments.group_by_key(), Materialized::named(self.store.clone()));
+        match self.window {
+            None => all_time(&grouped.materialized(store), self.totals, guard),
+            Some(window) => in_windows(&grouped, store, &window, self, guard),
+        }
+    }
+}
+
+/// Returns the row that SELECT sees, or stops the query.
+fn results(
+    totals: &Totals,
+    guard: &Guard,
+    key: &Key,
+    window: Option<(i64, i64)>,
+    states: &Row,
+) -> Result<Row, BoxError> {
+    totals.results(key, window, states).map_err(|overflow| guard.problems.stop(overflow.message) as BoxError)
+}
+
+/// Visits the aggregates of an expression.
+fn collect(expression: &Expression, visit: &mut dyn FnMut(&Expression) -> Result<()>) -> Result<()> {
+    if is_call(expression) {
+        if expression.parts().iter().any(|part| part.any(&is_call)) {
+            return Err(Error::statement(format!("Aggregate functions can not be nested: {expression}")));
+        }
+        return visit(expression);
+    }
+    expression.parts().into_iter().try_for_each(|part| collect(part, visit))
+}
+
+fn all_time(grouped: &KGroupedStream<Key, Row>, totals: Arc<Totals>, guard: Guard) -> Flow {
+    let (initial, add, own) = (totals.clone(), totals.clone(), guard.clone());
+    let table = grouped.aggregate(
+        move || initial.before_first_record(),
+        move |_, row, states| add.add_within(&own, row, states),
+    );
+    Flow::Table(table.try_map_values_with_key(move |key, states| results(&totals, &guard, key, None, states)))
+}
+
+fn in_windows(
+    grouped: &KGroupedStream<Key, Row>,
+    store: Materialized,
+    clause: &WindowClause,
+    aggregation: Aggregation,
+    guard: Guard,
+) -> Flow {
+    let Aggregation { emit, totals, session_values, idle_timeout, .. } = aggregation;
+    let has_heartbeats = idle_timeout.is_some();
+    let (initial, add, merge) = (totals.clone(), totals.clone(), totals.clone());
+    let initial = move || initial.before_first_record();
+    let own = guard.clone();
+    let add = move |key: &Key, row: &Row, states: Row| {
+        if has_heartbeats && is_heartbeat(key) { states } else { add.add_within(&own, row, states) }
+    };
+    let is_final = emit == Some(Emit::Final);
+    let strategy = if is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
+    let grace = grace(clause, emit);
+    let kept = |size: i64| {
+        clause.retention.map_or(store.clone(), |retention| {
+            store.clone().retention(ms(retention.max(size.saturating_add(grace))))
+        })
+    };
+    let table = match clause.kind {
+        WindowKind::Session { gap } => {
+            let windows = SessionWindows::of_inactivity_gap(ms(gap)).grace(ms(grace));
+            let windowed = grouped.windowed_by(windows).emit_strategy(strategy).materialized(kept(gap));
+            let merge = move |_: &Key, earlier: Row, later: Row| merge.merge(earlier, later);
+            windowed.aggregate_with_side_store(initial, add, merge, session_values)
+        }
+        WindowKind::Tumbling { size } | WindowKind::Hopping { size, .. } => {
+            let advance = match clause.kind {
+                WindowKind::Hopping { advance, .. } => advance,
+                _ => size,
+            };
+            let windows = TimeWindows::of_size(ms(size)).advance_by(ms(advance)).grace(ms(grace));
+            let windowed = grouped.windowed_by(windows).emit_strategy(strategy).materialized(kept(size));
+            windowed.aggregate(initial, add)
+        }
+    };
+    let table = if has_heartbeats { table.filter(|windowed, _| !is_heartbeat(&windowed.key)) } else { table };
+    Flow::Windows(table.try_map_values_with_key(move |Windowed { key, window }, states| {
+        results(&totals, &guard, key, Some((window.start, window.end)), states)
+    }))
+}
+
+/// Groups a table. An updated row is retracted from its old group and added to its new one.
+fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, builder: &Builder) -> Flow {
+    let Aggregation { groups, totals, store, extremes, .. } = aggregation;
+    let guard = builder.guard.clone();
+    let (calls, own) = (totals.clone(), guard.clone());
+    let entry = Arc::new(move |row: &Row| {
+        let mut key = Vec::new();
+        crate::expression::project(&groups, &row.0, &mut key)?;
+        Ok((own.key(key), calls.arguments(row, 1)?))
+    });
+    let (trial, own) = (entry.clone(), guard.clone());
+    let table = table.try_filter(move |_, row| {
+        // The errors of its expressions are reported when the row is grouped.
+        own.problems.collect();
+        let problem = match own.run_exactly(|| trial(row))? {
+            Ok((key, _)) if key.columns.iter().any(Value::is_null) => NULL_GROUP.to_owned(),
+            Ok(_) => {
+                crate::expression::problems();
+                return Ok(true);
+            }
+            Err(exceeded) => exceeded.into(),
+        };
+        own.problems.add(problem);
+        Ok(false)
+    });
+    // Only a random function can exceed the budget now, after the filter has passed the row.
+    let (width, budget) = (totals.clone(), guard.budget);
+    let entry = move |row: &Row| {
+        budget.run(|| entry(row)).flatten().unwrap_or_else(|_| (Key::default(), width.null_arguments()))
+    };
+    let (initial, add, undo, own) = (totals.clone(), totals.clone(), totals.clone(), guard.clone());
+    let initial = move || initial.initial();
+    let store = Materialized::named(store);
+    let grouped = match extremes {
+        Some(extremes) => extremes
+            .build(&table, Arc::new(entry), builder)
+            .group_by_key()
+            .materialized(store)
+            .aggregate(initial, move |_, change, mut states| {
+                let [old, new] = super::extremes::unpack(change);
+                if let Some(old) = old {
+                    states = undo.undo(&old, states);
+                }
+                if let Some(new) = new {
+                    states = add.add_within(&own, &new, states);
+                }
+                states
+            }),
+        None => table.group_by(move |_, row| entry(row)).materialized(store).aggregate(
+            initial,
+            move |_, row, states| add.add_within(&own, row, states),
+            move |_, row, states| undo.undo(row, states),
+        ),
+    };
+    Flow::Table(
+        grouped.try_map_values_with_key(move |key, states| results(&totals, &guard, key, None, states)),
+    )
+}

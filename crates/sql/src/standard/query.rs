@@ -1,0 +1,277 @@
+//! Queries in standard SQL. The crate `standard_sql` plans and runs each on threads of its own, within the limits of a pull query.
+//!
+//! Invariant: a query gets only the tables that its caller may read, and its catalog lists only those that the caller may describe.
+
+mod captured_table;
+mod functions;
+mod relations;
+mod sources;
+mod table;
+mod view_table;
+
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use standard_sql::{Environment, Limits, Parameter, Query, Statement};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::data::schema::{Column, Role, Schema};
+use crate::error::Result;
+use crate::ksql::pull_executor::Stop;
+use crate::ksql::runtime::pull_query::{Admission, Cluster, internal_error, spawn_query_thread};
+use crate::processing_errors::Problems;
+use crate::server::Server;
+use crate::server::permissions::Rejection;
+use crate::server::query_dispatch::StandardRequest;
+use crate::server::results::{Found, Results, WAITING};
+use crate::server::session::Session;
+use crate::standard::errors::{from_analytics, to_analytics};
+use crate::views::statement::{Create, Noun};
+use relations::{Expansion, Needs, References};
+pub(crate) use sources::SampledColumns;
+use table::Reading;
+
+const SHOW_VIEWS: &str = "SELECT * FROM ottla_views ORDER BY 1, 2";
+const SHOW_MATERIALIZED_VIEWS: &str = "SELECT * FROM ottla_views WHERE kind = 'materialized' ORDER BY 1, 2";
+
+/// The query of a new view.
+pub(crate) struct PlannedView {
+    pub(crate) columns: Vec<standard_sql::views::TypedColumn>,
+    /// That of a materialized one.
+    pub(crate) plan: Option<standard_sql::views::Plan>,
+    pub(crate) references: References,
+    pub(crate) notes: Vec<String>,
+}
+
+impl From<standard_sql::Error> for Rejection {
+    fn from(error: standard_sql::Error) -> Self {
+        Self::Coded(error.code, from_analytics(error))
+    }
+}
+
+/// A statement that is authorized and may have a thread.
+struct Admitted {
+    statement: Statement,
+    environment: Environment,
+    admission: Admission,
+    needs: Needs,
+    problems: Arc<Problems>,
+    /// The readers of its tables stop waiting when this is dropped.
+    readers: mpsc::Receiver<Result<Found>>,
+}
+
+impl Server {
+    async fn admit_standard(
+        &self,
+        request: StandardRequest<'_>,
+        session: &Session,
+    ) -> Result<Admitted, Rejection> {
+        self.check_properties(session)?;
+        let (mut engine, tenant) = (self.engine(session), self.0.tenants.of_session(session).await);
+        let parameter = |(oid, text): &(u32, Option<String>)| match oid {
+            0 => Parameter::Unknown,
+            _ => Parameter::Typed(*oid, text.clone()),
+        };
+        let parameters: Vec<_> = request.parameters.iter().map(parameter).collect();
+        let sql = match request.sql {
+            sql if crate::syntax::standard::lists_materialized_views(sql) => SHOW_MATERIALIZED_VIEWS,
+            sql if crate::syntax::standard::lists_views(sql) => SHOW_VIEWS,
+            sql => sql,
+        };
+        let statement = tenant.evaluate(false, || Statement::parse(sql, parameters)).await?;
+        let views = session.views(&engine.views)?;
+        let declared = engine.clone();
+        let named = self.resolve_tables(statement.tables().collect(), &views, &mut engine, session).await?;
+        let (sender, readers) = mpsc::channel(1);
+        let problems = Arc::<Problems>::default();
+        let cluster = Cluster::new(self, sender, tenant.quotas.clone());
+        let reading =
+            Arc::new(Reading { cluster, problems: problems.clone(), properties: engine.properties.clone() });
+        let mut expansion = Expansion {
+            server: self,
+            session,
+            tenant: &tenant,
+            views: &views,
+            reading,
+            is_run: request.is_run,
+            needs: Needs::default(),
+        };
+        let tables = expansion.tables(&statement, named.clone()).await?;
+        let mut needs = expansion.needs;
+        needs.references.named = named;
+        needs.described_table = statement.described_table().filter(|_| needs.references.named.is_empty());
+        let listings = self.listings(&needs, &views, &declared, session).await?;
+        let admission = self.admit(&tenant, &engine.properties).await?;
+        let limits = Limits {
+            memory: admission.memory,
+            value_bytes: engine.properties.row_budget().bytes(),
+            spill_bytes: admission.spill_bytes,
+            spill_directory: self.0.tables.spill_directory(),
+            threads: admission.threads,
+            stack_bytes: crate::STACK_BYTES,
+            on_thread_start: service_runtime::panics::unwind_on_this_thread,
+        };
+        let functions = functions::named(needs.functions.iter().map(String::as_str), &engine);
+        let listed = listings.iter().map(|listing| &listing.name).filter(|name| !name.is_public());
+        let schemas =
+            BTreeSet::from_iter(views.schemas.into_keys().chain(listed.map(|name| name.schema.clone())));
+        let schemas = Vec::from_iter(schemas);
+        let user = session.user.as_ref().map_or(request.user, |user| user.name()).to_owned();
+        let environment = Environment {
+            tables,
+            functions,
+            listings,
+            schemas,
+            user,
+            settings: request.settings,
+            time_zone: session.time_zone.clone(),
+            notes: Default::default(),
+            limits,
+        };
+        Ok(Admitted { statement, environment, admission, needs, problems, readers })
+    }
+
+    /// Returns the columns of a query, the first of which get these names.
+    pub(crate) async fn describe_query(
+        &self,
+        query: &str,
+        names: &[String],
+        session: &Session,
+    ) -> Result<Vec<standard_sql::views::TypedColumn>, Rejection> {
+        let create = Create {
+            name: standard_sql::Name::public(""),
+            noun: Noun::View,
+            or_replace: false,
+            if_not_exists: false,
+            columns: names.to_vec(),
+            options: Default::default(),
+            query: query.to_owned(),
+            waits: false,
+        };
+        Ok(self.plan_view(&create, session).await?.columns)
+    }
+
+    /// Authorizes and plans the query of a new view.
+    pub(crate) async fn plan_view(
+        &self,
+        create: &Create,
+        session: &Session,
+    ) -> Result<PlannedView, Rejection> {
+        let Admitted { statement, environment, admission, needs, .. } = self
+            .admit_standard(StandardRequest { is_run: false, ..StandardRequest::new(&create.query) }, session)
+            .await?;
+        let notes = environment.notes.clone();
+        let names = create.columns.clone();
+        let lateness = create.options.lateness;
+        let is_materialized = create.noun == Noun::MaterializedView;
+        let (sender, planned) = oneshot::channel();
+        spawn_query_thread(move || {
+            let planned = if is_materialized {
+                standard_sql::views::plan(statement, &environment, &names, lateness)
+                    .map(|(columns, plan)| (columns, Some(plan)))
+            } else {
+                standard_sql::views::describe(statement, &environment, &names).map(|columns| (columns, None))
+            };
+            drop(admission);
+            let _ = sender.send(planned);
+        })?;
+        let (columns, plan) = planned.await.map_err(|_| internal_error())??;
+        Ok(PlannedView {
+            columns,
+            plan,
+            references: needs.references,
+            notes: notes.messages(&session.time_zone),
+        })
+    }
+
+    /// Returns the type that the use of each parameter implies.
+    pub(crate) async fn infer_parameters(
+        &self,
+        request: StandardRequest<'_>,
+        session: &Session,
+    ) -> Result<Vec<Option<u32>>, Rejection> {
+        let (count, (sender, types)) = (request.parameters.len(), oneshot::channel());
+        let mut admitted = self.admit_standard(request, session).await?;
+        spawn_query_thread(move || {
+            let types = Query::infer_parameters(&mut admitted.statement, &admitted.environment, count);
+            drop(admitted);
+            let _ = sender.send(types);
+        })?;
+        Ok(types.await.map_err(|_| internal_error())?)
+    }
+
+    pub(crate) async fn standard_query(
+        &self,
+        request: StandardRequest<'_>,
+        session: &Session,
+    ) -> Result<Results, Rejection> {
+        if crate::syntax::standard::is_subscription(request.sql) {
+            Box::pin(self.subscribe(request, session)).await
+        } else {
+            self.select(request, session).await
+        }
+    }
+
+    pub(crate) async fn select(
+        &self,
+        request: StandardRequest<'_>,
+        session: &Session,
+    ) -> Result<Results, Rejection> {
+        let (is_run, convert) = (request.is_run, request.convert);
+        let Admitted { statement, environment, admission, problems, needs, readers } =
+            self.admit_standard(request, session).await?;
+        let ((sender, rows), (planned, columns)) = (mpsc::channel(WAITING), oneshot::channel());
+        let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
+        let notes = environment.notes.clone();
+        let weak = sender.downgrade();
+        let is_canceled = move || weak.upgrade().is_none_or(|sender| sender.is_closed());
+        let (client, sqlstate) = (Cluster::new(self, sender, Arc::default()), Arc::<OnceLock<_>>::default());
+        let (server, code) = (self.clone(), sqlstate.clone());
+        spawn_query_thread(move || {
+            let _admission = admission;
+            let query = Query::plan(statement, environment, is_canceled);
+            let _ = planned.send(query.as_ref().map(Query::columns).map_err(Clone::clone));
+            let (Ok(mut query), true) = (query, is_run) else { return };
+            let outcome = catch_unwind(AssertUnwindSafe(|| send_rows(&mut query, &client, convert)));
+            server.0.spilled_bytes.fetch_add(query.spilled_bytes() as u64, Ordering::Relaxed);
+            match outcome.unwrap_or_else(|_| Err(to_analytics(internal_error()))) {
+                Ok(()) => drop(for_error),
+                Err(error) => {
+                    code.get_or_init(|| error.code);
+                    for_error.send(Err(from_analytics(error)));
+                }
+            }
+            // The client need not wait for the threads to end.
+            drop((readers, client));
+        })?;
+        let columns = columns.await.map_err(|_| internal_error())??;
+        let type_ids = Some(columns.iter().map(|column| column.oid).collect());
+        let column = |own: standard_sql::Column| Column { name: own.name, kind: own.kind, role: Role::Value };
+        let mut results =
+            Results::new(self, Schema(columns.into_iter().map(column).collect()), rows, problems);
+        (results.type_ids, results.sqlstate) = (type_ids, sqlstate);
+        results.notes = needs.warnings;
+        results.notes.extend(notes.messages(&session.time_zone));
+        results.time_zone = session.time_zone.clone();
+        Ok(results)
+    }
+}
+
+fn send_rows(
+    query: &mut Query,
+    client: &Cluster,
+    convert: fn(&mut crate::Value, u32),
+) -> standard_sql::Result<()> {
+    let columns = query.columns();
+    while let Some(batch) = query.next(client.closed())? {
+        for mut row in batch.rows()? {
+            row.iter_mut().zip(&columns).for_each(|(value, column)| convert(value, column.oid));
+            if let Err(Stop::Failed(error)) = client.send(row) {
+                return Err(to_analytics(*error));
+            }
+        }
+    }
+    Ok(())
+}
