@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Checks that `cargo build` and the aliases use the third-party crates as `cargo test --workspace` compiles them.
+"""Checks that every build and alias uses the third-party crates as `cargo test --workspace` compiles them.
 
-So must `cargo build --no-default-features` those of `cargo test --no-default-features`.
+That includes the broker-only build. A feature that only it lacks belongs into crates/foundation/workspace_hack/Cargo.toml.
 
 It compares Cargo's build plans, so it compiles nothing, and a warm cache hides nothing.
 """
@@ -13,10 +13,7 @@ import sys
 from typing import Any
 
 # Each alias resolves at least the features of `build` and at most those of the workspace, so a few crates stand for all.
-COMMANDS = {
-    "test --workspace": ("build", "unit storage", "unit sql", "it client", "it ottla"),
-    "test --no-default-features": ("build --no-default-features",),
-}
+COMMANDS = ("build", "build --no-default-features", "test --no-default-features", "unit storage", "unit sql", "it client", "it ottla")
 Json = dict[str, Any]
 
 
@@ -36,11 +33,12 @@ def third_party_units(command: str) -> dict[int, Json]:
     return {identity(index): unit for index, unit in enumerate(units) if not unit["pkg_id"].startswith("path+")}
 
 
-def compare(test_command: str) -> int:
-    built = third_party_units(test_command)
+def main() -> int:
+    built = third_party_units("test --workspace")
     assert built, "the plan has third-party crates"
+
     status = 0
-    for command in COMMANDS[test_command]:
+    for command in COMMANDS:
         again = [unit for identity, unit in third_party_units(command).items() if identity not in built]
         print(f"cargo {command} compiles {len({unit['pkg_id'] for unit in again})} crates again")
         for unit in again:
@@ -52,4 +50,4 @@ def compare(test_command: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(max(map(compare, COMMANDS)))
+    sys.exit(main())
