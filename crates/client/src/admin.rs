@@ -11,7 +11,6 @@ mod delete_records;
 mod elections_and_reassignments;
 mod features;
 mod groups;
-mod health;
 mod log_dirs;
 mod offsets;
 mod quorum;
@@ -33,7 +32,6 @@ pub use groups::{
     CommittedOffset, ConsumerGroupDescription, GroupListing, GroupState, GroupType, MemberDescription,
     SharePartitionOffset, StreamsGroupDescription, StreamsMember, StreamsTasks, Subtopology,
 };
-pub use health::Health;
 pub use log_dirs::{LogDirDescription, LogDirPartition, Volume};
 pub use offsets::{ListedOffset, OffsetSpec};
 pub(crate) use offsets::{list_offsets, offsets_once};

@@ -13,6 +13,11 @@ pub trait Call: Message + Sync {
     fn api_key() -> ApiKey {
         ApiKey(Self::SCHEMA.key.expect("requests have keys"))
     }
+
+    /// Returns the highest version in which the client sends the request.
+    fn version_max() -> i16 {
+        Self::SCHEMA.max.min(Self::Response::SCHEMA.max)
+    }
 }
 
 macro_rules! calls {
@@ -39,13 +44,10 @@ calls! {
     leave_group_request::LeaveGroupRequest => leave_group_response::LeaveGroupResponse,
     consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest
         => consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse,
-    api_versions_request::ApiVersionsRequest => api_versions_response::ApiVersionsResponse,
     create_topics_request::CreateTopicsRequest => create_topics_response::CreateTopicsResponse,
     delete_topics_request::DeleteTopicsRequest => delete_topics_response::DeleteTopicsResponse,
     delete_records_request::DeleteRecordsRequest => delete_records_response::DeleteRecordsResponse,
     end_txn_request::EndTxnRequest => end_txn_response::EndTxnResponse,
-    txn_offset_commit_request::TxnOffsetCommitRequest
-        => txn_offset_commit_response::TxnOffsetCommitResponse,
     write_txn_markers_request::WriteTxnMarkersRequest => write_txn_markers_response::WriteTxnMarkersResponse,
     describe_transactions_request::DescribeTransactionsRequest
         => describe_transactions_response::DescribeTransactionsResponse,
@@ -121,10 +123,20 @@ calls! {
         => describe_delegation_token_response::DescribeDelegationTokenResponse,
 }
 
-impl Call for current::streams_group_describe_request::StreamsGroupDescribeRequest {
-    type Response = current::streams_group_describe_response::StreamsGroupDescribeResponse;
+impl Call for api_versions_request::ApiVersionsRequest {
+    type Response = api_versions_response::ApiVersionsResponse;
+
+    /// Version 5 only adds fields that the client does not use, and would cost a second request to brokers before Kafka 4.4.
+    fn version_max() -> i16 {
+        4
+    }
 }
 
-impl Call for current::describe_cluster_request::DescribeClusterRequest {
-    type Response = current::describe_cluster_response::DescribeClusterResponse;
+impl Call for txn_offset_commit_request::TxnOffsetCommitRequest {
+    type Response = txn_offset_commit_response::TxnOffsetCommitResponse;
+
+    /// Version 6 identifies topics by id, and a transaction's offsets have only their names.
+    fn version_max() -> i16 {
+        5
+    }
 }

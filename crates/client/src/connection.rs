@@ -195,7 +195,7 @@ impl Connection {
             client_software_name: "ottla".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        let latest = ApiVersionsRequest::SCHEMA.max;
+        let latest = ApiVersionsRequest::version_max();
         let mut reader = self.exchange(latest, &request, time).await?;
         let mut response = match ApiVersionsResponse::decode(&mut reader.clone(), 0) {
             Ok(old) if old.error_code == ErrorCode::UNSUPPORTED_VERSION => old,
@@ -250,7 +250,7 @@ impl Connection {
     /// # Errors
     /// [`Error::Unsupported`] if there is no common version.
     pub fn version_of<R: Call>(&self) -> Result<i16> {
-        self.inner.versions.choose(R::api_key(), R::SCHEMA.max.min(R::Response::SCHEMA.max))
+        self.inner.versions.choose(R::api_key(), R::version_max())
     }
 
     /// Sends a request in the highest common version, and waits at most `time` for the response.

@@ -17,9 +17,6 @@ pub(crate) mod protobuf_plain;
 pub mod resolution;
 pub mod wire_format;
 
-// Earlier names of public modules.
-pub use self::wire_format as prepared;
-
 /// How Protobuf represents a null.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Nulls {

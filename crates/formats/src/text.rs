@@ -56,9 +56,3 @@ pub fn decode(schema: &RegisteredSchema, mut bytes: Bytes) -> Result<String> {
         Schema::Json(..) => String::from_utf8(bytes.into()).map_err(|error| error.to_string())?,
     })
 }
-
-/// Decodes what follows the schema id into plain JSON: no wrappers for optional values, dates as text, decimals as numbers.
-pub fn decode_plain(schema: &RegisteredSchema, mut bytes: Bytes) -> Result<String> {
-    let message = schema.codec.message(&mut bytes)?;
-    crate::plain::print(schema, message.as_ref(), bytes, crate::codec::json::Instants::WithoutZone)
-}

@@ -27,13 +27,13 @@ pub(super) fn request(
             committed_metadata: Some(read.metadata),
         });
     }
-    let topic = |(name, partitions)| TxnOffsetCommitRequestTopic { name, partitions };
+    let topic = |(name, partitions)| TxnOffsetCommitRequestTopic { name, partitions, ..Default::default() };
     TxnOffsetCommitRequest {
         transactional_id: transactional_id.to_owned(),
         group_id: group.group_id.clone(),
         producer_id: producer_id_and_epoch.id.0,
         producer_epoch: producer_id_and_epoch.epoch.0,
-        generation_id: group.generation_id,
+        generation_id_or_member_epoch: group.generation_id,
         member_id: group.member_id.clone(),
         group_instance_id: group.group_instance_id.clone(),
         topics: topics.into_iter().map(topic).collect(),

@@ -14,7 +14,7 @@ use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse}
 use protocol::messages::consumer_group_describe_response::{
     ConsumerGroupDescribeResponse, DescribedGroup as Described,
 };
-use protocol::messages::current::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
+use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup};
 use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use protocol::messages::metadata_response::{MetadataResponse, MetadataResponseBroker};

@@ -78,11 +78,6 @@ impl TopicLog {
     }
 }
 
-/// Part of the released API. Dropping `reader` stops the replay.
-impl Drop for TopicLog {
-    fn drop(&mut self) {}
-}
-
 #[async_trait]
 impl Log for TopicLog {
     async fn append(&self, entries: Vec<Entry>) -> Result<()> {

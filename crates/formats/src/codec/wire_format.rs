@@ -44,16 +44,6 @@ pub fn parse_frame<'a>(data: &'a [u8], header: Option<&'a [u8]>) -> Result<Frame
     Frame::parse(data, header).or_else(|error| Frame::parse(data, None).map_err(|_| error.to_string()))
 }
 
-/// Consumes a prefix and returns its schema id. It misreads a record whose id is in a header, and remains
-/// only for the programs of earlier releases: use [`Written`].
-pub fn take_id(bytes: &mut Bytes) -> Result<i32, String> {
-    let Ok(Frame { id: SchemaId::Number(id), rest, .. }) = Frame::parse(bytes, None) else {
-        return Err(FrameError::NoId.to_string());
-    };
-    *bytes = bytes.slice_ref(rest);
-    Ok(id)
-}
-
 pub(crate) fn prefix(id: i32) -> Vec<u8> {
     let mut out = Vec::with_capacity(128);
     out.put_u8(0);

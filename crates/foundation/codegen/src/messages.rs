@@ -11,7 +11,6 @@ mod emit_write;
 mod model;
 mod names;
 mod parse;
-mod released;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -49,21 +48,7 @@ impl Definitions {
 
     /// One module per message, with its structs, codecs and table.
     pub fn emit_messages(&self) -> String {
-        let (mut source, mut current) = (String::new(), String::new());
-        for message in &self.messages {
-            let released = released::released(message);
-            source.push_str(&emit_message(released.as_ref().unwrap_or(message)));
-            current.extend(released.map(|_| emit_message(message)));
-        }
-        if !current.is_empty() {
-            let _ = writeln!(
-                source,
-                "/// The messages that Kafka has changed since they were released. These structs follow Kafka's\n\
-                 /// definitions, so any release may add or rename fields: build them with `..Default::default()`.\n\
-                 pub mod current {{\n{current}}}"
-            );
-        }
-        source
+        self.messages.iter().map(emit_message).collect()
     }
 
     /// The table of apis.
@@ -99,7 +84,7 @@ impl Definitions {
              macro_rules! {name} {{\n    ($visit:ident) => {{\n"
         );
         for message in &self.messages {
-            let path = format!("$crate::{module}::{}", released::current_path(message));
+            let path = format!("$crate::{module}::{}", message.path());
             let _ = writeln!(source, "        $visit!({path});");
         }
         source.push_str("    };\n}\n");

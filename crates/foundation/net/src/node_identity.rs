@@ -5,8 +5,8 @@
 //! returns none.
 
 use base::ids::{BrokerEpoch, NodeId};
+use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{ApiVersionsResponse, SupportedFeatureKey};
-use protocol::messages::current::api_versions_request::ApiVersionsRequest;
 
 /// The software name with which nodes connect to each other.
 pub const NODE_SOFTWARE: &str = "ottla-node";

@@ -55,13 +55,6 @@ pub fn report_to(supervisor: &Arc<Notify>) {
     POLICY.set(Policy::Restart(supervisor.clone()));
 }
 
-/// Has the supervisor of this thread restart its service, if there is one.
-pub fn restart_service() {
-    if let Policy::Restart(supervisor) = POLICY.with_borrow(Policy::clone) {
-        supervisor.notify_one();
-    }
-}
-
 /// Returns `None` if the future panics.
 pub async fn catch<T>(future: impl Future<Output = T>) -> Option<T> {
     let mut future = std::pin::pin!(future);

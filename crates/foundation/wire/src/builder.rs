@@ -76,11 +76,6 @@ impl BatchBuilder {
         self
     }
 
-    /// Sets only the base sequence, for a producer that assigns it at send time.
-    pub fn set_base_sequence(&mut self, base_sequence: Sequence) {
-        self.base_sequence = base_sequence;
-    }
-
     /// Sets the transactional flag.
     pub fn transactional(mut self, transactional: bool) -> Self {
         self.attributes = self.attributes.with_transactional(transactional);

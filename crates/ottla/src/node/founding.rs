@@ -12,7 +12,7 @@ use base::config::listener::HostPort;
 use base::sync::Mutex;
 use net::peer::{Call, Peer, Route};
 use node::Host;
-use protocol::messages::current::describe_cluster_request::DescribeClusterRequest;
+use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::request::{Request, Response};
 use tokio::sync::oneshot;
 

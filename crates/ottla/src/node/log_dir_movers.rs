@@ -48,7 +48,7 @@ impl MoverThreads {
         let mut threads = Vec::new();
         for index in 0..count {
             let parking = Parking::default();
-            broker.moves().add_bell(parking.waker());
+            broker.moves().add_waker(parking.waker());
             let mover = Mover {
                 broker: broker.clone(),
                 clock,

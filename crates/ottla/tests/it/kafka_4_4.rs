@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use base::error_code::ErrorCode;
 use protocol::api::ApiKey;
+use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::ApiVersionsResponse;
-use protocol::messages::current::api_versions_request::ApiVersionsRequest;
 use testkit::{CONTROLLER, ottla};
 use wire::batch::{BATCH_HEADER_SIZE, Batch, Batches};
 use wire::builder::BatchBuilder;

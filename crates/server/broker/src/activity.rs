@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use base::ids::TopicId;
 use base::sync::Mutex;
 use base::time::MonoTime;
-use protocol::messages::current::describe_cluster_response::{ActiveClient, ActiveTopic};
+use protocol::messages::describe_cluster_response::{ActiveClient, ActiveTopic};
 
 use crate::metrics::{Metrics, Traffic};
 pub(crate) use connection::ConnectionActivity;

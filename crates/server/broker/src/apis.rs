@@ -88,12 +88,3 @@ pub(crate) mod unregister_controller;
 pub(crate) mod update_features;
 pub(crate) mod vote;
 pub mod write_txn_markers;
-
-#[doc(hidden)]
-pub use group_describe as consumer_group_describe;
-
-// Released module paths, which never had a public item.
-#[doc(hidden)]
-pub mod metadata_log {}
-#[doc(hidden)]
-pub mod of_brokers {}

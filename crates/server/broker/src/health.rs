@@ -231,16 +231,6 @@ pub(crate) fn report_rows(broker: &Broker, now: Now) -> Vec<String> {
     all.iter().map(reports::mirrors::encode).collect()
 }
 
-/// Returns the faults of this node, one sentence each. Each makes it unready.
-pub fn node_problems(broker: &Broker, now: Now) -> Vec<String> {
-    texts(node_findings(broker, now), &[Scope::Node])
-}
-
-/// Returns the problems of this node's replicas. They do not make it unready.
-pub fn replica_problems(broker: &Broker) -> Vec<String> {
-    texts(replica_findings(broker), &[Scope::Replica])
-}
-
 /// Returns the reassignments to this broker that are stuck, one sentence for each cause.
 pub(crate) fn stuck_moves(broker: &Broker) -> Vec<String> {
     broker.health().moves.lock().problems(broker)

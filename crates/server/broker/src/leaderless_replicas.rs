@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use metadata::image::Image;
-use protocol::messages::current::broker_heartbeat_request::LeaderlessReplica;
+use protocol::messages::broker_heartbeat_request::LeaderlessReplica;
 use replication::acks::Durability;
 use storage::read::LogReader;
 

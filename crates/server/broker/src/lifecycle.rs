@@ -21,10 +21,10 @@ use base::uuid::Uuid;
 use metadata::controller::{ControllerReply, ControllerRequestBody, DISK_STUCK_MS};
 use metadata::features;
 use metadata::image::Image;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
-use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
 use storage::incarnation::Incarnation;
 
 use crate::broker::Broker;

@@ -118,11 +118,6 @@ impl Moves {
         self.wakers.lock().push(waker);
     }
 
-    /// An earlier name of [`Moves::add_waker`].
-    pub fn add_bell(&self, waker: Waker) {
-        self.add_waker(waker);
-    }
-
     /// Returns the moves in progress.
     pub fn all(&self) -> Vec<Arc<ReplicaMove>> {
         self.table().values().cloned().collect()

@@ -326,9 +326,6 @@ impl LogDirs {
     }
 }
 
-// An earlier public name.
-pub use self::check_online_dirs as check_rest;
-
 /// Checks that the node can keep running on its online directories. As in Apache Kafka, it cannot if all have
 /// failed, or if the one with the metadata log has.
 ///

@@ -40,8 +40,6 @@ pub(crate) const DEBUGGING_REPLICA_ID: NodeId = NodeId(-2);
 
 /// A topic id and partition index.
 pub type TopicIdPartition = (TopicId, PartitionIndex);
-#[doc(hidden)]
-pub use TopicIdPartition as Replica;
 
 /// A reference to a hosted partition. After the partition is removed, its shard fails operations with
 /// NOT_LEADER_OR_FOLLOWER.

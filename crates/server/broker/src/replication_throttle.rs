@@ -46,9 +46,6 @@ impl LeaderThrottle {
     }
 }
 
-// An earlier public name.
-pub use self::is_follower_throttled as is_taken_slowly;
-
 /// Returns whether `node`'s replica of a partition is throttled on the follower side.
 pub fn is_follower_throttled(image: &Image, replica: TopicIdPartition, node: NodeId) -> bool {
     let is_in_sync =

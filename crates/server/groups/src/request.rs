@@ -9,7 +9,7 @@ use machine::{Marker, Producer};
 use metadata::image::{Image, Resource, ResourceType};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
-use protocol::messages::current::delete_groups_response::DeletableGroupResult;
+use protocol::messages::delete_groups_response::DeletableGroupResult;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;
 use protocol::messages::join_group_request::JoinGroupRequest;

@@ -32,8 +32,8 @@ use base::time::MonoTime;
 use machine::TimerChange;
 use metadata::features::STREAMS_VERSION;
 use protocol::messages::create_topics_request::CreatableTopic;
-use protocol::messages::current::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
+use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 
 use crate::classic::ClassicGroups;
 use crate::consumer::TransientState;

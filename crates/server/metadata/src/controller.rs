@@ -38,10 +38,10 @@ use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsReques
 use protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
-use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::messages::update_features_response::UpdateFeaturesResponse;
 use protocol::metadata_record::MetadataRecord;

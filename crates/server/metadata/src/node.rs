@@ -140,9 +140,6 @@ pub enum NodeEffect {
     Sync(SyncJob),
 }
 
-#[doc(hidden)]
-pub use MetadataReplica as ControllerNode;
-
 /// A node's replica of the metadata log, and its controller, which is active while the replica is the leader.
 pub struct MetadataReplica {
     settings: NodeSettings,

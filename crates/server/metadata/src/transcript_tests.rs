@@ -25,13 +25,13 @@ use protocol::messages::alter_configs_request::AlterConfigsRequest;
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use protocol::messages::alter_partition_request::{self, AlterPartitionRequest};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
 use protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use protocol::messages::elect_leaders_request::{self, ElectLeadersRequest};
 use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;

@@ -73,9 +73,6 @@ pub fn answering_end(acks: Acks, durability: Durability, ends: ReplicaEnds) -> O
     }
 }
 
-#[doc(hidden)]
-pub use leader_end as leader_share;
-
 /// Returns the offset that the leader's own log contributes to the high watermark.
 pub fn leader_end(durability: Durability, log_end: Offset, durable_end: Offset) -> Offset {
     match durability {

@@ -7,10 +7,8 @@ use base::error_code::ErrorCode;
 use client::Admin;
 use client::cluster::Broker;
 use futures_util::future::join_all;
-use protocol::messages::current::describe_cluster_request::DescribeClusterRequest;
-use protocol::messages::current::describe_cluster_response::{
-    ActiveClient, ActiveTopic, DescribeClusterResponse,
-};
+use protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use protocol::messages::describe_cluster_response::{ActiveClient, ActiveTopic, DescribeClusterResponse};
 use serde::Serialize;
 
 use crate::{Error, ErrorKind, Result, Session};

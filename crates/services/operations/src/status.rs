@@ -4,6 +4,7 @@
 //! Invariant: what could not be checked is listed too.
 
 mod brokers;
+mod cluster_state;
 mod groups;
 #[cfg(feature = "services")]
 mod services;
@@ -12,9 +13,10 @@ mod transactions;
 use std::time::Duration;
 
 use client::Admin;
-use client::admin::Health;
 use reports::findings::{Code, Finding, Kind, Part, Report, Subject};
 use serde::Serialize;
+
+pub use cluster_state::ClusterState;
 
 use crate::{ErrorKind, Result, Session, cluster, mirrors, time};
 
@@ -44,7 +46,7 @@ pub struct Status {
     pub notes: Vec<String>,
     /// The topics, brokers and quorum.
     #[serde(skip)]
-    pub cluster: Health,
+    pub cluster: ClusterState,
 }
 
 /// Checks everything that the principal may see.

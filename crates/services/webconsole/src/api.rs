@@ -197,7 +197,6 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
             graph
         }
         "status" => without_secrets(status::check(session, status::Services::Named).await?),
-        "attention" => without_secrets(attention(status::check(session, status::Services::Named).await?)),
         "moves.list" => json!(cluster::moves(session).await?),
         "moves.plan" => {
             json!(Plan::new(session.admin().await?, &Goal::Balance, Duration::ZERO).await?.report())
@@ -379,20 +378,6 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
         "quotas.set" => access::set_quota(session, &params.0, params.number("value")?).await?.into(),
         _ => return Err(Error::new(ErrorKind::NotFound, format!("There is no operation {operation}."))),
     })
-}
-
-/// Returns the findings that are not about the brokers, in the form of earlier releases.
-fn attention(status: status::Status) -> Vec<Json> {
-    let mut items = Vec::new();
-    for finding in status.report.findings {
-        let kind = match (finding.code.name(), finding.subject.kind.name()) {
-            ("not_checked" | "service_unchecked", _) => "unchecked",
-            (_, "cluster" | "broker" | "controller" | "mirror") => continue,
-            (_, kind) => kind,
-        };
-        items.push(json!({"kind": kind, "name": finding.subject.name, "problem": finding.cause, "remedy": finding.remedy}));
-    }
-    items
 }
 
 /// Lists the topics that a pattern matches, with their figures.

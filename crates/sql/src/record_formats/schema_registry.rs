@@ -11,9 +11,9 @@ use std::sync::{Arc, OnceLock};
 use base::sync::Mutex;
 use bytes::Bytes;
 use formats::codec::adapt::{adapt, expressible, fits};
-pub(crate) use formats::codec::prepared::infer;
-use formats::codec::prepared::{Prepared, parse_frame};
 use formats::codec::resolution::{Resolution, Shape};
+pub(crate) use formats::codec::wire_format::infer;
+use formats::codec::wire_format::{Prepared, parse_frame};
 use formats::schema_id::SchemaId;
 use registry::{Kind, Schema};
 

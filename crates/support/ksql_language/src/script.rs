@@ -78,14 +78,6 @@ pub fn split(script: &str) -> Result<Vec<(String, Effect)>> {
     Ok(statements(script)?.into_iter().map(classify).collect())
 }
 
-/// Like [`split`], for a script whose queries are in standard SQL. The last statement needs no semicolon.
-///
-/// # Errors
-/// A syntax error in a statement other than a query.
-pub fn split_standard(script: &str) -> Result<Vec<(String, Effect)>> {
-    split_in(Some(Dialect::Standard), script)
-}
-
 /// Like [`split`], with an engine for each statement. Those about views are always in standard SQL, and queries are in `dialect`.
 /// Without one, a query is an [`Effect::Query`] even if ksqlDB's dialect cannot parse it: only the server knows the views, so it chooses.
 ///

@@ -176,16 +176,6 @@ pub fn s3() -> AmazonS3Builder {
     configure(AmazonS3Builder::new(), &variables()).with_http_connector(Connector(None))
 }
 
-/// Like [`s3`], for a caller that sets its own keys and whose uploads need no checksum.
-pub fn s3_without_token() -> AmazonS3Builder {
-    configure(AmazonS3Builder::new(), &without_token(variables())).with_http_connector(Connector(None))
-}
-
-/// Like [`s3`], with a given HTTP client.
-pub fn s3_with(client: Client) -> AmazonS3Builder {
-    s3().with_http_connector(Connector(Some(client)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

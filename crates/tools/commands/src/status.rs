@@ -4,8 +4,8 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use base::ids::NodeId;
-use client::admin::Health;
 use client::{Admin, TopicPartition};
+use operations::status::ClusterState;
 use operations::status::{self, Services, Status};
 use operations::{Session, time};
 use reports::findings::{Code, Finding, Kind, Subject};
@@ -56,7 +56,7 @@ pub(crate) struct Node {
 #[derive(Debug)]
 struct Facts {
     nodes: Vec<Node>,
-    cluster: Health,
+    cluster: ClusterState,
     status: Status,
 }
 
@@ -358,8 +358,6 @@ mod tests {
             status.cluster.topics = vec![topic.clone()];
             status.cluster.sizes = [size(1, 1, 500), size(2, 1, 200)].into();
             status.judge_cluster();
-            let sentences = Vec::from_iter(status.report.findings.iter().map(Finding::sentence));
-            assert_eq!(sentences, status.cluster.troubles(), "the client's released function agrees");
             status.report.findings.iter_mut().for_each(|finding| finding.since_ms = None);
             status.report.findings.extend_from_slice(others);
             Facts::new(nodes, status).draw()

@@ -180,9 +180,6 @@ pub(crate) struct ReplayFlags {
     /// Do not warn if the target has another format, or if a key is in several partitions
     #[arg(long)]
     raw: bool,
-    /// Has no effect: the warnings of a filter do not stop a replay
-    #[arg(long, hide = true)]
-    ignore_filter_warnings: bool,
     #[command(flatten)]
     internal: Internal,
     #[command(flatten)]

@@ -5,10 +5,10 @@ use std::marker::PhantomData;
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
-use protocol::messages::current::streams_group_describe_request::StreamsGroupDescribeRequest;
-use protocol::messages::current::streams_group_describe_response as streams;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response as share;
+use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
+use protocol::messages::streams_group_describe_response as streams;
 
 use super::describe::{broker_of, of_topics};
 use super::{ConsumerGroupDescription, GroupState, GroupType, MemberDescription};

@@ -9,7 +9,7 @@ use client::ConsumerRecord;
 use formats::RegistryClient;
 use formats::captured::{SCHEMA_HEADER, SchemaEntry};
 use formats::codec::json::{members, write_text};
-use formats::codec::prepared::Written;
+use formats::codec::wire_format::Written;
 use formats::data::types::SqlType;
 use formats::data::value::Value;
 use formats::schema_id::Part;

@@ -42,7 +42,7 @@ pub(crate) fn emit_enum(messages: &[Message], kind: Kind, name: &str) -> String 
     let mut keys = String::new();
     for message in chosen {
         let (base, key) = (&message.base, message.key.unwrap_or_default());
-        let path = super::released::current_path(message);
+        let path = message.path();
         let _ = writeln!(variants, "    /// {}\n    {base}({path}),", message.about);
         let _ = writeln!(read, "            {key} => Self::{base}({path}::decode(input, version)?),");
         let _ = writeln!(write, "            Self::{base}(message) => message.encode(version, out),");

@@ -43,8 +43,6 @@ pub(crate) struct Message {
     pub(crate) versions: Versions,
     /// The last version that is advertised; lower than `versions.1` when that one is unstable.
     pub(crate) stable: i16,
-    /// The last version of the structs that programs were compiled against, if later ones change them.
-    pub(crate) released: Option<i16>,
     /// The first flexible version, if any.
     pub(crate) flexible: Option<i16>,
     pub(crate) listeners: Vec<String>,
@@ -53,6 +51,13 @@ pub(crate) struct Message {
     pub(crate) inline: bool,
     /// The first one is the message itself.
     pub(crate) structs: Vec<Struct>,
+}
+
+impl Message {
+    /// Returns the path of the message's struct, relative to the module of all messages.
+    pub(crate) fn path(&self) -> String {
+        format!("{}::{}", super::names::snake(&self.name), self.name)
+    }
 }
 
 /// A struct of a message.
@@ -89,16 +94,12 @@ pub(crate) enum Type {
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
     pub(crate) name: String,
-    /// The name in the released struct, if it differs.
-    pub(crate) released_name: Option<String>,
     pub(crate) r#type: Type,
     pub(crate) array: bool,
     pub(crate) versions: Versions,
     pub(crate) nullable: Option<Versions>,
     pub(crate) default: Option<String>,
     pub(crate) tag: Option<u32>,
-    /// Apache Kafka does not have the field.
-    pub(crate) is_extension: bool,
     pub(crate) ignorable: bool,
     pub(crate) key: bool,
     pub(crate) classic: bool,

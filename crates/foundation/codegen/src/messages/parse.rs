@@ -77,7 +77,6 @@ impl Parser {
             key,
             versions: Versions(0, -1),
             stable: -1,
-            released: None,
             flexible: None,
             listeners: Vec::new(),
             family: self.family.clone(),
@@ -211,7 +210,6 @@ fn head_words<'a>(message: &mut Message, words: &mut impl Iterator<Item = &'a st
                 message.stable =
                     version.parse::<i16>().map_err(|_| format!("`{version}` is not a version"))? - 1;
             }
-            "released" => message.released = Some(parse_versions(words.next().unwrap_or_default(), 0)?.1),
             "flexible" => {
                 message.flexible = match words.next().unwrap_or_default() {
                     "none" => None,
@@ -260,14 +258,12 @@ fn parse_field(line: usize, words: &[&str], parent: Versions) -> Result1<Field> 
     let (r#type, array, nullable) = parse_type(r#type, versions)?;
     let mut field = Field {
         name: (*name).to_owned(),
-        released_name: None,
         r#type,
         array,
         versions,
         nullable,
         default: None,
         tag: None,
-        is_extension: false,
         ignorable: false,
         key: false,
         classic: false,
@@ -281,8 +277,8 @@ fn parse_field(line: usize, words: &[&str], parent: Versions) -> Result1<Field> 
             "=" => field.default = Some(next()?.to_owned()),
             "tag" => field.tag = Some(next()?.parse().map_err(|_| "a tag is a number".to_owned())?),
             "entity" => field.entity = Some(next()?.to_owned()),
-            "was" => field.released_name = Some(next()?.to_owned()),
-            "extension" if field.tag.is_some() => field.is_extension = true,
+            // The word only tells the reader of a definition that Apache Kafka lacks the field.
+            "extension" if field.tag.is_some() => {}
             "ignorable" => field.ignorable = true,
             "key" => field.key = true,
             "classic" => field.classic = true,

@@ -4,8 +4,8 @@ use std::sync::mpsc::{Receiver, channel};
 
 use base::time::WallTime;
 use protocol::messages::api_versions_response::ApiVersion;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
-use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::request::encode_response_header;
 
 use super::*;

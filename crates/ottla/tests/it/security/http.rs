@@ -218,7 +218,7 @@ fn the_console_and_the_proxy_disclose_and_change_nothing_without_a_login_or_righ
         source.filter_map(|line| Some(line.strip_prefix('"')?.split_once("\" => ")?.0)).collect();
     assert!(operations.len() >= 45, "{operations:?}");
     // These succeed for a user without rights, and list nothing.
-    let harmless = "cluster.overview history lineage topics.list groups.list transactions.list schemas.list sql.catalog sql.split status attention tiers.list queries.list";
+    let harmless = "cluster.overview history lineage topics.list groups.list transactions.list schemas.list sql.catalog sql.split status tiers.list queries.list";
     let mut not_refused = Vec::new();
     for operation in operations {
         let mut params = params.clone();

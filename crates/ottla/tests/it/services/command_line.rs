@@ -481,7 +481,7 @@ async fn a_doubtful_filter_or_an_impossible_change_is_reported() {
         shell.refuses(&format!("ottla {command}"), cause);
     }
     shell.says("ottla topic replay dead --dry-run", "disagree");
-    shell.says("ottla topic replay t --to out -y -w 'n > 1' --ignore-filter-warnings", "again: 1.");
+    shell.says("ottla topic replay t --to out -y -w 'n > 1'", "again: 1.");
     shell.check(
         "ottla topic config t retention.ms=1d --reset segment.ms --dry-run > said; ottla topic describe t",
         true,

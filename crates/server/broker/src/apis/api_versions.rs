@@ -12,10 +12,10 @@ use base::error_code::ErrorCode;
 use net::node_identity::{Identity, NODE_SOFTWARE};
 use net::session::Close;
 use protocol::api::{Api, ApiKey};
+use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use protocol::messages::current::api_versions_request::ApiVersionsRequest;
 
 use crate::broker::Broker;
 use crate::dispatch;

@@ -4,8 +4,8 @@ use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use groups::{Client, GroupRequest, Reply};
 use net::session::Close;
-use protocol::messages::current::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
+use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use security::acl::Operation;
 
 use crate::broker::Broker;

@@ -4,10 +4,8 @@ use base::error_code::ErrorCode;
 use metadata::image::METADATA_VERSION;
 use metadata::record_versions::level::CONTROLLER_REGISTRATION;
 use net::session::Close;
-use protocol::messages::current::describe_cluster_request::DescribeClusterRequest;
-use protocol::messages::current::describe_cluster_response::{
-    DescribeClusterBroker, DescribeClusterResponse,
-};
+use protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 
 use security::acl::{Operation, ResourceType};
 

@@ -7,12 +7,10 @@ use net::session::Close;
 use protocol::Message;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response::{self as consumer, ConsumerGroupDescribeResponse};
-use protocol::messages::current::streams_group_describe_request::StreamsGroupDescribeRequest;
-use protocol::messages::current::streams_group_describe_response::{
-    self as streams, StreamsGroupDescribeResponse,
-};
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response::{self as share, ShareGroupDescribeResponse};
+use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
+use protocol::messages::streams_group_describe_response::{self as streams, StreamsGroupDescribeResponse};
 use security::acl::{Operation, ResourceType};
 
 use crate::gather::gather;

@@ -7,8 +7,8 @@ use base::error_code::ErrorCode;
 use base::time::WallTime;
 use groups::consumer::NameExpression;
 use net::session::Close;
-use protocol::messages::current::list_transactions_request::ListTransactionsRequest;
-use protocol::messages::current::list_transactions_response::{ListTransactionsResponse, TransactionState};
+use protocol::messages::list_transactions_request::ListTransactionsRequest;
+use protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
 use security::acl::{Operation, ResourceType};
 use transactions::{State, Transaction, Transactions};
 

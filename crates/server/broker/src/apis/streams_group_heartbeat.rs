@@ -13,8 +13,8 @@ use groups::{GroupRequest, Reply};
 use metadata::controller::topic_names;
 use net::session::Close;
 use protocol::api::ApiKey;
-use protocol::messages::current::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
+use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use protocol::request::RequestHeader;
 use security::acl::Operation;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use protocol::messages::current::list_transactions_request::OpenTransaction;
-use protocol::messages::current::list_transactions_response::ListTransactionsResponse;
+use protocol::messages::list_transactions_request::OpenTransaction;
+use protocol::messages::list_transactions_response::ListTransactionsResponse;
 use transactions::{EPOCH_A_TRANSACTION, State, Transaction, Transactions};
 
 use crate::broker::Broker;

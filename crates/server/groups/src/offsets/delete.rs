@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base::error_code::ErrorCode;
 use protocol::group_record::GroupRecord;
-use protocol::messages::current::delete_groups_response::DeletableGroupResult;
+use protocol::messages::delete_groups_response::DeletableGroupResult;
 use protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,

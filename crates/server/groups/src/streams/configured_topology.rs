@@ -6,7 +6,7 @@ use base::error_code::ErrorCode;
 use base::refusal::Refusal;
 use metadata::image::Image;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use protocol::messages::current::streams_group_heartbeat_response::Status;
+use protocol::messages::streams_group_heartbeat_response::Status;
 use protocol::records::streams_group_topology_value::{CopartitionGroup, Subtopology, TopicInfo};
 
 use super::MISSING_INTERNAL_TOPICS;

@@ -1,7 +1,7 @@
 //! StreamsGroupDescribe, from the committed state.
 
 use metadata::image::Image;
-use protocol::messages::current::streams_group_describe_response::{
+use protocol::messages::streams_group_describe_response::{
     Assignment, DescribedGroup, Endpoint, KeyValue, Member, Subtopology, TaskIds, TopicInfo, Topology,
 };
 use protocol::records::streams_group_topology_value as stored;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::refusal::Refusal;
-use protocol::messages::current::streams_group_heartbeat_response::{
+use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
+use protocol::messages::streams_group_heartbeat_response::{
     Endpoint, EndpointToPartitions, Status, StreamsGroupHeartbeatResponse, TaskIds, TopicPartition,
 };
-use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 
 use super::assign::{Candidate, assign};
 use super::configured_topology::{ConfiguredTopology, required_topics, sources};

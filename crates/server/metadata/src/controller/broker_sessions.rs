@@ -152,7 +152,7 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
-    use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
+    use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
     use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 
     use super::*;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use base::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use base::time::MonoTime;
-use protocol::messages::current::broker_heartbeat_request::{BrokerHeartbeatRequest, LeaderlessReplica};
+use protocol::messages::broker_heartbeat_request::{BrokerHeartbeatRequest, LeaderlessReplica};
 use protocol::metadata_record::MetadataRecord;
 
 use super::partition_leader_election::{Defaults, ElectionType, Target, change, would_be_leader};

@@ -23,6 +23,7 @@ use protocol::messages::alter_user_scram_credentials_request::AlterUserScramCred
 use protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResponse;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
@@ -36,7 +37,6 @@ use protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use protocol::messages::create_partitions_response::CreatePartitionsResponse;
 use protocol::messages::create_topics_request::CreateTopicsRequest;
 use protocol::messages::create_topics_response::CreateTopicsResponse;
-use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::delete_acls_request::DeleteAclsRequest;
 use protocol::messages::delete_acls_response::DeleteAclsResponse;
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use base::ids::{LeaderEpoch, NodeId, PartitionIndex};
 use base::time::{MonoTime, Now, WallTime};
-use protocol::messages::current::broker_heartbeat_request::BrokerHeartbeatRequest;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use quorum::Endpoint;
 use storage::disk::Disk;
 use storage::disk::os::OsDisk;

@@ -56,14 +56,6 @@ fn expired_end(
 }
 
 impl LogReader {
-    /// Whether [`Log::apply_tiered_retention`] has anything to do.
-    ///
-    /// # Errors
-    /// An I/O operation failed, or the log was truncated meanwhile.
-    pub fn is_tiered_retention_due(&self, remote: &RemoteLog, leads: bool, now: Now) -> Result<bool, Error> {
-        self.is_tiered_retention_due_below(remote, leads, NO_LIMIT, now)
-    }
-
     /// Returns the offset below which local retention would delete the uploaded segments.
     ///
     /// # Errors

@@ -6,12 +6,12 @@ use std::time::Duration;
 use base::config::health_keys;
 use base::ids::NodeId;
 use client::Admin;
-use client::admin::{Health, QuorumDescription};
+use client::admin::QuorumDescription;
 use futures_util::future::join_all;
 use reports::findings::{Code, Finding, Kind, Subject};
 use tokio::time::timeout;
 
-use super::Status;
+use super::{ClusterState, Status};
 use crate::Result;
 
 /// A node that takes longer is reported as not responding.
@@ -193,7 +193,7 @@ impl Status {
     }
 }
 
-fn partitions(cluster: &Health) -> impl Iterator<Item = Finding> {
+fn partitions(cluster: &ClusterState) -> impl Iterator<Item = Finding> {
     let leaderless = cluster.partitions().filter(|one| one.leader.is_none()).count();
     let lacking = cluster.partitions().filter(|one| one.isr.len() < one.replicas.len()).count();
     let counts =
@@ -203,7 +203,7 @@ fn partitions(cluster: &Health) -> impl Iterator<Item = Finding> {
     counts.into_iter().filter(|(count, ..)| *count > 0).map(finding)
 }
 
-fn absent_brokers(cluster: &Health, alive: &BTreeSet<NodeId>) -> Vec<Finding> {
+fn absent_brokers(cluster: &ClusterState, alive: &BTreeSet<NodeId>) -> Vec<Finding> {
     let replicas = BTreeSet::from_iter(cluster.partitions().flat_map(|one| one.replicas.iter().copied()));
     let away =
         |id| Finding::new(Subject::new(Kind::Broker, id), Code::BrokerAway, format!("broker {id} is away"));

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use base::ids::{LeaderEpoch, Offset};
 use client::admin::{ConsumerGroupDescription, GroupState, StreamsGroupDescription, StreamsTasks};
 use client::{Admin, OffsetSpec, TopicPartition};
-use protocol::messages::current::streams_group_describe_request::StreamsGroupDescribeRequest;
+use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 
 use crate::console::Console;
 use crate::failure::Result;

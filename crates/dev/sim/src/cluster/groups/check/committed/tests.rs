@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::time::MonoTime;
 use metadata::image::Image;
-use protocol::messages::current::delete_groups_response::DeletableGroupResult;
+use protocol::messages::delete_groups_response::DeletableGroupResult;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
