@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use base::text::{self, InvalidText};
 use serde_json::Value as Json;
 
 use crate::config::Properties;
@@ -24,15 +25,19 @@ pub struct ConnectorFile {
 /// Reads and decodes a text file.
 ///
 /// # Errors
-/// An unreadable or oversized file. The message names it.
+/// An unreadable or oversized file, or one that is not Unicode. The message names it.
 pub fn read_text(path: &Path) -> Result<String> {
+    read_with(path, text::decode)
+}
+
+fn read_with(path: &Path, decode: fn(&[u8]) -> std::result::Result<String, InvalidText>) -> Result<String> {
     let failed = |why: String| Error::config(format!("{} cannot be read: {why}", path.display()));
     let size = std::fs::metadata(path).map_err(|error| failed(error.to_string()))?.len();
     if size > SIZE_MAX {
         return Err(failed(format!("{size} bytes exceed the size limit of a configuration")));
     }
     let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-    Ok(base::text::decode(&bytes))
+    decode(&bytes).map_err(|error| failed(error.to_string()))
 }
 
 /// Reads a properties file.
@@ -40,7 +45,7 @@ pub fn read_text(path: &Path) -> Result<String> {
 /// # Errors
 /// An unreadable or malformed file. The message names it.
 pub fn read_properties(path: &Path) -> Result<Properties> {
-    let text = read_text(path)?;
+    let text = read_with(path, text::decode_or_latin1)?;
     base::config::properties::parse(&text)
         .map_err(|error| Error::config(format!("{}: {error}", path.display())))
 }
@@ -51,9 +56,10 @@ pub fn read_properties(path: &Path) -> Result<Properties> {
 /// # Errors
 /// An unreadable or malformed file. The message names it.
 pub fn read_connector(path: &Path) -> Result<ConnectorFile> {
-    let text = read_text(path)?;
-    parse_connector(&text, path.extension().and_then(|extension| extension.to_str()).unwrap_or_default())
-        .map_err(|error| error.within(path.display()))
+    let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+    let is_properties = extension.eq_ignore_ascii_case("properties");
+    let text = if is_properties { read_with(path, text::decode_or_latin1) } else { read_text(path) }?;
+    parse_connector(&text, extension).map_err(|error| error.within(path.display()))
 }
 
 fn parse_connector(text: &str, extension: &str) -> Result<ConnectorFile> {

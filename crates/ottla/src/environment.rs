@@ -19,7 +19,6 @@ pub mod zookeeper;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use base::config::{NodeConfig, Properties, properties};
@@ -45,12 +44,10 @@ trait Files {
 
     /// Reads a text file without its final line break. `variable` is named in the error.
     fn text(&self, variable: &str, path: &str) -> Result<String, EnvironmentError> {
-        let bytes = self.read(path).map_err(|source| EnvironmentError::UnreadableFile {
-            variable: variable.to_owned(),
-            path: path.to_owned(),
-            source,
+        let text = self.read(path).and_then(|bytes| Ok(decode(&bytes)?)).map_err(|source| {
+            EnvironmentError::UnreadableFile { variable: variable.to_owned(), path: path.to_owned(), source }
         })?;
-        Ok(decode(&bytes).trim_end_matches(['\r', '\n']).to_owned())
+        Ok(text.trim_end_matches(['\r', '\n']).to_owned())
     }
 }
 
@@ -89,9 +86,7 @@ impl Deployment {
     /// # Errors
     /// Names the variable or file that cannot be used.
     pub fn load(overrides: Properties) -> Result<Self, EnvironmentError> {
-        let mut variables = Variables::new(
-            std::env::vars_os().map(|(name, value)| (decode(name.as_bytes()), decode(value.as_bytes()))),
-        );
+        let mut variables = Variables::of_this_process()?;
         if let Ok(host_name) = whoami::hostname() {
             variables.set("HOSTNAME", host_name);
         }

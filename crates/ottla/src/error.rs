@@ -61,6 +61,8 @@ pub enum CommandError {
 /// An invalid command line.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum UsageError {
+    #[error("the argument '{0}' is not valid UTF-8; set the terminal to UTF-8")]
+    NotUnicode(String),
     #[error("unknown command '{name}'{hint}\n\n{USAGE}")]
     UnknownCommand { name: String, hint: String },
     #[error("unknown option '{0}' of ottla server\n\n{SERVER_USAGE}")]

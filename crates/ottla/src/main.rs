@@ -38,14 +38,11 @@ mod sql;
 #[cfg(not(feature = "services"))]
 mod without_services;
 
-use std::ffi::OsString;
 use std::io::Write;
-use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
 use arguments::{Command, ServerArguments};
-use base::text::decode;
-use error::CommandError;
+use error::{CommandError, UsageError};
 #[cfg(feature = "services")]
 use services::standalone;
 #[cfg(not(feature = "services"))]
@@ -56,10 +53,9 @@ fn main() -> ExitCode {
     name_service::use_built_in_sources();
     service_runtime::panics::abort_by_default();
     node::terminate_on_hangup();
-    // Arguments that are not UTF-8 are decoded leniently; the command reports any that are invalid.
-    let text = |word: OsString| word.into_string().unwrap_or_else(|word| decode(word.as_bytes()));
-    let arguments: Vec<String> = std::env::args_os().map(text).collect();
-    match Command::parse(&arguments) {
+
+    let arguments = Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    match Command::parse(&arguments).and_then(refuse_other_encodings) {
         Ok(command) => run(command),
         Err(usage) => {
             eprintln!("{usage}");
@@ -81,6 +77,21 @@ fn decodes_records(command: &Command) -> bool {
         Command::Sql(arguments) => arguments.first().is_some_and(|word| word == "server"),
         Command::Connect { name, .. } => name != "connect",
         _ => false,
+    }
+}
+
+/// Refuses an argument that is not UTF-8. The command after `--ephemeral --` belongs to another program, and gets its bytes unchanged.
+fn refuse_other_encodings(command: Command) -> Result<Command, UsageError> {
+    let foreign_words = match &command {
+        Command::Ephemeral(arguments) => arguments.command_words,
+        _ => 0,
+    };
+    let words = std::env::args_os();
+    let own_words = words.len() - foreign_words;
+
+    match words.take(own_words).skip(1).find(|word| word.to_str().is_none()) {
+        Some(word) => Err(UsageError::NotUnicode(word.display().to_string())),
+        None => Ok(command),
     }
 }
 

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Stdio};
 
 use base::config::{Properties, properties};
-use base::text::decode;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::arguments::{Command, ServerArguments, StopArguments};
@@ -73,7 +72,12 @@ fn executable(process: &Path) -> Option<String> {
 /// Reads a file of NUL-terminated strings.
 fn read_list(path: &Path) -> Vec<String> {
     let bytes = std::fs::read(path).unwrap_or_default();
-    bytes.strip_suffix(&[0]).unwrap_or(&bytes).split(|byte| *byte == 0).map(decode).collect()
+    bytes
+        .strip_suffix(&[0])
+        .unwrap_or(&bytes)
+        .split(|byte| *byte == 0)
+        .map(|word| String::from_utf8_lossy(word).into_owned())
+        .collect()
 }
 
 /// Returns the configs of a running node, as far as they can be read.

@@ -111,9 +111,9 @@ impl Arguments {
     }
 }
 
-/// Reads a text file, detecting its encoding.
+/// Reads a text file, which must be Unicode.
 fn read_text(file: &str) -> std::io::Result<String> {
-    std::fs::read(file).map(|bytes| base::text::decode(&bytes))
+    Ok(base::text::decode(&std::fs::read(file)?)?)
 }
 
 /// The session's state.

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use base::text::{self, InvalidText};
+
 use base::config::Properties;
 use fancy_regex::Regex;
 
@@ -118,10 +120,10 @@ impl Provider {
                 .filter(|_| is_allowed)
                 .ok_or_else(|| misconfigured(format!("the environment has no variable {key}")));
         }
-        let read = |file: &str| {
+        let read = |file: &str, decode: fn(&[u8]) -> std::result::Result<String, InvalidText>| {
             environment
                 .read(file)
-                .map(|bytes| base::text::decode(&bytes))
+                .and_then(|bytes| Ok(decode(&bytes)?))
                 .map_err(|error| misconfigured(format!("{file} cannot be read: {error}")))
         };
         if !self.allowed_paths.is_empty()
@@ -133,9 +135,9 @@ impl Provider {
             Source::Directory if key.contains('/') => {
                 Err(misconfigured(format!("{key} is no name of a file")))
             }
-            Source::Directory => read(&format!("{path}/{key}")),
+            Source::Directory => read(&format!("{path}/{key}"), text::decode),
             _ => {
-                let mut values = base::config::properties::parse(&read(path)?)
+                let mut values = base::config::properties::parse(&read(path, text::decode_or_latin1)?)
                     .map_err(|error| misconfigured(format!("{path}: {error}")))?;
                 values.remove(key).ok_or_else(|| misconfigured(format!("{path} has no key {key}")))
             }

@@ -77,7 +77,8 @@ pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<Module>>> {
 /// Returns the modules of the first of `names` that the JAAS file has; none if there is no such file or section.
 pub fn section(names: &[&str], environment: &dyn Environment) -> Result<Vec<Module>> {
     let Some(path) = environment.java_property(FILE_PROPERTY) else { return Ok(Vec::new()) };
-    let text = base::text::decode(&environment.load(FILE_PROPERTY, path.trim_start_matches("file:"))?);
+    let file = environment.load(FILE_PROPERTY, path.trim_start_matches("file:"))?;
+    let text = base::text::decode(&file).map_err(|error| misconfigured(error.to_string()).context(&path))?;
     let mut sections = parse_file(&text).map_err(|error| error.context(&path))?;
     let mut modules = names.iter().find_map(|name| sections.remove(*name)).unwrap_or_default();
     for (name, value) in modules.iter_mut().flat_map(|module| &mut module.options) {

@@ -113,7 +113,8 @@ pub(super) fn add_log_dir(given: &mut Properties, is_bitnami: bool, files: &dyn 
     if given.contains_key("log.dir") {
         return;
     }
-    let mounts = files.text("mounts", "/proc/self/mounts").unwrap_or_default();
+    let mounts = files.read("/proc/self/mounts").unwrap_or_default();
+    let mounts = String::from_utf8_lossy(&mounts);
     let is_mounted = |data: &str, volume: &str| {
         let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
         points.any(|point| point.starts_with(volume) && Path::new(data).starts_with(point))

@@ -21,6 +21,8 @@ pub enum EnvironmentError {
     InvalidProperties { path: String, source: ConfigError },
     #[error("{path}: {source}")]
     InvalidJaas { path: String, source: security::Error },
+    #[error("{0} is not valid UTF-8; save the file that sets it as UTF-8")]
+    NotUnicode(String),
     #[error("{0} has no KafkaServer section")]
     NoJaasSection(String),
     #[error("{name}={id} and {other_name}={other_id} differ; remove one of them")]

@@ -45,6 +45,23 @@ impl Variables {
         Self(variables.into_iter().map(clean).collect())
     }
 
+    /// Reads the environment of this process.
+    ///
+    /// # Errors
+    /// A variable of Kafka's is not UTF-8. Other programs' variables may have any bytes.
+    pub(super) fn of_this_process() -> Result<Self, EnvironmentError> {
+        let mut variables = Vec::new();
+        for (name, value) in std::env::vars_os() {
+            let name = name.to_string_lossy().into_owned();
+            match value.into_string() {
+                Ok(value) => variables.push((name, value)),
+                Err(_) if name.contains("KAFKA_") => return Err(EnvironmentError::NotUnicode(name)),
+                Err(_) => {}
+            }
+        }
+        Ok(Self::new(variables))
+    }
+
     /// Returns a variable that is set and not blank.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str).filter(|value| !value.trim().is_empty())

@@ -104,9 +104,10 @@ fn data_from_zookeepers_days_stay_as_they_are() {
 }
 
 #[test]
-fn words_of_another_encoding_are_read() {
+fn an_argument_in_another_encoding_is_refused() {
     let word = OsStr::from_bytes(b"gr\xf6\xdfe");
-    let ran = Command::new(ottla_path()).arg(word).output().unwrap();
+    let ran = Command::new(ottla_path()).args(["produce", "cities"]).arg(word).output().unwrap();
     let said = String::from_utf8(ran.stderr).unwrap();
-    assert!(ran.status.code() == Some(2) && said.starts_with("unknown command 'gr\u{f6}\u{df}e'"), "{said}");
+    assert_eq!(ran.status.code(), Some(2));
+    assert!(said.starts_with("the argument 'gr\u{fffd}\u{fffd}e' is not valid UTF-8"), "{said}");
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use base::ids::{DirectoryId, NodeId};
-use base::text::decode;
+use base::text::decode_lossy;
 
 use crate::disk::{Disk, read_file, replace_file};
 use crate::error::{Error, IoContext};
@@ -53,7 +53,7 @@ impl MetaProperties {
         let path = dir.join(FILE_NAME);
         let Some(bytes) = read_file(disk, &path).context("read", &path)? else { return Ok(None) };
         // Operators edit this file by hand, so accept other encodings and a byte-order mark.
-        let text = decode(&bytes);
+        let text = decode_lossy(&bytes);
         Self::parse(&text).map(Some).map_err(|reason| Error::corrupt(&path, 0, reason))
     }
 

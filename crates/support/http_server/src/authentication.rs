@@ -268,10 +268,9 @@ fn parse(value: &HeaderValue) -> Option<Credentials> {
     if scheme.eq_ignore_ascii_case("Bearer") {
         return Some(Credentials::Bearer(rest.trim().to_owned()));
     }
-    // Java clients send ISO 8859-1.
-    let text = base::text::decode(
-        &STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"))?,
-    );
+    let credentials = STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"))?;
+    // Browsers send UTF-8, and Java clients send ISO 8859-1.
+    let text = base::text::decode_or_latin1(&credentials).ok()?;
     text.split_once(':')
         .filter(|(user, _)| user.len() <= 512)
         .map(|(user, password)| Credentials::Basic(user.to_owned(), password.to_owned()))

@@ -1,11 +1,10 @@
-//! Reads user-supplied tables: workbooks, and the encoding, separator and header of CSV text. Errors are
+//! Reads user-supplied tables: workbooks, and the separator and header of CSV text. Errors are
 //! messages for the user.
 
 mod syntax;
 pub mod workbook;
 
-pub use base::text::table::SEPARATORS;
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+pub use base::text::separator::SEPARATORS;
 pub use syntax::{CsvError, check_quotes, unambiguous_separator};
 
 /// A row's number and its cells, without the empty ones at its end.
@@ -13,51 +12,6 @@ pub type Row = (usize, Vec<String>);
 
 /// The number of rows from which the header is guessed.
 pub const SAMPLE: usize = 50;
-
-/// Guesses the encoding of text. `bytes` may end within a character if they are not the whole file.
-///
-/// # Errors
-/// Text that is neither Unicode nor Western European.
-pub fn encoding(bytes: &[u8], is_whole: bool) -> Result<&'static Encoding, String> {
-    match (bytes, std::str::from_utf8(bytes)) {
-        ([0xff, 0xfe, ..] | [1..=0xff, 0, ..], _) => return Ok(UTF_16LE),
-        ([0xfe, 0xff, ..] | [0, ..], _) => return Ok(UTF_16BE),
-        (_, Ok(text)) if text.contains("\x1b$B") => {
-            return Err("the file may be iso-2022-jp; name its encoding".to_owned());
-        }
-        (_, Ok(_)) => return Ok(UTF_8),
-        (_, Err(error)) if !is_whole && error.error_len().is_none() => return Ok(UTF_8),
-        _ => {}
-    }
-    // Windows-1252 text rarely has a valid UTF-8 sequence, as in `ß“`.
-    let (valid, invalid) = bytes.utf8_chunks().fold((0, 0), |(valid, invalid), chunk| {
-        (
-            valid + chunk.valid().chars().filter(|letter| !letter.is_ascii()).count(),
-            invalid + usize::from(!chunk.invalid().is_empty()),
-        )
-    });
-    let is_mixed = bytes.starts_with(b"\xef\xbb\xbf")
-        || valid >= invalid
-        || bytes.windows(2).any(|pair| matches!(pair, [0xc3, 0x80..=0xbf]));
-    // Western words have a few accents. Other scripts consist of such bytes.
-    let words = bytes
-        .split(|byte| byte.is_ascii() && !byte.is_ascii_alphabetic())
-        .filter(|word| word.len() > 1 && !word.is_ascii());
-    let (all, high) = words
-        .flatten()
-        .fold((0_usize, 0_usize), |(all, high), byte| (all + 1, high + usize::from(!byte.is_ascii())));
-    if high >= 4 && 2 * high > all {
-        return Err("the file is neither Unicode nor Western European; name its encoding, such as windows-1251, shift_jis or gbk".to_owned());
-    }
-    if is_mixed {
-        let at = bytes.utf8_chunks().next().map_or(0, |chunk| chunk.valid().len());
-        return Err(format!(
-            "the file has UTF-8 text, but byte {} is not valid UTF-8; repair the file, or name its encoding",
-            at + 1
-        ));
-    }
-    Ok(WINDOWS_1252)
-}
 
 /// Splits text into CSV records.
 pub fn records(text: &str, separator: u8) -> impl Iterator<Item = csv::StringRecord> {
@@ -69,14 +23,14 @@ pub fn records(text: &str, separator: u8) -> impl Iterator<Item = csv::StringRec
     reader.into_records().map(|record| record.expect("the input is UTF-8 in memory"))
 }
 
-/// Detects the separator with [`base::text::table::detect_separator`]. A text without any gets the comma.
+/// Detects the separator with [`base::text::separator::detect_separator`]. A text without any gets the comma.
 pub fn separator(text: &str) -> u8 {
-    base::text::table::detect_separator(text).unwrap_or(b',')
+    base::text::separator::detect_separator(text).unwrap_or(b',')
 }
 
 /// Returns the separator that a first line such as `sep=;` declares, if it is an ASCII character.
 pub fn declared_separator(text: &str) -> Option<u8> {
-    u8::try_from(base::text::table::declared_separator(text)?).ok().filter(u8::is_ascii)
+    u8::try_from(base::text::separator::declared_separator(text)?).ok().filter(u8::is_ascii)
 }
 
 /// Removes the blank cells at the end of a row.

@@ -20,7 +20,7 @@ fn read_with_imports(
     seen: &mut BTreeSet<String>,
     imports: &mut Vec<(String, String)>,
 ) -> Result<String> {
-    let text = base::text::decode(&std::fs::read(path).map_err(io_error(path))?);
+    let text = terminal::configuration::read_text(path).map_err(io_error(path))?;
     let statements =
         text.split([';', '\n', '\r']).filter_map(|statement| statement.trim().strip_prefix("import"));
     for name in statements.filter_map(|rest| rest.split(['"', '\'']).nth(1)) {

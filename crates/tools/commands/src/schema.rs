@@ -64,7 +64,7 @@ fn reference(text: &str) -> Result<Json, &'static str> {
 impl Schema {
     /// Returns its type and text.
     fn read(&self) -> Result<(String, String)> {
-        let text = base::text::decode(&std::fs::read(&self.file).map_err(io_error(&self.file))?);
+        let text = terminal::configuration::read_text(&self.file).map_err(io_error(&self.file))?;
         // Avro schemas are often saved as .json too.
         let is_avro = || {
             serde_json::from_str::<Json>(&text)

@@ -42,6 +42,7 @@ mod storage;
 mod streams_application_reset;
 mod streams_groups;
 mod table;
+mod text_table;
 mod topic_filter;
 mod topics;
 mod transactions;

@@ -78,9 +78,9 @@ pub fn read_properties(file: &str) -> Result<Vec<(String, String)>> {
     Ok(properties.into_iter().collect())
 }
 
-/// Reads a text file, detecting its encoding.
-pub fn read_text(file: &str) -> std::io::Result<String> {
-    std::fs::read(file).map(|bytes| decode(&bytes))
+/// Reads a text file, which must be Unicode.
+pub fn read_text(file: impl AsRef<std::path::Path>) -> std::io::Result<String> {
+    Ok(decode(&std::fs::read(file)?)?)
 }
 
 /// Passes each property to `set`, and warns of unknown ones.

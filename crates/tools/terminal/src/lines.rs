@@ -1,44 +1,40 @@
 //! Splits standard input into lines.
 //!
-//! A line ends where Java's reader ends it: at a line feed, a carriage return, or both. Its bytes stay as they are and need not
-//! be UTF-8; only a byte-order mark in front is no part of them, and UTF-16 that begins with one becomes UTF-8.
+//! A line ends where Java's reader ends it: at a line feed, a carriage return, or both. A line's bytes stay as they are, and need not
+//! be UTF-8. Only an input that begins with a byte-order mark is changed: the mark is removed, and UTF-16 becomes UTF-8.
 
-use std::io::{BufRead, ErrorKind, Read, Result};
+use std::io::{self, BufRead, BufReader, ErrorKind, Result};
+
+use encoding_rs::Encoding;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 
 /// The lines of an input, one by one.
 pub(crate) struct Lines {
     input: Box<dyn BufRead + Send>,
-    form: Option<Form>,
+    has_started: bool,
     /// The last line ended with CR, so a following LF belongs to the same terminator.
     returned: bool,
 }
 
-/// The encoding, detected from the byte-order mark.
-#[derive(Clone, Copy)]
-enum Form {
-    Bytes,
-    /// UTF-16, with the order of its bytes.
-    Wide(fn([u8; 2]) -> u16),
-}
-
 impl Lines {
     pub(crate) fn new(input: Box<dyn BufRead + Send>) -> Self {
-        Self { input, form: None, returned: false }
+        Self { input, has_started: false, returned: false }
     }
 
     /// Returns the next line without its terminator, or `None` at EOF.
     pub(crate) fn next(&mut self) -> Result<Option<Vec<u8>>> {
-        let form = match self.form {
-            Some(form) => form,
-            None => *self.form.insert(begin(&mut *self.input)?),
-        };
-        match form {
-            Form::Bytes => self.next_of_bytes(),
-            Form::Wide(unit) => self.next_of_units(unit),
+        // Only an input with a mark gets the decoder, because that waits for three bytes, and a typed answer may have two.
+        if !self.has_started && Encoding::for_bom(filled(&mut *self.input)?).is_some() {
+            let marked = std::mem::replace(&mut self.input, Box::new(io::empty()));
+            let decoded = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(marked);
+            self.input = Box::new(BufReader::new(decoded));
         }
+        self.has_started = true;
+
+        self.read_line()
     }
 
-    fn next_of_bytes(&mut self) -> Result<Option<Vec<u8>>> {
+    fn read_line(&mut self) -> Result<Option<Vec<u8>>> {
         let mut line = Vec::new();
         loop {
             let buffer = filled(&mut *self.input)?;
@@ -57,37 +53,6 @@ impl Lines {
             }
         }
     }
-
-    fn next_of_units(&mut self, unit: fn([u8; 2]) -> u16) -> Result<Option<Vec<u8>>> {
-        let mut line = Vec::new();
-        let mut ended = false;
-        while !ended {
-            let mut pair = [0; 2];
-            match self.input.read_exact(&mut pair) {
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
-                read => read?,
-            }
-            let returned = std::mem::take(&mut self.returned);
-            match (unit(pair), returned) {
-                (0x0a, true) => {}
-                (end @ (0x0a | 0x0d), _) => (ended, self.returned) = (true, end == 0x0d),
-                (unit, _) => line.push(unit),
-            }
-        }
-        Ok((ended || !line.is_empty()).then(|| String::from_utf16_lossy(&line).into_bytes()))
-    }
-}
-
-/// Reads over a byte-order mark.
-fn begin(input: &mut (dyn BufRead + Send)) -> Result<Form> {
-    let (length, form) = match filled(input)? {
-        [0xef, 0xbb, 0xbf, ..] => (3, Form::Bytes),
-        [0xff, 0xfe, ..] => (2, Form::Wide(u16::from_le_bytes)),
-        [0xfe, 0xff, ..] => (2, Form::Wide(u16::from_be_bytes)),
-        _ => (0, Form::Bytes),
-    };
-    input.consume(length);
-    Ok(form)
 }
 
 /// Returns the buffered bytes, which are empty at EOF.
@@ -102,8 +67,6 @@ fn filled(input: &mut (dyn BufRead + Send)) -> Result<&[u8]> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::BufReader;
-
     use super::*;
 
     #[test]

@@ -9,14 +9,14 @@
 //! ```
 //!
 //! The last of duplicate keys wins, as in Java. Java reads only Latin-1 with `\uXXXX` escapes; this parser
-//! accepts any encoding that [`decode`] detects.
+//! also accepts UTF-8, and UTF-16 with a byte-order mark.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
 use super::error::ConfigError;
-use crate::text::decode;
+use crate::text::decode_or_latin1;
 
 /// Configs by name, as text.
 pub type Properties = BTreeMap<String, String>;
@@ -24,9 +24,13 @@ pub type Properties = BTreeMap<String, String>;
 /// Decodes and parses a properties file.
 ///
 /// # Errors
-/// An escape sequence is malformed.
+/// An escape sequence is malformed, or the file is not in the encoding that its byte-order mark states.
 pub fn read(file: &[u8]) -> Result<Properties, ConfigError> {
-    parse(&decode(file))
+    let text = decode_or_latin1(file).map_err(|error| ConfigError::Syntax {
+        line: error.line,
+        why: format!("the text is not valid {}; save the file as UTF-8", error.encoding.name()),
+    })?;
+    parse(&text)
 }
 
 /// Reads the text of a properties file.

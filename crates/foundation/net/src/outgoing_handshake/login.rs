@@ -86,7 +86,7 @@ impl Authenticator {
         let now = self.clock.now().wall;
         let Some(url) = source.settings().get(TOKEN_URL) else { return source.local_token(now) };
         if let Some(path) = url.strip_prefix("file:") {
-            return Ok(base::text::decode(&SYSTEM.load(TOKEN_URL, path)?).trim().to_owned());
+            return Ok(base::text::decode_lossy(&SYSTEM.load(TOKEN_URL, path)?).trim().to_owned());
         }
         let mut token = self.token.lock().await;
         if token.1 <= now {

@@ -40,7 +40,7 @@ impl Realms {
     }
 
     fn parse(&mut self, file: &[u8], environment: &dyn Environment, depth: usize) -> Result<()> {
-        let (text, mut section, mut realm) = (base::text::decode(file), "", "");
+        let (text, mut section, mut realm) = (base::text::decode_lossy(file), "", "");
         for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
             if line.starts_with('[') {
                 section = line;

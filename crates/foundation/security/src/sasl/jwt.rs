@@ -81,7 +81,7 @@ impl Validator {
 
     /// Replaces the keys with those of a JWKS document.
     pub fn set_keys(&self, document: &[u8]) -> Result<()> {
-        let document: Value = serde_json::from_str(&base::text::decode(document)).unwrap_or_default();
+        let document: Value = serde_json::from_str(&base::text::decode_lossy(document)).unwrap_or_default();
         let keys = document["keys"]
             .as_array()
             .ok_or_else(|| misconfigured("expected a JSON object with a list of \"keys\""))?;

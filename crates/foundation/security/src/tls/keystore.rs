@@ -32,7 +32,7 @@ impl Store {
                 Err(_) => pkcs12::parse(file, password.unwrap_or_default(), key_password.is_some()),
             };
         }
-        let text = base::text::decode(file);
+        let text = base::text::decode_lossy(file);
         if !text.contains(pem::BEGIN) {
             return Err(misconfigured(
                 "the file is not JKS, PKCS12 or PEM; convert it with `keytool -importkeystore -deststoretype PKCS12`",

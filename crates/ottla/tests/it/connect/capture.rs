@@ -66,19 +66,29 @@ async fn a_failing_snapshot_is_not_repeated_and_losses_are_counted() {
 }
 
 #[tokio::test]
-async fn a_guessed_encoding_is_named() {
+async fn a_legacy_encoding_is_read_once_it_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     std::fs::create_dir(path("in")).unwrap();
     std::fs::write(path("in/cities.txt"), b"\xa3\xf3d\x9f\n").unwrap();
     let node = Cluster::standalone(&[]).started();
     let worker = standalone(folder.path(), &node);
-    let config = json!({
+    let mut config = json!({
         "connector.class": "SpoolDirLineDelimitedSourceConnector", "topic": "cities", "input.file.pattern": ".*",
         "input.path": path("in"), "finished.path": path("done"), "error.path": path("bad"),
     });
     put(&worker, "cities", &config);
-    let task = task_with(&worker, "cities", "cities.txt is guessed to be windows-1252");
-    assert_eq!(task["warnings"][0]["lossy"], false);
-    assert_eq!(read_topic(node.servers(), "cities", 1).await.len(), 1);
+    task_with(
+        &worker,
+        "cities",
+        "line 1 is not valid UTF-8; save the file as UTF-8, or name its encoding in file.charset",
+    );
+
+    config["file.charset"] = "windows-1250".into();
+    config["value.converter"] = "StringConverter".into();
+    put(&worker, "cities", &config);
+    std::fs::write(path("again.txt"), b"\xa3\xf3d\x9f\n").unwrap();
+    std::fs::rename(path("again.txt"), path("in/again.txt")).unwrap();
+    let records = read_topic(node.servers(), "cities", 1).await;
+    assert_eq!(records[0].value.as_deref(), Some("Łódź".as_bytes()));
 }

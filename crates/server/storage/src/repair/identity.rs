@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use base::ids::{DirectoryId, NodeId, Offset};
-use base::text::decode;
+use base::text::decode_lossy;
 
 use super::{Known, Remedy, bases};
 use crate::disk::{Disk, read_file};
@@ -15,7 +15,7 @@ use crate::meta_properties::{self, MetaProperties};
 pub(super) fn restored(disk: &dyn Disk, dir: &Path, known: &Known) -> Result<Remedy, Error> {
     let path = dir.join(meta_properties::FILE_NAME);
     let bytes = read_file(disk, &path).context("read", &path)?.unwrap_or_default();
-    let pairs = meta_properties::parse_properties(&decode(&bytes));
+    let pairs = meta_properties::parse_properties(&decode_lossy(&bytes));
     let read = |name: &str| pairs.get(name).filter(|value| !value.is_empty());
     let node = read("node.id").or_else(|| read("broker.id")).and_then(|id| id.parse().ok()).map(NodeId);
     let Some(node_id) = known.node_id.or(node) else {

@@ -4,10 +4,11 @@ use std::fs::File;
 use std::io::{self, BufRead, Cursor, ErrorKind, Read};
 use std::path::Path;
 
+use base::text::{InvalidText, LineCounter};
 use connect::{Error, Result};
-use encoding_rs::{Decoder, DecoderResult, Encoding, WINDOWS_1252};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
-/// The bytes from which the encoding is guessed, and the size of later reads.
+/// The size of each read. The first one is the sample in which a separator or a header is looked for.
 const CHUNK: u64 = 1 << 20;
 /// The limit for one row or line.
 pub(crate) const ROW_MAX: usize = 16 << 20;
@@ -63,27 +64,22 @@ impl Input {
         }
     }
 
-    /// A byte order mark overrides `encoding`. Errors name the `setting` for it.
+    /// Decodes the input as `encoding`, or else as UTF-8. A byte order mark overrides both. Errors name the `setting` for the encoding.
     pub(crate) fn text(self, encoding: Option<&'static Encoding>, setting: Option<&str>) -> Result<Text> {
-        let hint = setting.map(|name| format!(" ({name})")).unwrap_or_default();
-        let is_guess = encoding.is_none();
-        let encoding = encoding.map_or_else(
-            || {
-                spreadsheets::encoding(&self.start, (self.start.len() as u64) < CHUNK)
-                    .map_err(|cause| Error::data(cause + &hint))
-            },
-            Ok,
-        )?;
+        let hint = setting.map(|name| format!(", or name its encoding in {name}")).unwrap_or_default();
         let mut text = Text {
             bytes: Box::new(Cursor::new(self.start).chain(self.rest)),
-            decoder: Some(encoding.new_decoder()),
+            decoder: Some(encoding.unwrap_or(UTF_8).new_decoder()),
             buffer: String::new(),
             consumed: 0,
             hint: hint.into(),
-            is_legacy_guess: is_guess && encoding == WINDOWS_1252,
+            lines: LineCounter::default(),
         };
         if text.fill_buf().map_err(read_failed)?.contains(&0) {
-            return Err(Error::data("the file is not text"));
+            return Err(Error::data(format!(
+                "the file is not text, or is UTF-16 without a byte order mark; save it as UTF-8{}",
+                text.hint
+            )));
         }
         Ok(text)
     }
@@ -97,15 +93,11 @@ pub(crate) struct Text {
     consumed: usize,
     /// Ends the message about a wrong encoding.
     hint: Box<str>,
-    is_legacy_guess: bool,
+    /// Counts the lines that are decoded, for the message about a wrong encoding.
+    lines: LineCounter,
 }
 
 impl Text {
-    /// The name of the encoding, if it was guessed and others would fit the bytes as well.
-    pub(crate) fn guessed_encoding(&self) -> Option<&'static str> {
-        self.is_legacy_guess.then(|| WINDOWS_1252.name())
-    }
-
     /// The unread part of the current chunk.
     pub(crate) fn sample(&self) -> &str {
         self.buffer.get(self.consumed..).unwrap_or_default()
@@ -153,17 +145,12 @@ impl BufRead for Text {
             let mut bytes = Vec::new();
             let is_last = (&mut self.bytes).take(CHUNK).read_to_end(&mut bytes)? == 0;
             (self.buffer, self.consumed) = (String::with_capacity(3 * bytes.len() + 16), 0);
-            if decoder.decode_to_string_without_replacement(&bytes, &mut self.buffer, is_last).0
-                != DecoderResult::InputEmpty
-            {
-                return Err(io::Error::new(
-                    ErrorKind::InvalidData,
-                    format!(
-                        "the file is not valid {}; name its encoding{}",
-                        decoder.encoding().name(),
-                        self.hint
-                    ),
-                ));
+
+            let (result, _) = decoder.decode_to_string_without_replacement(&bytes, &mut self.buffer, is_last);
+            self.lines.add(&self.buffer);
+            if result != DecoderResult::InputEmpty {
+                let invalid = InvalidText { encoding: decoder.encoding(), line: self.lines.line() };
+                return Err(io::Error::new(ErrorKind::InvalidData, format!("{invalid}{}", self.hint)));
             }
             self.decoder.take_if(|_| is_last);
         }

@@ -175,13 +175,6 @@ impl Running {
             return Ok(());
         }
         let items = Items::open(&file.path, &self.settings)?;
-        if let Some((encoding, setting)) = items.guessed_encoding {
-            let message = format!(
-                "it is not set, so the encoding of {} is guessed to be {encoding}",
-                file.path.display()
-            );
-            self.settings.config.warnings().warn(setting, message);
-        }
         let rows = Rows::new(items.columns(), &self.settings)?;
         self.open = Some(Open { file: file.clone(), items, rows, is_checking: true, read: 0, sent });
         Ok(())

@@ -167,7 +167,7 @@ fn is_one_document(bytes: &[u8], options: &Options) -> bool {
     {
         return false;
     }
-    let text = base::text::decode(bytes);
+    let text = base::text::decode_lossy(bytes);
     let has_control_codes = std::str::from_utf8(bytes).is_err() && text.contains(|letter| letter < '\x07');
     let name = options.name.to_lowercase();
     // A short Protobuf message is often valid UTF-8.
@@ -221,13 +221,13 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
             "the file is compressed with gzip; unpack it first, or send it as one record with --file-type binary",
         ));
     }
-    let (text, note) = decode(bytes, options.encoding.as_deref())?;
+    let text = decode(bytes, options.encoding.as_deref())?;
     if text.contains('\0') {
         return Err(Error::invalid(
-            "the file is neither text nor an Excel workbook; --file-type binary sends it as one record",
+            "the file is neither text nor an Excel workbook; --file-type binary sends it as one record, and --encoding utf-16le reads UTF-16 without a byte-order mark",
         ));
     }
-    let mut notes = Vec::from_iter(note);
+    let mut notes = Vec::new();
     if options.sheet.is_some() {
         notes.push("The file is not a workbook, so --sheet has no effect.".to_owned());
     }
@@ -289,25 +289,14 @@ fn looks_like_table(text: &str) -> bool {
     widths.iter().any(|width| *width > 1 && alike(width) > (widths.len() / 2).max(1))
 }
 
-/// Returns the text, and a note if its encoding is a guess.
-fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<(String, Option<String>)> {
-    if let Some(name) = encoding {
-        let encoding = encoding_rs::Encoding::for_label(name.as_bytes())
-            .ok_or_else(|| Error::invalid(format!("'{name}' is not an encoding")))?;
-        let (text, used, has_errors) = encoding.decode(bytes);
-        return if has_errors {
-            Err(Error::invalid(format!("the file is not valid {}", used.name())))
-        } else {
-            Ok((text.into_owned(), None))
-        };
-    }
-    let is_guess = spreadsheets::encoding(bytes, true)
-        .map_err(|cause| Error::invalid(cause + " (--encoding)"))?
-        == encoding_rs::WINDOWS_1252;
-    Ok((
-        base::text::decode(bytes),
-        is_guess.then(|| "The file is not UTF-8, and was read as Windows-1252.".to_owned()),
-    ))
+/// Decodes the file in the encoding that the user has named, or else as UTF-8.
+fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String> {
+    let name = encoding.unwrap_or("utf-8");
+    let encoding = encoding_rs::Encoding::for_label(name.as_bytes())
+        .ok_or_else(|| Error::invalid(format!("'{name}' is not an encoding")))?;
+    base::text::decode_as(encoding, bytes).map_err(|error| {
+        Error::invalid(format!("{error}, or name its encoding, as in --encoding windows-1252"))
+    })
 }
 
 fn json(text: &str, may_be_array: bool) -> Result<Contents> {

@@ -8,6 +8,31 @@ import { numeric, table } from "../lib/table.js";
 
 export const DECODERS = { auto: "Automatic", text: "Text", json: "JSON", registry: "Registered schema", integer: "Integer", int16: "16-bit integer", int32: "32-bit integer", int64: "64-bit integer", float: "Float", double: "Double", hex: "Hex", base64: "Base64" };
 const ENCODERS = { ...DECODERS, auto: "Like the topic's records" };
+const FILE_ENCODINGS = {
+  "": "Unicode (UTF-8 or UTF-16)",
+  "windows-1252": "Western (Windows-1252, Latin-1)",
+  "iso-8859-15": "Western (ISO 8859-15)",
+  macintosh: "Western (Mac OS)",
+  "windows-1250": "Central European (Windows-1250)",
+  "iso-8859-2": "Central European (ISO 8859-2)",
+  "windows-1251": "Cyrillic (Windows-1251)",
+  "koi8-r": "Cyrillic (KOI8-R)",
+  "windows-1253": "Greek (Windows-1253)",
+  "windows-1254": "Turkish (Windows-1254)",
+  "windows-1255": "Hebrew (Windows-1255)",
+  "windows-1256": "Arabic (Windows-1256)",
+  "windows-1257": "Baltic (Windows-1257)",
+  "windows-1258": "Vietnamese (Windows-1258)",
+  "windows-874": "Thai (Windows-874)",
+  shift_jis: "Japanese (Shift JIS)",
+  "euc-jp": "Japanese (EUC-JP)",
+  "iso-2022-jp": "Japanese (ISO-2022-JP)",
+  gb18030: "Simplified Chinese (GBK, GB 18030)",
+  big5: "Traditional Chinese (Big5)",
+  "euc-kr": "Korean (EUC-KR)",
+  "utf-16le": "UTF-16LE without a byte-order mark",
+  "utf-16be": "UTF-16BE without a byte-order mark",
+};
 const PARTITIONERS = { "": "Like the topic's keys", murmur2: "murmur2 (Java)", crc32: "crc32 (librdkafka)", fnv1a: "fnv1a (Sarama)" };
 
 /** The `.proto` file and message that this browser has for a topic. @param {string} topic @returns {{proto?: string, message?: string}} */
@@ -117,7 +142,7 @@ export function importFile(topic) {
     field("File", "file", { type: "file", required: true, hint: "An export, CSV, Excel, JSON, or lines of text. Nothing is written unless the whole file is valid." }),
     h("div.row", {}, grown("Key column or field", "key_field", { placeholder: "none, or such as customer.id" }), grown("Sheet", "sheet", { placeholder: "the only one" })),
     h("div.row", {}, grown("File type", "file_type", { choices: types }), grown("Timestamps", "timestamps", { choices: { "": "Keep", now: "Now" } })),
-    h("div.row", {}, grown("Encoding", "encoding", { placeholder: "detected, or such as shift_jis" }), grown("Separator", "separator", { placeholder: "detected" }), grown("Header row", "header_row", { placeholder: "detected" })),
+    h("div.row", {}, grown("Encoding", "encoding", { choices: FILE_ENCODINGS }), grown("Separator", "separator", { placeholder: "detected" }), grown("Header row", "header_row", { placeholder: "detected" })),
     field("Column types", "column_types", { rows: 2, placeholder: "zip=text", hint: "text, number or boolean. By default the topic's schema or the cells decide." }),
     encodingOptions({}, raw(), field("Add versions: an export's schemas may become the latest of their subjects", "add_versions", { type: "checkbox" })),
   ];

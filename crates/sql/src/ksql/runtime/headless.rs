@@ -55,7 +55,8 @@ impl Server {
     pub(crate) async fn run_queries_file(&self) -> Result<()> {
         let Some(file) = self.queries_file() else { return Ok(()) };
         let failed = |message: String| Error::statement(format!("{PROPERTY} {file}: {message}"));
-        let text = base::text::decode(&std::fs::read(file).map_err(|error| failed(error.to_string()))?);
+        let bytes = std::fs::read(file).map_err(|error| failed(error.to_string()))?;
+        let text = base::text::decode(&bytes).map_err(|error| failed(error.to_string()))?;
         let pieces = crate::syntax::parser::split(&text).map_err(|error| failed(error.explain(&text)))?;
         let (mut session, mut listed) = (Session { is_startup: true, ..Session::default() }, Vec::new());
         let mut inserts = Vec::new();

@@ -63,7 +63,7 @@ pub(super) fn of_profile(variables: &Variables) -> Result<Option<AccessKey>, Con
         let in_home = || Some(format!("{}/.aws/{file}", variables.get("HOME")?));
         let Some(path) = variables.get(variable).cloned().or_else(in_home) else { continue };
         match std::fs::read(&path) {
-            Ok(bytes) => profile.extend(section(&base::text::decode(&bytes), name)),
+            Ok(bytes) => profile.extend(section(&base::text::decode_lossy(&bytes), name)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             // A service manager may hide the home directory.
             Err(_) if selected.is_none() && !variables.contains_key(variable) => {}

@@ -51,9 +51,10 @@ fn builder(settings: &Gcs) -> Result<GoogleCloudStorageBuilder, ConfigError> {
     Ok(match (&settings.credentials_json, &settings.credentials_path, settings.uses_default_credentials) {
         (Some(json), None, None | Some(false)) => builder.with_service_account_key(json.expose()),
         (None, Some(path), None | Some(false)) => {
-            let bytes =
-                std::fs::read(path).map_err(|error| ConfigError(format!("cannot read {path}: {error}")))?;
-            builder.with_service_account_key(base::text::decode(&bytes))
+            let key = std::fs::read(path)
+                .and_then(|bytes| Ok(base::text::decode(&bytes)?))
+                .map_err(|error| ConfigError(format!("cannot read {path}: {error}")))?;
+            builder.with_service_account_key(key)
         }
         (None, None, Some(false)) => builder.with_bearer_token("").with_skip_signature(true),
         (None, None, _) => match variables().remove("GOOGLE_APPLICATION_CREDENTIALS") {

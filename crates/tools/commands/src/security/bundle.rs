@@ -109,7 +109,7 @@ impl Bundle {
         if !path.exists() {
             create_file(&path, &contents()?, name != "ca.pem")?;
         }
-        terminal::configuration::read_text(&self.path(name))
+        terminal::configuration::read_text(self.path(name))
             .or_else(|error| failed(format!("cannot read {}: {error}", path.display())))
     }
 

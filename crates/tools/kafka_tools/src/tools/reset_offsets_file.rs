@@ -10,11 +10,13 @@
 
 use std::collections::BTreeMap;
 
-use base::text::table::{Row, rows};
 use client::TopicPartition;
 
-use crate::configuration::read_text;
+use super::text_table::{Row, rows};
 use crate::failure::{Failure, Result, failed};
+
+/// The first bytes of an `.xlsx` or `.ods` file.
+const ZIP_MAGIC: &[u8] = b"PK\x03\x04";
 
 /// A row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,9 +34,14 @@ pub(super) struct Wanted {
 /// # Errors
 /// The error names the file and line.
 pub(super) fn read(file: &str) -> Result<Vec<Wanted>> {
-    let text = read_text(file).map_err(|error| {
+    let bytes = std::fs::read(file).map_err(|error| {
         Failure::Error(format!("java.io.IOException: Unable to read file {file}: {error}"))
     })?;
+    if bytes.starts_with(ZIP_MAGIC) {
+        return failed(format!("{file}: it is a workbook, not text: save it as CSV"));
+    }
+    let text = base::text::decode(&bytes).or_else(|error| failed(format!("{file}: {error}")))?;
+
     match parse(&text) {
         Ok(wanted) if wanted.is_empty() => {
             failed(format!("{file} names no offset: expected lines of [group,]topic,partition,offset"))
@@ -49,9 +56,6 @@ pub(super) fn read(file: &str) -> Result<Vec<Wanted>> {
 type Wrong = (usize, String);
 
 fn parse(text: &str) -> std::result::Result<Vec<Wanted>, Wrong> {
-    if text.starts_with("PK\u{3}\u{4}") {
-        return Err((0, "it is a workbook, not text: save it as CSV".to_owned()));
-    }
     let mut rows = rows(text);
     // Comments, and the fence around a table that was copied from a page.
     rows.retain(|row| !row.cells[0].starts_with(['#', '`']));
@@ -195,7 +199,6 @@ mod tests {
         check("t,0,20\nt,0,21", 2, "line 1 has a different offset for t-0");
         check("t,0,20\ntopic,partition,offset\nu,0,1", 1, "it precedes the header row");
         check("nothing", 1, "expected [group,]topic,partition,offset");
-        check("PK\u{3}\u{4}", 0, "it is a workbook, not text: save it as CSV");
     }
 
     #[test]
@@ -209,5 +212,18 @@ mod tests {
                 failed(format!("{shown} names no offset: expected lines of [group,]topic,partition,offset"));
             assert_eq!(read(file.to_str().unwrap()), refused, "{text:?}");
         }
+    }
+
+    #[test]
+    fn a_file_that_is_not_unicode_text_is_refused() {
+        let check = |bytes: &[u8], cause: &str| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            let name = file.path().to_str().unwrap();
+            let Err(Failure::Error(message)) = read(name) else { panic!("{bytes:?} is accepted") };
+            assert_eq!(message, format!("{name}: {cause}"));
+        };
+        check(b"PK\x03\x04\xff", "it is a workbook, not text: save it as CSV");
+        check(b"a,t,0,5\nk\xf6ln,t,0,5", "line 2 is not valid UTF-8; save the file as UTF-8");
     }
 }

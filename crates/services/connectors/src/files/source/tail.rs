@@ -223,13 +223,8 @@ impl Tail {
     }
 
     fn set_begin(&mut self, begin: Vec<u8>) {
-        // The start of a growing file can show UTF-16, but cannot tell UTF-8 from a legacy encoding.
-        let has_wide_letters = begin.iter().take(8).filter(|byte| **byte == 0).count() == 4;
-        let detected = spreadsheets::encoding(&begin, false)
-            .ok()
-            .filter(|encoding| has_wide_letters && !encoding.is_ascii_compatible());
         self.cutter = Cutter::new(
-            mark(&begin).map(|(encoding, _)| encoding).or(self.format.encoding).or(detected),
+            mark(&begin).map(|(encoding, _)| encoding).or(self.format.encoding),
             self.cutter.quoted,
         );
         self.begin = begin;
@@ -335,6 +330,14 @@ impl Tail {
         if [b"\xff\xfe\0\0", b"\0\0\xfe\xff"].iter().any(|mark| self.begin.starts_with(*mark)) {
             return Err(Error::data("UTF-32 is not supported"));
         }
+        // Western text in UTF-16 is also valid UTF-8, in which every second character is zero.
+        let zeros = self.begin.iter().take(8).filter(|byte| **byte == 0).count();
+        if zeros == 4 && self.format.encoding.is_none() && mark(&self.begin).is_none() {
+            return Err(Error::data(
+                "it looks like UTF-16 without a byte order mark: name the file's encoding in charset, such as utf-16le",
+            ));
+        }
+
         let text = self.cutter.read(bytes).ok_or_else(|| {
             let name = self.cutter.encoding.name();
             Error::data(format!(

@@ -128,6 +128,7 @@ async fn what_cannot_be_read_is_named_with_its_place() {
         let error = reading.task.poll().await.unwrap_err().to_string();
         assert!(error.contains(expect), "{expect:?} is not in {error:?}");
     };
+    check(b"w\0i\0d\0e\0\n\0", "text", "/a: it looks like UTF-16 without a byte order mark").await;
     check(b"fine\nZo\xeb\n", "text", "/a: it is not valid UTF-8: name the file's encoding in charset").await;
     check(b"{\"a\": 1}\n{\"a\": }\n", "json", "record 2 of ").await;
     check(b"{\n\"a\": 1\n}\n", "json", "each value must be on one line").await;

@@ -43,7 +43,7 @@ const FILES: &[ConfigKey] = &[
 const CHARSET: &[ConfigKey] = &[key(
     "file.charset",
     Type::String,
-    "The encoding of the files. If unset, UTF-8, UTF-16 and Windows-1252 are detected.",
+    "The encoding, such as windows-1252; by default UTF-8, or UTF-16 if a file starts with its byte order mark.",
 )
 .null()];
 
@@ -87,7 +87,7 @@ const CSV: &[ConfigKey] = &[
         .default("NEITHER")
         .validator(Validator::OneOfAnyCase(&["EMPTY_SEPARATORS", "EMPTY_QUOTES", "BOTH", "NEITHER"])),
     key("csv.case.sensitive.field.names", Type::Boolean, "Whether column names must match the schema in letter case.").default("false"),
-    key("csv.file.charset", Type::String, "The encoding of the files. If unset, UTF-8, UTF-16 and Windows-1252 are detected.").null(),
+    key("csv.file.charset", Type::String, "The encoding, such as windows-1252; by default UTF-8, or UTF-16 if a file starts with its byte order mark.").null(),
     key("excel.sheet", Type::String, "The sheet to read of a workbook that has data in several.").null(),
 ];
 

@@ -71,8 +71,6 @@ pub(super) struct Items {
     unit: &'static str,
     count: usize,
     columns: Vec<String>,
-    /// The encoding if it is a guess, and the setting that names one.
-    pub(super) guessed_encoding: Option<(&'static str, &'static str)>,
 }
 
 impl Items {
@@ -82,12 +80,7 @@ impl Items {
             (1..).zip(contents).map(|(number, content)| Item { number, content }).collect()
         };
         let setting = if settings.kind == Kind::Csv { "csv.file.charset" } else { "file.charset" };
-        let mut guessed_encoding = None;
-        let mut text = |input: Input| -> Result<Text> {
-            let text = input.text(settings.encoding, Some(setting))?;
-            guessed_encoding = text.guessed_encoding().map(|encoding| (encoding, setting));
-            Ok(text)
-        };
+        let text = |input: Input| input.text(settings.encoding, Some(setting));
         let is_workbook = settings.kind == Kind::Csv && spreadsheets::workbook::is_workbook(&input.start);
         let (ready, source, unit) = match settings.kind {
             Kind::Binary => {
@@ -123,7 +116,7 @@ impl Items {
             }
             Kind::Elf => (VecDeque::new(), Source::Elf(Elf::new(text(input)?)), "line"),
         };
-        let mut items = Self { ready, source, unit, count: 0, columns: Vec::new(), guessed_encoding };
+        let mut items = Self { ready, source, unit, count: 0, columns: Vec::new() };
         if settings.kind == Kind::Csv {
             items.find_columns(settings)?;
         }

@@ -82,10 +82,7 @@ async fn saved_forms_of_a_table_read_alike() {
         ("plain", plain.as_bytes().to_vec()),
         ("excel", excel.into()),
         ("wide", excel.encode_utf16().flat_map(u16::to_le_bytes).collect()),
-        (
-            "western",
-            encoding_rs::WINDOWS_1252.encode(&format!("sep=,\r{}", plain.replace('\n', "\r"))).0.into_owned(),
-        ),
+        ("declared", format!("sep=,\r{}", plain.replace('\n', "\r")).into()),
         ("packed.gz", gzip.finish().unwrap()),
     ] {
         assert_eq!(
@@ -289,7 +286,7 @@ async fn refusal(bytes: &[u8]) -> String {
 #[tokio::test]
 async fn damaged_utf_8_is_not_read_as_another_encoding() {
     let error = refusal(&["id,name\n1,Köln\n2,Zürich\n3,".as_bytes(), b"\xc3"].concat()).await;
-    assert!(error.contains("byte 29 is not valid UTF-8") && error.contains("csv.file.charset"), "{error}");
+    assert!(error.contains("line 4 is not valid UTF-8") && error.contains("csv.file.charset"), "{error}");
 }
 
 #[tokio::test]

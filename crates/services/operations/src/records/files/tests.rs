@@ -20,7 +20,6 @@ fn a_table_reads_the_same_however_it_was_saved() {
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
         .collect();
-    let latin1: Vec<u8> = clean.chars().map(|letter| letter as u8).collect();
     let texts = [
         clean.to_owned(),
         semicolons.to_owned(),
@@ -30,7 +29,7 @@ fn a_table_reads_the_same_however_it_was_saved() {
         format!("Orders of May;;;;\n;;;;\n{semicolons}\n;;;;\n\n"),
         format!("Orders\n\n{}", clean.replace("id,name", " id , name")),
     ];
-    for bytes in texts.into_iter().map(String::into_bytes).chain([utf16, latin1]) {
+    for bytes in texts.into_iter().map(String::into_bytes).chain([utf16]) {
         assert_eq!(
             values("A.CSV", &bytes),
             Ok(EXPECTED.map(str::to_owned).into()),
@@ -68,11 +67,18 @@ fn a_point_that_may_separate_thousands_is_not_a_decimal_point() {
 }
 
 #[test]
-fn another_script_needs_its_encoding() {
-    for (encoding, name) in [(encoding_rs::WINDOWS_1251, "Иванов Иван"), (encoding_rs::SHIFT_JIS, "山田太郎")]
-    {
+fn a_legacy_encoding_must_be_named() {
+    for (encoding, name) in [
+        (encoding_rs::WINDOWS_1252, "Müller"),
+        (encoding_rs::WINDOWS_1250, "Łódź"),
+        (encoding_rs::WINDOWS_1251, "Иванов Иван"),
+        (encoding_rs::SHIFT_JIS, "山田太郎"),
+    ] {
         let bytes = encoding.encode(&format!("id;name\n1;{name}")).0.into_owned();
-        assert!(values("a.csv", &bytes).unwrap_err().contains("name its encoding"));
+        assert_eq!(
+            values("a.csv", &bytes).unwrap_err(),
+            "line 2 is not valid UTF-8; save the file as UTF-8, or name its encoding, as in --encoding windows-1252"
+        );
         let options = Options {
             name: "a.csv".to_owned(),
             encoding: Some(encoding.name().to_owned()),

@@ -90,15 +90,13 @@ impl Schemas {
             return Err(invalid("subject.name.strategy", &"only TopicNameStrategy is supported"));
         }
         let file = get("schema.file")
-            .map(std::fs::read)
+            .map(crate::configuration::read_text)
             .transpose()
             .map_err(|error| invalid("schema.file", &error))?;
         let references = serde_json::from_str(get("refs").map_or("[]", String::as_str))
             .map_err(|error| invalid("refs", &error))?;
-        let definition = file
-            .map(|bytes| base::text::decode(&bytes))
-            .or(get("schema").cloned())
-            .map(|schema| Definition { kind, schema, references });
+        let definition =
+            file.or(get("schema").cloned()).map(|schema| Definition { kind, schema, references });
         let choice = match (get("schema.id"), definition) {
             (Some(id), _) => SchemaChoice::Id(id.parse().map_err(|error| invalid("schema.id", &error))?),
             _ if self.is("use.latest.version", "true") => SchemaChoice::Latest,
@@ -127,7 +125,9 @@ impl Encoder {
         let parts: [&mut Option<Bytes>; 2] = [&mut record.key, &mut record.value];
         for (part, schema) in parts.into_iter().zip(&self.0) {
             if let (Some(bytes), Some(schema)) = (part, schema) {
-                *bytes = formats::text::encode(schema, &base::text::decode(bytes))?;
+                let text = std::str::from_utf8(bytes)
+                    .or_else(|_| failed("a line of the input is not valid UTF-8; save the input as UTF-8"))?;
+                *bytes = formats::text::encode(schema, text)?;
             }
         }
         Ok(record)

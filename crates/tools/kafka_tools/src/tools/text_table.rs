@@ -3,29 +3,31 @@
 //!
 //! Interpreting the rows, including any title or header, is left to the caller.
 
-mod separator;
-
-pub use separator::{SEPARATORS, declared_separator, detect_separator};
+use base::text::separator::{SEPARATORS, declared_separator, detect_separator};
 
 /// A row that is not blank.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Row {
+pub(super) struct Row {
     /// Its line number, from 1.
-    pub line: usize,
+    pub(super) line: usize,
     /// Its trimmed cells, without trailing empty ones.
-    pub cells: Vec<String>,
+    pub(super) cells: Vec<String>,
 }
 
 /// Returns the non-blank rows of a text. The separator is declared by a first line such as `sep=;`, or else
 /// detected. Without one, whitespace separates cells. Enclosing quotes are removed, and a doubled quote
 /// becomes one.
-pub fn rows(text: &str) -> Vec<Row> {
+pub(super) fn rows(text: &str) -> Vec<Row> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = (1..).zip(text.lines());
-    let declared = declared_separator(&text).inspect(|_| _ = lines.next());
+    let declared = declared_separator(&text).and_then(|separator| u8::try_from(separator).ok());
+    if declared.is_some() {
+        lines.next();
+    }
+
     // If separators occur only in quotes, the text is CSV with one column.
-    let one_column = || text.contains(SEPARATORS.map(char::from)).then_some(',');
-    let separator = declared.or_else(|| detect_separator(&text).map(char::from)).or_else(one_column);
+    let one_column = || text.contains(SEPARATORS.map(char::from)).then_some(b',');
+    let separator = declared.or_else(|| detect_separator(&text)).or_else(one_column);
     let row = |(line, text): (usize, &str)| match separator {
         Some(separator) => Row { line, cells: cells(text, separator) },
         None => Row { line, cells: text.split_whitespace().map(str::to_owned).collect() },
@@ -33,22 +35,18 @@ pub fn rows(text: &str) -> Vec<Row> {
     lines.map(row).filter(|row| !row.cells.is_empty()).collect()
 }
 
-fn cells(line: &str, separator: char) -> Vec<String> {
-    let mut cells = vec![String::new()];
-    let mut letters = line.chars().peekable();
-    let mut quoted = false;
-    while let Some(letter) = letters.next() {
-        let cell = cells.last_mut().expect("there is always one");
-        match letter {
-            '"' if quoted && letters.next_if_eq(&'"').is_some() => cell.push('"'),
-            '"' if quoted || cell.trim().is_empty() => quoted = !quoted,
-            letter if letter == separator && !quoted => cells.push(String::new()),
-            letter => cell.push(letter),
-        }
-    }
-    for cell in &mut cells {
-        *cell = cell.trim().to_owned();
-    }
+fn cells(line: &str, separator: u8) -> Vec<String> {
+    let mut reader =
+        csv::ReaderBuilder::new().has_headers(false).delimiter(separator).from_reader(line.as_bytes());
+    let record = reader.records().next().and_then(Result::ok).unwrap_or_default();
+
+    // The reader keeps the quotes of a cell that begins with a space.
+    let unquoted = |cell: &str| {
+        let quoted = cell.trim_start().strip_prefix('"').filter(|_| cell.starts_with(' '));
+        quoted.and_then(|rest| rest.trim_end().strip_suffix('"')).unwrap_or(cell).trim().to_owned()
+    };
+    let mut cells = Vec::from_iter(record.iter().map(unquoted));
+
     let filled = cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1);
     cells.truncate(filled);
     cells
