@@ -90,6 +90,14 @@ fn grep_output(syntax: char, pattern: &str) -> String {
     format!("grep -q{syntax} -- '{}' output\n", pattern.trim().replace('\'', r"'\''"))
 }
 
+/// Replaces the README's command that builds and starts a broker by a start of the tested binary, and drops Cargo's other commands.
+fn without_cargo(line: &str) -> Option<&str> {
+    if line.starts_with("cargo run --no-default-features ") {
+        return Some("ottla &");
+    }
+    (!line.starts_with("cargo ")).then_some(line)
+}
+
 fn script_of(page: &str) -> String {
     let mut script = "exec 3>&1; trap 'echo \"failed: $BASH_COMMAND\" >&3; cat output >&3' ERR\n".to_owned();
     let page: String =
@@ -99,7 +107,7 @@ fn script_of(page: &str) -> String {
         match kind {
             "sh" => {
                 script += "{\n";
-                for line in body.replace("\\\n", "").lines().filter(|line| !line.starts_with("cargo ")) {
+                for line in body.replace("\\\n", "").lines().filter_map(without_cargo) {
                     script += &match line.split(" # ").next().unwrap().trim_end().strip_suffix(" &") {
                         Some(server) => {
                             let ready = if server.contains(" server") { "serving" } else { BANNER };
