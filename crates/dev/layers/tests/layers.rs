@@ -133,6 +133,33 @@ fn rust_files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
+#[test]
+fn no_test_lies_in_a_library_whose_tests_cargo_skips() {
+    let metadata = cargo(&["metadata", "--no-deps", "--offline", "--format-version=1"]);
+    let metadata: Value = serde_json::from_str(&metadata).expect("cargo writes JSON");
+    let targets = metadata["packages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .flat_map(|package| package["targets"].as_array().unwrap());
+    let untested =
+        Vec::from_iter(targets.filter(|target| target["kind"][0] == "lib" && target["test"] == false));
+    assert!(!untested.is_empty(), "some libraries have `test = false`");
+
+    for library in untested {
+        let source = Path::new(library["src_path"].as_str().unwrap()).parent().unwrap();
+        for file in rust_files(source) {
+            let text = std::fs::read_to_string(&file).unwrap();
+            let has_test = text.contains("#[test]") || text.contains("::test]") || text.contains("::test(");
+            assert!(
+                !has_test,
+                "the tests of {} never run, because its crate has `test = false`",
+                file.display()
+            );
+        }
+    }
+}
+
 /// Clippy cannot check this, because it would also forbid the call in tests.
 #[test]
 fn only_the_module_that_maps_names_to_paths_deletes_recursively() {
