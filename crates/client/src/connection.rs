@@ -194,6 +194,7 @@ impl Connection {
         let request = ApiVersionsRequest {
             client_software_name: "ottla".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
         };
         let latest = ApiVersionsRequest::version_max();
         let mut reader = self.exchange(latest, &request, time).await?;

@@ -41,6 +41,7 @@ impl Admin {
         let request = ApiVersionsRequest {
             client_software_name: "ottla".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
         };
         let response = self.cluster.retry("describing features", || async {
             let response = match node {
