@@ -35,6 +35,7 @@ const MIN_LENGTH: i32 = 14;
 /// The timestamp of a record that has none.
 pub const NO_TIMESTAMP: i64 = -1;
 
+// The position of each header field, in bytes from the start of the batch.
 pub(crate) const BASE_OFFSET: usize = 0;
 pub(crate) const LENGTH: usize = 8;
 pub(crate) const PARTITION_LEADER_EPOCH: usize = 12;
@@ -74,11 +75,11 @@ pub enum BatchError {
 /// The first 17 bytes, which all message formats share. They suffice to find the next entry of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Magic 2: the offset of the first record. Magic 0 and 1: of the last one.
+    /// The offset of the first record in magic 2, and of the last record in magic 0 and 1.
     pub offset: Offset,
     /// The total size, including the offset and length fields.
     pub size: usize,
-    /// 0, 1 or 2.
+    /// The message format version: 0, 1 or 2.
     pub magic: i8,
 }
 
@@ -97,12 +98,14 @@ impl LogEntry {
             }
             return Err(BatchError::Torn { needed: HEADER_SIZE_UP_TO_MAGIC, left: bytes.len() });
         };
+
         let length = be_i32(&prefix[LENGTH..]);
         check_length(length, MIN_LENGTH)?;
         let magic = prefix[MAGIC] as i8;
         if !(0..=2).contains(&magic) {
             return Err(BatchError::UnknownMagic(magic));
         }
+
         let offset = Offset(i64::from_be_bytes(*prefix.first_chunk().expect("17 bytes are more than 8")));
         Ok(Self { offset, size: LOG_OVERHEAD + length as usize, magic })
     }
@@ -115,6 +118,7 @@ pub struct Batch<'a> {
     payload: &'a [u8],
 }
 
+/// Defines a getter for each big-endian header field, given its type and position.
 macro_rules! field {
     ($($(#[$doc:meta])* $name:ident: $type:ty = $raw:ident at $at:ident;)*) => {
         $(
@@ -156,6 +160,7 @@ impl<'a> Batch<'a> {
         if entry.size < BATCH_HEADER_SIZE {
             return Err(BatchError::InvalidLength((entry.size - LOG_OVERHEAD) as i32));
         }
+
         let Some((header, rest)) = bytes.split_first_chunk() else {
             return Err(BatchError::Torn { needed: BATCH_HEADER_SIZE, left: bytes.len() });
         };
@@ -163,6 +168,7 @@ impl<'a> Batch<'a> {
         Ok(Self { header, payload })
     }
 
+    /// Returns a view of a header whose payload is absent.
     pub(crate) fn of_header(header: &'a [u8; BATCH_HEADER_SIZE]) -> Self {
         Self { header, payload: &[] }
     }
@@ -240,7 +246,7 @@ impl<'a> Batch<'a> {
         self.attributes().has_delete_horizon().then(|| self.base_timestamp())
     }
 
-    /// Whether an idempotent or transactional producer wrote it.
+    /// Returns whether an idempotent or transactional producer wrote the batch.
     #[inline]
     pub fn has_producer_id(&self) -> bool {
         self.producer_id().0 > ProducerId::NONE.0
@@ -308,8 +314,8 @@ impl InvalidTail {
     }
 }
 
-/// An iterator over consecutive batches. It ends with an error at the first incomplete or invalid one, and
-/// does not verify CRCs.
+/// An iterator over consecutive batches, which does not verify CRCs. The iterator ends with an error at the first
+/// incomplete or invalid batch.
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     bytes: &'a [u8],
@@ -351,9 +357,9 @@ impl<'a> Iterator for Batches<'a> {
 }
 
 #[inline]
-fn check_length(length: i32, least: i32) -> Result<(), BatchError> {
+fn check_length(length: i32, minimum: i32) -> Result<(), BatchError> {
     // The upper bound keeps `size()` within an `i32`, as Kafka requires.
-    if length < least || length > i32::MAX - LOG_OVERHEAD as i32 {
+    if length < minimum || length > i32::MAX - LOG_OVERHEAD as i32 {
         return Err(BatchError::InvalidLength(length));
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Builds a record batch of magic 2 from individual records.
 //!
 //! The result has a correct length, CRC, record count and max timestamp, and increasing offset deltas.
-//! Checked by `what_is_built_is_read`.
+//! The test `what_is_built_is_read` checks these properties.
 
 use base::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use bytes::Bytes;
@@ -64,7 +64,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Sets the epoch of the leader that appends it.
+    /// Sets the epoch of the leader that appends the batch.
     pub fn partition_leader_epoch(mut self, partition_leader_epoch: LeaderEpoch) -> Self {
         self.partition_leader_epoch = partition_leader_epoch;
         self
@@ -72,7 +72,9 @@ impl BatchBuilder {
 
     /// Sets the producer id, epoch and base sequence. Transaction markers have no sequence.
     pub fn producer(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: Sequence) -> Self {
-        (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
+        self.producer_id = id;
+        self.producer_epoch = epoch;
+        self.base_sequence = base_sequence;
         self
     }
 
@@ -92,11 +94,12 @@ impl BatchBuilder {
     /// ignored.
     pub fn log_append_time(mut self, now: i64) -> Self {
         self.attributes = self.attributes.with_timestamp_type(TimestampType::LogAppendTime);
-        (self.base_timestamp, self.max_timestamp) = (now, now);
+        self.base_timestamp = now;
+        self.max_timestamp = now;
         self
     }
 
-    /// Adds a record at the next offset. `timestamp` in ms, [`NO_TIMESTAMP`] for none.
+    /// Adds a record at the next offset. `timestamp` is in ms, or [`NO_TIMESTAMP`].
     pub fn append(
         &mut self,
         timestamp: i64,
@@ -126,6 +129,7 @@ impl BatchBuilder {
         self.record_count += 1;
     }
 
+    /// Returns the timestamp delta of the next record, and updates the base and max timestamps for that record.
     fn timestamp_delta(&mut self, timestamp: i64) -> i64 {
         if self.attributes.timestamp_type() == TimestampType::LogAppendTime {
             return 0;
@@ -177,6 +181,7 @@ impl BatchBuilder {
     /// If there are no records; brokers reject such a batch.
     pub fn finish_with(mut self, compressors: &mut Compressors) -> Bytes {
         assert!(self.record_count > 0, "a batch has records");
+
         let mut bytes = if self.compression == Compression::None {
             std::mem::take(&mut self.bytes)
         } else {
@@ -185,19 +190,22 @@ impl BatchBuilder {
             compressors.compress(self.compression, &self.bytes[BATCH_HEADER_SIZE..], &mut compressed);
             compressed
         };
+
         self.put_header(&mut bytes);
         Bytes::from(bytes)
     }
 
+    /// Fills the space reserved at the start of `bytes` with the header. The payload must be complete, for the CRC.
     fn put_header(&self, bytes: &mut [u8]) {
         let length = i32::try_from(bytes.len() - LOG_OVERHEAD).expect("a batch is shorter than 2 GiB");
+
         let mut header = Vec::with_capacity(BATCH_HEADER_SIZE);
         header.extend_from_slice(&self.base_offset.0.to_be_bytes());
         debug_assert_eq!(header.len(), LENGTH);
         header.extend_from_slice(&length.to_be_bytes());
         header.extend_from_slice(&self.partition_leader_epoch.0.to_be_bytes());
-        header.push(2);
-        header.extend_from_slice(&[0; 4]);
+        header.push(2); // The magic byte.
+        header.extend_from_slice(&[0; 4]); // The CRC, which is filled in below.
         debug_assert_eq!(header.len(), ATTRIBUTES);
         header.extend_from_slice(&self.attributes.0.to_be_bytes());
         header.extend_from_slice(&self.last_offset_delta.to_be_bytes());
@@ -208,6 +216,7 @@ impl BatchBuilder {
         header.extend_from_slice(&self.base_sequence.0.to_be_bytes());
         header.extend_from_slice(&self.record_count.to_be_bytes());
         bytes[..BATCH_HEADER_SIZE].copy_from_slice(&header);
+
         let crc = crc32c(&bytes[ATTRIBUTES..]);
         bytes[CRC..][..4].copy_from_slice(&crc.to_be_bytes());
     }

@@ -85,13 +85,13 @@ pub enum Compression {
     /// Not compressed.
     #[default]
     None,
-    /// 1 (fast) to 9 (small), -1 for zlib's own default (`compression.gzip.level`).
+    /// Gzip at a level from 1 (fast) to 9 (small), or -1 for zlib's default (`compression.gzip.level`).
     Gzip(i32),
-    /// Has no levels.
+    /// Snappy, which has no levels.
     Snappy,
-    /// 1 to 17 (`compression.lz4.level`).
+    /// LZ4 at a level from 1 to 17 (`compression.lz4.level`).
     Lz4(i32),
-    /// -131072 to 22 (`compression.zstd.level`).
+    /// Zstandard at a level from -131072 to 22 (`compression.zstd.level`).
     Zstd(i32),
 }
 

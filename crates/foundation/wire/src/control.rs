@@ -76,7 +76,7 @@ impl ControlRecordType {
         Ok(usize::try_from(id).ok().and_then(|id| Self::ALL.get(id).copied()))
     }
 
-    /// Whether it ends a transaction.
+    /// Returns whether a record of this type ends a transaction.
     pub fn is_marker(self) -> bool {
         matches!(self, Self::Abort | Self::Commit)
     }

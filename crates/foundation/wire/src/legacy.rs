@@ -1,5 +1,5 @@
-//! Message formats v0 and v1, which old logs may still hold. They are read, never written, and rejected in
-//! Produce.
+//! Message formats v0 and v1, which old logs may still hold. These formats are read but never written, and Produce
+//! rejects them.
 //!
 //! ```text
 //! 0       8      12    16 17 18        26 (magic 1)
@@ -35,16 +35,16 @@ pub struct LegacyEntry {
     value: Option<Bytes>,
 }
 
-/// One message, taken out of its wrapper if it had one.
+/// One message, taken out of its compressed wrapper if there was one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LegacyMessage {
-    /// Its offset in the log.
+    /// The message's offset in the log.
     pub offset: Offset,
-    /// Its timestamp in ms; [`NO_TIMESTAMP`] in magic 0.
+    /// The timestamp in ms; [`NO_TIMESTAMP`] in magic 0.
     pub timestamp: i64,
-    /// Its key.
+    /// The key; `None` for null.
     pub key: Option<Bytes>,
-    /// Its value.
+    /// The value; `None` for null.
     pub value: Option<Bytes>,
 }
 
@@ -52,7 +52,7 @@ impl LegacyEntry {
     /// Parses the entry at the start of `bytes`.
     ///
     /// # Errors
-    /// `Malformed` if it is incomplete, has another magic, or its fields do not match its size.
+    /// `Malformed` if the entry is incomplete, has another magic, or has fields that do not match its size.
     pub fn parse(bytes: &Bytes) -> Result<Self, RecordsError> {
         let entry = LogEntry::peek(bytes).map_err(|error| match error {
             BatchError::Torn { .. } => MALFORMED,
@@ -64,6 +64,7 @@ impl LegacyEntry {
         if entry.size > bytes.len() {
             return Err(MALFORMED);
         }
+
         let bytes = bytes.slice(..entry.size);
         let mut at = AFTER_ATTRIBUTES;
         let timestamp = if entry.magic == 0 {
@@ -72,10 +73,12 @@ impl LegacyEntry {
             at += 8;
             i64::from_be_bytes(*bytes[AFTER_ATTRIBUTES..].first_chunk().ok_or(MALFORMED)?)
         };
-        let (key, value) = (field(&bytes, &mut at)?, field(&bytes, &mut at)?);
+        let key = read_field(&bytes, &mut at)?;
+        let value = read_field(&bytes, &mut at)?;
         if at != bytes.len() {
             return Err(RecordsError::Malformed("a message is longer than its fields"));
         }
+
         Ok(Self { bytes, offset: entry.offset, magic: entry.magic, timestamp, key, value })
     }
 
@@ -104,7 +107,7 @@ impl LegacyEntry {
         (self.magic == 1).then(|| self.attributes().timestamp_type())
     }
 
-    /// Whether it is a wrapper.
+    /// Returns whether the entry is a wrapper around compressed messages.
     pub fn is_compressed(&self) -> bool {
         self.attributes().is_compressed()
     }
@@ -136,6 +139,7 @@ impl LegacyEntry {
         LegacyMessages::inside(self, Bytes::from(bytes))
     }
 
+    /// Returns the compressed message set that is a wrapper's value.
     fn wrapped(&self) -> Result<&[u8], RecordsError> {
         self.value.as_deref().ok_or(RecordsError::Malformed("a wrapper without messages"))
     }
@@ -151,17 +155,21 @@ pub struct LegacyMessages {
     magic: i8,
     /// The base of the inner offsets; 0 in magic 0, where they are absolute.
     base_offset: i64,
+    /// The wrapper's timestamp if its type is `LogAppendTime`, which then applies to all inner messages.
     append_time: Option<i64>,
+    /// The only message of an uncompressed entry, until the iterator has returned it.
     single: Option<LegacyMessage>,
 }
 
 impl LegacyMessages {
+    /// Returns an iterator over the single message of an uncompressed entry.
     fn of(entry: &LegacyEntry) -> Self {
         let LegacyEntry { offset, timestamp, key, value, .. } = entry.clone();
         let single = Some(LegacyMessage { offset, timestamp, key, value });
         Self { bytes: Bytes::new(), magic: entry.magic, base_offset: 0, append_time: None, single }
     }
 
+    /// Returns an iterator over `bytes`, the decompressed message set of `wrapper`.
     fn inside(wrapper: &LegacyEntry, bytes: Bytes) -> Result<Self, RecordsError> {
         let last = last_offset(&bytes)?;
         let base_offset = if wrapper.magic == 0 { 0 } else { wrapper.offset.0.wrapping_sub(last.0) };
@@ -205,7 +213,8 @@ impl Iterator for LegacyMessages {
 
 /// Returns the offset of a message set's last entry.
 fn last_offset(set: &Bytes) -> Result<Offset, RecordsError> {
-    let (mut rest, mut last) = (&set[..], None);
+    let mut rest = &set[..];
+    let mut last = None;
     while !rest.is_empty() {
         let entry =
             LogEntry::peek(rest).map_err(|_| RecordsError::Malformed("a wrapper holds no messages"))?;
@@ -216,7 +225,7 @@ fn last_offset(set: &Bytes) -> Result<Offset, RecordsError> {
 }
 
 /// Reads a length-prefixed byte string. Any negative length means null.
-fn field(bytes: &Bytes, at: &mut usize) -> Result<Option<Bytes>, RecordsError> {
+fn read_field(bytes: &Bytes, at: &mut usize) -> Result<Option<Bytes>, RecordsError> {
     let rest = bytes.get(*at..).ok_or(MALFORMED)?;
     let length = i32::from_be_bytes(*rest.first_chunk().ok_or(MALFORMED)?);
     *at += 4;

@@ -52,19 +52,21 @@ pub enum EncodeError {
     TooLong {
         /// The field.
         field: &'static str,
-        /// Its length in bytes or elements.
+        /// The field's length in bytes or elements.
         length: usize,
     },
 }
 
-/// A gather buffer.
+/// A gather buffer: encoded bytes, with references to large payloads and file ranges between them.
 #[derive(Clone, Debug, Default)]
 pub struct Output {
     memory: Vec<u8>,
+    /// The referenced pieces, each with the position in `memory` before which it belongs.
     pieces: Vec<(usize, Piece)>,
     pieces_length: usize,
     /// The end of the throttle time field in `memory`; 0 without one.
     throttle_end: usize,
+    /// The first error code other than 0 that was written; otherwise 0.
     first_error: i16,
 }
 
@@ -247,20 +249,22 @@ impl Output {
     /// referenced piece.
     #[inline]
     pub fn finish_sized(&mut self, begin: usize) {
-        debug_assert!(self.pieces.last().is_none_or(|(place, _)| *place < begin));
+        debug_assert!(self.pieces.last().is_none_or(|(position, _)| *position < begin));
         let length = self.memory.len() - begin;
         if length < 0x80 {
             self.memory[begin - 1] = length as u8;
             return;
         }
-        let mut number = Self::new();
-        number.put_uvarint(length as u32);
-        self.memory.splice(begin - 1..begin, number.memory);
+
+        // `begin_sized` reserved one byte, so a longer prefix has to move the contents back.
+        let mut prefix = Self::new();
+        prefix.put_uvarint(length as u32);
+        self.memory.splice(begin - 1..begin, prefix.memory);
     }
 
     /// Overwrites the four bytes at buffer position `at`, which must precede all referenced pieces.
     pub fn patch_i32(&mut self, at: usize, value: i32) {
-        debug_assert!(self.pieces.first().is_none_or(|(place, _)| *place >= at + 4));
+        debug_assert!(self.pieces.first().is_none_or(|(position, _)| *position >= at + 4));
         self.memory[at..at + 4].copy_from_slice(&value.to_be_bytes());
     }
 
@@ -269,11 +273,12 @@ impl Output {
         let mut memory = Bytes::from(self.memory);
         let mut pieces = Vec::with_capacity(2 * self.pieces.len() + 1);
         let mut taken = 0;
-        for (place, piece) in self.pieces {
-            let before = memory.split_to(place - taken);
-            taken = place;
+        for (position, piece) in self.pieces {
+            let before = memory.split_to(position - taken);
+            taken = position;
             pieces.extend([Piece::Memory(before), piece].into_iter().filter(|piece| !piece.is_empty()));
         }
+
         if !memory.is_empty() {
             pieces.push(Piece::Memory(memory));
         }
@@ -290,7 +295,8 @@ impl Output {
     pub fn clear(&mut self) {
         self.memory.clear();
         self.pieces.clear();
-        (self.throttle_end, self.first_error) = (0, 0);
+        self.throttle_end = 0;
+        self.first_error = 0;
         self.pieces_length = 0;
     }
 
@@ -302,11 +308,12 @@ impl Output {
         if self.pieces.is_empty() {
             return Ok(Bytes::from(self.memory));
         }
-        let mut whole = BytesMut::with_capacity(self.len());
+
+        let mut joined = BytesMut::with_capacity(self.len());
         for piece in self.into_pieces() {
-            whole.extend_from_slice(&piece.to_bytes()?);
+            joined.extend_from_slice(&piece.to_bytes()?);
         }
-        Ok(whole.freeze())
+        Ok(joined.freeze())
     }
 }
 

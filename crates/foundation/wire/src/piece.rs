@@ -32,7 +32,7 @@ pub struct FileRange {
     pub file: Arc<dyn RangeFile>,
     /// Where the range starts, in bytes.
     pub position: u64,
-    /// How long it is, in bytes.
+    /// The length of the range, in bytes.
     pub length: usize,
 }
 
@@ -57,9 +57,9 @@ impl FileRange {
 /// One run of outgoing bytes; also the type of a protocol field of type `records`.
 #[derive(Clone)]
 pub enum Piece {
-    /// In memory.
+    /// Bytes in memory.
     Memory(Bytes),
-    /// In a file.
+    /// Bytes in a file, which are not read until they are needed.
     File(FileRange),
 }
 
@@ -72,7 +72,7 @@ impl Piece {
         }
     }
 
-    /// Whether it has no bytes.
+    /// Returns whether the piece has no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -70,7 +70,7 @@ pub enum DecodeError {
     Invalid(String),
 }
 
-/// The cursor. Cloning is cheap and gives an independent position.
+/// A cursor over an encoded message. Cloning is cheap and gives an independent position.
 #[derive(Clone, Debug)]
 pub struct Reader {
     buffer: Bytes,
@@ -81,9 +81,11 @@ pub struct Reader {
 /// The fixed part of the allocation budget for collections, in bytes.
 const ALLOWANCE_BASE: usize = 48 * 1024;
 
-/// The allocation budget for collections per input byte. Strings are not counted against it.
+/// The allocation budget for collections grows by this many bytes per input byte. Strings are not counted against the
+/// budget.
 const ALLOWANCE_FACTOR: usize = 15;
 
+/// Defines a method that reads each of the given big-endian number types.
 macro_rules! fixed {
     ($($(#[$doc:meta])* $name:ident -> $type:ty;)*) => {
         $(
@@ -97,7 +99,7 @@ macro_rules! fixed {
                         self.position += SIZE;
                         Ok(<$type>::from_be_bytes(*bytes))
                     }
-                    None => Err(self.end(SIZE)),
+                    None => Err(self.unexpected_end(SIZE)),
                 }
             }
         )*
@@ -161,13 +163,13 @@ impl Reader {
         f64 -> f64;
     }
 
-    /// One byte; any other value than 0 is true, as Kafka reads it.
+    /// Reads a boolean of one byte. As in Kafka, any value other than 0 is true.
     #[inline]
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? != 0)
     }
 
-    /// 16 bytes.
+    /// Reads a UUID of 16 bytes.
     pub fn uuid(&mut self) -> Result<Uuid, DecodeError> {
         match self.rest().first_chunk::<16>() {
             Some(bytes) => {
@@ -175,7 +177,7 @@ impl Reader {
                 self.position += 16;
                 Ok(id)
             }
-            None => Err(self.end(16)),
+            None => Err(self.unexpected_end(16)),
         }
     }
 
@@ -220,7 +222,7 @@ impl Reader {
     /// The next `length` bytes as a slice of the same buffer.
     pub fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         if length > self.remaining() {
-            return Err(self.end(length));
+            return Err(self.unexpected_end(length));
         }
         let bytes = self.buffer.slice(self.position..self.position + length);
         self.position += length;
@@ -230,13 +232,13 @@ impl Reader {
     /// Skips `length` bytes.
     pub fn skip(&mut self, length: usize) -> Result<(), DecodeError> {
         if length > self.remaining() {
-            return Err(self.end(length));
+            return Err(self.unexpected_end(length));
         }
         self.position += length;
         Ok(())
     }
 
-    /// A length before a byte string or array, classic form: 4 bytes, -1 is null.
+    /// Reads the length of a byte string or array in the classic form: 4 bytes, where -1 means null.
     pub fn length(&mut self, field: &'static str) -> Result<Option<usize>, DecodeError> {
         let position = self.position;
         match self.i32()? {
@@ -246,12 +248,12 @@ impl Reader {
         }
     }
 
-    /// A length in the compact form: one more than the length, 0 is null.
+    /// Reads a length in the compact form: an unsigned varint of the length plus one, where 0 means null.
     pub fn compact_length(&mut self) -> Result<Option<usize>, DecodeError> {
         Ok((self.uvarint()? as usize).checked_sub(1))
     }
 
-    /// A nullable string, classic form: 2 bytes of length, -1 is null.
+    /// Reads a nullable string in the classic form: a length of 2 bytes, where -1 means null.
     pub fn nullable_string(&mut self) -> Result<Option<String>, DecodeError> {
         let position = self.position;
         match self.i16()? {
@@ -261,7 +263,7 @@ impl Reader {
         }
     }
 
-    /// A nullable string, compact form.
+    /// Reads a nullable string in the compact form.
     pub fn compact_nullable_string(&mut self) -> Result<Option<String>, DecodeError> {
         let position = self.position;
         match self.compact_length()? {
@@ -273,7 +275,7 @@ impl Reader {
         }
     }
 
-    /// Nullable bytes, classic form: 4 bytes of length, -1 is null.
+    /// Reads nullable bytes in the classic form: a length of 4 bytes, where -1 means null.
     pub fn nullable_bytes(&mut self) -> Result<Option<Bytes>, DecodeError> {
         match self.length("bytes")? {
             None => Ok(None),
@@ -281,7 +283,7 @@ impl Reader {
         }
     }
 
-    /// Nullable bytes, compact form.
+    /// Reads nullable bytes in the compact form.
     pub fn compact_nullable_bytes(&mut self) -> Result<Option<Bytes>, DecodeError> {
         match self.compact_length()? {
             None => Ok(None),
@@ -293,7 +295,7 @@ impl Reader {
     /// thus rejected as an invalid name, and the connection stays open.
     fn utf8(&mut self, length: usize) -> Result<String, DecodeError> {
         if length > self.remaining() {
-            return Err(self.end(length));
+            return Err(self.unexpected_end(length));
         }
         let text = String::from_utf8_lossy(&self.rest()[..length]).into_owned();
         self.position += length;
@@ -301,7 +303,7 @@ impl Reader {
     }
 
     #[cold]
-    fn end(&self, needed: usize) -> DecodeError {
+    fn unexpected_end(&self, needed: usize) -> DecodeError {
         DecodeError::UnexpectedEnd { position: self.position, needed, left: self.remaining() }
     }
 }

@@ -5,8 +5,8 @@
 //! base offset 10, last offset delta 5       r11         r14       offsets and timestamps are preserved
 //! base offset 10, last offset delta 5                             empty: only the producer state remains
 //! ```
-//! Invariant: the base and last offsets, producer fields, leader epoch and timestamp type are preserved, so
-//! that no gap appears in the producer's sequence numbers. The codec is too, except in an empty batch.
+//! Invariant: the base and last offsets, producer fields, leader epoch and timestamp type are preserved, so that no
+//! gap appears in the producer's sequence numbers. The codec is also preserved, except in an empty batch.
 
 use crate::batch::{
     ATTRIBUTES, Attributes, BASE_TIMESTAMP, Batch, CRC, LENGTH, LOG_OVERHEAD, MAX_TIMESTAMP, NO_TIMESTAMP,
@@ -33,15 +33,18 @@ pub fn rebuilt(
     let first = records.first().expect("use `emptied` for a batch without records");
     let base_timestamp = delete_horizon.unwrap_or(first.timestamp);
     let compression = batch.attributes().compression().expect("records of an unknown codec cannot be read");
+
+    // The original header is copied first, and corrected once the new payload is known.
     let start = out.len();
     out.extend_from_slice(batch.header().as_bytes());
     if compression == CompressionType::None {
-        put_all(out, batch, records, base_timestamp);
+        put_records(out, batch, records, base_timestamp);
     } else {
         let mut plain = Vec::new();
-        put_all(&mut plain, batch, records, base_timestamp);
+        put_records(&mut plain, batch, records, base_timestamp);
         compressors.compress(Compression::with_default_level(compression), &plain, out);
     }
+
     let max_timestamp = match batch.attributes().timestamp_type() {
         TimestampType::LogAppendTime => batch.max_timestamp(),
         TimestampType::CreateTime => {
@@ -51,17 +54,18 @@ pub fn rebuilt(
     let attributes =
         kept_attributes(batch).with_compression(compression).with_delete_horizon(delete_horizon.is_some());
     let count = i32::try_from(records.len()).expect("no more than the original had");
-    describe(&mut out[start..], attributes, (base_timestamp, max_timestamp), count);
+    update_header(&mut out[start..], attributes, base_timestamp, max_timestamp, count);
 }
 
 /// Returns an uncompressed copy of the batch without records.
 pub fn emptied(batch: &Batch<'_>) -> Vec<u8> {
     let mut bytes = batch.header().as_bytes().to_vec();
     let attributes = kept_attributes(batch).with_compression(CompressionType::None);
-    describe(&mut bytes, attributes, (NO_TIMESTAMP, batch.max_timestamp()), 0);
+    update_header(&mut bytes, attributes, NO_TIMESTAMP, batch.max_timestamp(), 0);
     bytes
 }
 
+/// Returns the attributes that every rebuilt batch keeps: all but the codec and the delete horizon flag.
 fn kept_attributes(batch: &Batch<'_>) -> Attributes {
     let attributes = batch.attributes();
     Attributes::default()
@@ -73,30 +77,41 @@ fn kept_attributes(batch: &Batch<'_>) -> Attributes {
 /// The maximum size of a record's fields before the key length.
 const PREFIX_MAX: usize = 5 + 1 + 10 + 5;
 
-fn put_all(out: &mut Vec<u8>, batch: &Batch<'_>, records: &[RecordView<'_>], base_timestamp: i64) {
+fn put_records(out: &mut Vec<u8>, batch: &Batch<'_>, records: &[RecordView<'_>], base_timestamp: i64) {
     out.reserve(records.iter().map(|record| PREFIX_MAX + record.body.len()).sum());
-    records.iter().for_each(|record| put(out, batch, record, base_timestamp));
+    for record in records {
+        put_record(out, batch, record, base_timestamp);
+    }
 }
 
-fn put(out: &mut Vec<u8>, batch: &Batch<'_>, record: &RecordView<'_>, base_timestamp: i64) {
+/// Appends a record with deltas for the new base timestamp. The bytes from the key on are copied unchanged.
+fn put_record(out: &mut Vec<u8>, batch: &Batch<'_>, record: &RecordView<'_>, base_timestamp: i64) {
     let timestamp_delta = record.timestamp.wrapping_sub(base_timestamp);
     let offset_delta = record.offset.0.wrapping_sub(batch.base_offset().0) as i32;
     let size = 1 + varlong_size(timestamp_delta) + varint_size(offset_delta) + record.body.len();
+
     put_varint(out, i32::try_from(size).expect("a record is shorter than 2 GiB"));
-    out.push(0);
+    out.push(0); // The record's attributes, which are unused.
     put_varlong(out, timestamp_delta);
     put_varint(out, offset_delta);
     out.extend_from_slice(record.body);
 }
 
 /// Updates the header's length, attributes, timestamps, record count and CRC.
-fn describe(bytes: &mut [u8], attributes: Attributes, timestamps: (i64, i64), count: i32) {
+fn update_header(
+    bytes: &mut [u8],
+    attributes: Attributes,
+    base_timestamp: i64,
+    max_timestamp: i64,
+    count: i32,
+) {
     let length = i32::try_from(bytes.len() - LOG_OVERHEAD).expect("a batch is shorter than 2 GiB");
     bytes[LENGTH..][..4].copy_from_slice(&length.to_be_bytes());
     bytes[ATTRIBUTES..][..2].copy_from_slice(&attributes.0.to_be_bytes());
-    bytes[BASE_TIMESTAMP..][..8].copy_from_slice(&timestamps.0.to_be_bytes());
-    bytes[MAX_TIMESTAMP..][..8].copy_from_slice(&timestamps.1.to_be_bytes());
+    bytes[BASE_TIMESTAMP..][..8].copy_from_slice(&base_timestamp.to_be_bytes());
+    bytes[MAX_TIMESTAMP..][..8].copy_from_slice(&max_timestamp.to_be_bytes());
     bytes[RECORD_COUNT..][..4].copy_from_slice(&count.to_be_bytes());
+
     let crc = crc32c(&bytes[ATTRIBUTES..]);
     bytes[CRC..][..4].copy_from_slice(&crc.to_be_bytes());
 }

@@ -6,7 +6,7 @@
 //!   | header count varint | per header: key length varint | key (UTF-8)
 //!                                       | value length varint (-1 null) | value
 //! ```
-//! The length counts the bytes after it; all numbers are zigzag-coded.
+//! The length counts the bytes that follow the length field. All varints are zigzag-coded.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ mod cursor;
 mod decode;
 mod view;
 
-pub(crate) use cursor::{AnySource, Clock, Source, expect_end, read_body, read_prefix};
+pub(crate) use cursor::{AnySource, DeltaBases, Source, expect_end, read_body, read_prefix};
 pub use cursor::{Reading, RecordCursor, RecordHead, RecordsError};
 pub use decode::{Record, RecordHeaders, Records};
 pub use view::{RecordView, RecordViews};
@@ -24,9 +24,9 @@ use crate::varint::{put_varint, put_varlong, varint_size, varlong_size};
 /// A record header (KIP-82).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// UTF-8; the same key may occur more than once.
+    /// The header's name, in UTF-8. A record may have several headers with the same name.
     pub key: Bytes,
-    /// Any bytes or null.
+    /// The header's value, which may be any bytes; `None` for null.
     pub value: Option<Bytes>,
 }
 
@@ -70,12 +70,14 @@ pub fn put_record(
 ) {
     let size = body_size(timestamp_delta, offset_delta, key, value, headers);
     out.reserve(varint_size(size as i32) + size);
+
     put_varint(out, size as i32);
-    out.push(0);
+    out.push(0); // The record's attributes, which are unused.
     put_varlong(out, timestamp_delta);
     put_varint(out, offset_delta);
     put_field(out, key);
     put_field(out, value);
+
     put_varint(out, headers.len() as i32);
     for header in headers {
         put_field(out, Some(&header.key));

@@ -61,7 +61,7 @@ impl Part {
         headers.last(self.header_name())?
     }
 
-    /// Removes this part's schema id header. It would misdescribe data that has been serialized again.
+    /// Removes this part's schema id header, which would be wrong for data that has been serialized again.
     pub fn remove_header(self, headers: &mut Vec<RecordHeader>) {
         headers.retain(|header| header.key != self.header_name());
     }
@@ -114,7 +114,7 @@ impl SchemaId {
     }
 }
 
-/// The form that the registry's routes take.
+/// Formats the id as the registry's routes take it.
 impl fmt::Display for SchemaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -155,8 +155,8 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Parses a key or value that is not null. `header` is the value of the record's last header with the
-    /// name [`Part::header_name`]. It has priority, because data without a prefix can begin with any bytes.
+    /// Parses a key or value that is not null. `header` is the value of the record's last header with the name
+    /// [`Part::header_name`]. The header has priority, because data without a prefix can begin with any bytes.
     #[inline]
     pub fn parse(data: &'a [u8], header: Option<&'a [u8]>) -> Result<Self, FrameError> {
         if let Some(header) = header {
@@ -202,7 +202,7 @@ impl<'a> MessageIndexes<'a> {
         Ok((Self { encoded: &bytes[..bytes.len() - rest.len()] }, rest))
     }
 
-    /// The indexes as the record has them, which [`Self::split`] reads.
+    /// Returns the indexes in their encoded form, which [`Self::split`] reads.
     #[inline]
     pub fn as_bytes(&self) -> &'a [u8] {
         self.encoded
@@ -211,6 +211,7 @@ impl<'a> MessageIndexes<'a> {
     /// Returns the indexes, outermost first. There is at least one.
     pub fn iter(&self) -> impl Iterator<Item = u32> + use<'a> {
         let mut rest = self.encoded;
+        // A count of zero is short for the path `[0]`.
         if take_index(&mut rest) == Some(0) {
             rest = &[0];
         }

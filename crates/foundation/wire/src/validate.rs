@@ -50,24 +50,24 @@ pub struct AppendRules<'a> {
     pub compression: Option<Compression>,
     /// Whether `cleanup.policy` has `compact`, so that every record needs a key.
     pub compacted: bool,
-    /// Skips record validation for a compressed batch that needs no rewrite. Kafka never does: a client can
-    /// then store records without keys, or with timestamps that break retention and lookups by time.
+    /// Skips record validation for a compressed batch that needs no rewrite. Kafka never skips validation, because a
+    /// client could then store records without keys, or with timestamps that break retention and lookups by time.
     pub trust_headers: bool,
 }
 
 /// Contexts and buffers that are reused from batch to batch.
 #[derive(Default)]
 pub struct Scratch {
-    /// For reading compressed batches.
+    /// The contexts for reading compressed batches.
     pub decompressors: Decompressors,
-    /// For rewriting them.
+    /// The contexts for recompressing a batch with the topic's codec.
     pub compressors: Compressors,
 }
 
 /// A batch that may be appended once base offset and leader epoch are stamped into its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
-    /// The header to be written. Unchanged bytes unless a timestamp or the payload had to change.
+    /// The header to write. The bytes are the client's, unless a timestamp or the payload had to change.
     pub header: BatchHeader,
     /// The payload to write instead of the client's; `None` if it is unchanged.
     pub rewritten: Option<Vec<u8>>,
@@ -75,7 +75,7 @@ pub struct Accepted {
     pub record_count: i32,
     /// The largest timestamp in ms, the log append time if the topic uses it, or -1.
     pub max_timestamp: i64,
-    /// The index of the first record with that timestamp.
+    /// The index of the first record whose timestamp is `max_timestamp`.
     pub index_of_max_timestamp: i32,
     /// The response's log append time, if the topic uses `LogAppendTime`.
     pub log_append_time: Option<i64>,
@@ -98,8 +98,10 @@ pub fn validate(
     } else if source != CompressionType::None && rules.trust_headers {
         records::trust_header(batch, rules, now)?
     } else {
-        records::walk(batch, rules, now, scratch)?
+        records::validate_records(batch, rules, now, scratch)?
     };
+
+    // Recompression changes the size, so this check comes last.
     if accepted.header.view().size() > rules.segment_bytes {
         return Err(Refused::without_log_start(ErrorCode::RECORD_LIST_TOO_LARGE));
     }
@@ -119,6 +121,7 @@ fn check_envelope(batch: &Batch<'_>, rules: &AppendRules<'_>) -> Result<Compress
     }
     let compression = batch.attributes().compression();
     let compression = compression.map_err(|_| Refused::of(ErrorCode::UNKNOWN_SERVER_ERROR))?;
+
     let count = batch.record_count();
     let valid = count > 0
         && i64::from(count) == i64::from(batch.last_offset_delta()) + 1

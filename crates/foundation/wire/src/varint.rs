@@ -1,4 +1,4 @@
-//! Zigzag numbers of seven bits a byte over plain slices: what records are made of.
+//! Writes the zigzag-coded variable-length integers of records into a `Vec`, seven bits to a byte.
 //!
 //! [`crate::reader`] and [`crate::output`] read and write the same numbers for messages.
 
@@ -23,17 +23,17 @@ fn put_raw(out: &mut Vec<u8>, mut raw: u64) {
     out.push(raw as u8);
 }
 
-/// Bytes that the number takes.
+/// Returns the number of bytes that [`put_varint`] writes for `value`.
 #[inline]
 pub fn varint_size(value: i32) -> usize {
     varlong_size(i64::from(value))
 }
 
-/// Bytes that the number takes.
+/// Returns the number of bytes that [`put_varlong`] writes for `value`.
 #[inline]
 pub fn varlong_size(value: i64) -> usize {
     let raw = ((value << 1) ^ (value >> 63)) as u64;
-    // Nearly all numbers of a batch.
+    // Nearly all numbers in a batch fit into one byte.
     if raw < 0x80 {
         return 1;
     }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::crc::{crc32c, crc32c_of_two, crc32c_with_front_replaced};
 
-/// A batch header. Its length field still includes the payload.
+/// A batch header. The length field still counts the payload, which is kept elsewhere.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
     bytes: [u8; BATCH_HEADER_SIZE],
@@ -63,18 +63,21 @@ impl BatchHeader {
         });
     }
 
-    /// Modifies fields that the CRC covers, and updates it.
+    /// Applies `change` to fields that the CRC covers, and derives the new CRC without reading the payload.
     fn change(&mut self, change: impl FnOnce(&mut [u8])) {
-        let (crc, payload_length) = (self.view().crc(), self.view().size() - BATCH_HEADER_SIZE);
+        let crc = self.view().crc();
+        let payload_length = self.view().size() - BATCH_HEADER_SIZE;
+
         let old_front = crc32c(&self.bytes[ATTRIBUTES..]);
         change(&mut self.bytes);
         let new_front = crc32c(&self.bytes[ATTRIBUTES..]);
+
         let crc = crc32c_with_front_replaced(crc, old_front, new_front, payload_length as u64);
         self.bytes[CRC..][..4].copy_from_slice(&crc.to_be_bytes());
     }
 
     /// Updates the header for a new payload with the same record count and contiguous offsets.
-    pub(crate) fn describe(
+    pub(crate) fn set_payload(
         &mut self,
         attributes: Attributes,
         base_timestamp: i64,
@@ -87,6 +90,7 @@ impl BatchHeader {
         self.bytes[ATTRIBUTES..][..2].copy_from_slice(&attributes.0.to_be_bytes());
         self.bytes[BASE_TIMESTAMP..][..8].copy_from_slice(&base_timestamp.to_be_bytes());
         self.bytes[MAX_TIMESTAMP..][..8].copy_from_slice(&max_timestamp.to_be_bytes());
+
         let crc = crc32c_of_two(&self.bytes[ATTRIBUTES..], payload);
         self.bytes[CRC..][..4].copy_from_slice(&crc.to_be_bytes());
     }

@@ -14,7 +14,7 @@ pub struct Compressors {
     zstd: Option<zstd::Encoder>,
 }
 
-/// One stream being compressed. Dropped without [`Compressor::finish`], its output is incomplete.
+/// One stream being compressed. The output is incomplete until [`Compressor::finish`] is called.
 pub struct Compressor<'c>(Codec<'c>);
 
 enum Codec<'c> {

@@ -1,8 +1,9 @@
 //! Streaming decompression from memory into the caller's buffer.
 //!
-//! Memory use does not follow the sizes that the input declares. All codec states together take less than 4
-//! MiB, mostly pages that only large blocks touch. The exceptions are freed after the stream: a snappy block
-//! may take a few times its compressed size, and a zstd frame its window, at most 128 MiB as in Kafka.
+//! Memory use does not follow the sizes that the input declares. All codec states together take less than 4 MiB,
+//! mostly pages that only large blocks touch. There are two exceptions, whose memory is freed after the stream: a
+//! snappy block may take a few times its compressed size, and a zstd frame may take its window size, which is at most
+//! 128 MiB as in Kafka.
 
 use super::window::Window;
 use super::{CompressionType, gzip, lz4, snappy, zstd};
@@ -30,7 +31,7 @@ pub struct Decompressors {
     window: Option<Window>,
     zstd: Option<zstd::Decoder>,
     /// The read-ahead buffer of a record cursor; see [`crate::record`].
-    pub(crate) ahead: Vec<u8>,
+    pub(crate) read_ahead: Vec<u8>,
     output_bytes: u64,
 }
 
@@ -59,7 +60,7 @@ impl Decompressors {
         Self::default()
     }
 
-    /// Returns how many bytes all its streams have produced.
+    /// Returns the total number of bytes that were decompressed with these contexts.
     pub fn output_bytes(&self) -> u64 {
         self.output_bytes
     }
@@ -99,10 +100,9 @@ impl Decompressors {
                 Codec::Zstd(&mut self.zstd)
             }
         };
-        (
-            Decompressor { codec, input, at: 0, ended: None, output_bytes: &mut self.output_bytes },
-            &mut self.ahead,
-        )
+
+        let output_bytes = &mut self.output_bytes;
+        (Decompressor { codec, input, at: 0, ended: None, output_bytes }, &mut self.read_ahead)
     }
 
     /// Decompresses all of `input` to at most `limit` bytes. The buffer grows with the actual output, not a
@@ -155,6 +155,7 @@ impl Decompressor<'_> {
                 // Read one byte beyond the limit, to detect that it is exceeded.
                 out.resize((filled + filled.max(STEP)).min(limit.saturating_add(1)), 0);
             }
+
             let count = self.read(&mut out[filled..])?;
             filled += count;
             if filled > limit {
@@ -179,6 +180,7 @@ impl Decompressor<'_> {
         if let Some(ended) = self.ended {
             return ended;
         }
+
         let result = self.decode(out);
         *self.output_bytes += result.unwrap_or(0) as u64;
         if !matches!(result, Ok(1..)) {
@@ -206,6 +208,7 @@ impl Decompressor<'_> {
     }
 }
 
+/// Frees the memory that an unusually large zstd frame or snappy block needed.
 impl Drop for Decompressor<'_> {
     fn drop(&mut self) {
         match &mut self.codec {

@@ -14,13 +14,14 @@ use super::{CompressionType, DecompressError};
 /// The header that Java writes: deflate, no flags, no time, unknown operating system.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// The output space reserved for each deflate call.
-const STEP: usize = 16 * 1024;
+const OUTPUT_RESERVE: usize = 16 * 1024;
 
-/// A deflate state that is reused.
+/// A gzip encoder whose deflate state is reused from batch to batch.
 pub(super) struct Encoder {
     level: i32,
     deflate: Compress,
     crc: Digest,
+    /// The uncompressed length modulo 2³², for the trailer.
     length: u32,
 }
 
@@ -33,8 +34,10 @@ impl Encoder {
         if self.level == level {
             self.deflate.reset();
         } else {
-            (self.level, self.deflate) = (level, deflate(level));
+            self.level = level;
+            self.deflate = deflate(level);
         }
+
         self.crc.reset();
         self.length = 0;
         out.extend_from_slice(&HEADER);
@@ -51,25 +54,27 @@ impl Encoder {
 
     pub(super) fn finish(&mut self, out: &mut Vec<u8>) {
         loop {
-            out.reserve(STEP);
+            out.reserve(OUTPUT_RESERVE);
             let status = self.deflate.compress_vec(&[], out, FlushCompress::Finish);
             if status.expect("deflate accepts an end at any time") == flate2::Status::StreamEnd {
                 break;
             }
         }
+
         out.extend_from_slice(&(self.crc.finalize() as u32).to_le_bytes());
         out.extend_from_slice(&self.length.to_le_bytes());
     }
 
+    /// Runs deflate once, and returns how many bytes of `input` were consumed.
     fn step(&mut self, input: &[u8], out: &mut Vec<u8>, flush: FlushCompress) -> usize {
-        out.reserve(STEP);
+        out.reserve(OUTPUT_RESERVE);
         let before = self.deflate.total_in();
         self.deflate.compress_vec(input, out, flush).expect("deflate accepts any bytes");
         (self.deflate.total_in() - before) as usize
     }
 }
 
-/// Levels outside zlib's range, and -1, mean its default.
+/// Returns a raw deflate state. The level -1, and any level outside zlib's range, selects zlib's default.
 fn deflate(level: i32) -> Compress {
     let level = match level {
         0..=9 => flate2::Compression::new(level as u32),
@@ -82,16 +87,17 @@ const CORRUPT: fn(&'static str) -> DecompressError =
     |what| DecompressError::Corrupt(CompressionType::Gzip, what);
 const TRUNCATED: DecompressError = DecompressError::Truncated(CompressionType::Gzip);
 
-/// An inflate state that is reused.
+/// A gzip decoder whose inflate state is reused from batch to batch.
 pub(super) struct Decoder {
     inflate: Decompress,
     crc: Digest,
     length: u32,
-    place: Place,
+    stage: Stage,
 }
 
+/// The part of the stream that the decoder reads next.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Stage {
     FirstHeader,
     Body,
     End,
@@ -100,13 +106,14 @@ enum Place {
 impl Decoder {
     pub(super) fn new() -> Self {
         let crc = Digest::new(CrcAlgorithm::Crc32IsoHdlc);
-        Self { inflate: Decompress::new(false), crc, length: 0, place: Place::FirstHeader }
+        Self { inflate: Decompress::new(false), crc, length: 0, stage: Stage::FirstHeader }
     }
 
     pub(super) fn start(&mut self) {
-        self.place = Place::FirstHeader;
+        self.stage = Stage::FirstHeader;
     }
 
+    /// Decompresses from `input[*at..]` into `out`, and advances `at`. Returns the bytes written; 0 at the end.
     pub(super) fn read(
         &mut self,
         input: &[u8],
@@ -114,18 +121,18 @@ impl Decoder {
         out: &mut [u8],
     ) -> Result<usize, DecompressError> {
         loop {
-            match self.place {
-                Place::FirstHeader => {
+            match self.stage {
+                Stage::FirstHeader => {
                     *at += header_length(input)?;
                     self.start_body();
                 }
-                Place::Body => {
+                Stage::Body => {
                     let count = self.inflate(input, at, out)?;
                     if count > 0 {
                         return Ok(count);
                     }
                 }
-                Place::End => return Ok(0),
+                Stage::End => return Ok(0),
             }
         }
     }
@@ -134,18 +141,21 @@ impl Decoder {
         self.inflate.reset(false);
         self.crc.reset();
         self.length = 0;
-        self.place = Place::Body;
+        self.stage = Stage::Body;
     }
 
     fn inflate(&mut self, input: &[u8], at: &mut usize, out: &mut [u8]) -> Result<usize, DecompressError> {
-        let before = (self.inflate.total_in(), self.inflate.total_out());
+        let total_in_before = self.inflate.total_in();
+        let total_out_before = self.inflate.total_out();
         let status = self.inflate.decompress(&input[*at..], out, FlushDecompress::None);
         let status = status.map_err(|_| CORRUPT("invalid deflate data"))?;
-        let consumed = (self.inflate.total_in() - before.0) as usize;
-        let count = (self.inflate.total_out() - before.1) as usize;
+        let consumed = (self.inflate.total_in() - total_in_before) as usize;
+        let count = (self.inflate.total_out() - total_out_before) as usize;
+
         *at += consumed;
         self.crc.update(&out[..count]);
         self.length = self.length.wrapping_add(count as u32);
+
         if status == Status::StreamEnd {
             self.end_member(input, at)?;
         } else if consumed == 0 && count == 0 {
@@ -164,12 +174,13 @@ impl Decoder {
         if crc != self.crc.finalize() as u32 || length != self.length {
             return Err(CORRUPT("wrong checksum or length"));
         }
+
         match header_length(rest) {
             Ok(header) => {
                 *at += 8 + header;
                 self.start_body();
             }
-            Err(_) => self.place = Place::End,
+            Err(_) => self.stage = Stage::End,
         }
         Ok(())
     }
@@ -181,12 +192,16 @@ fn header_length(input: &[u8]) -> Result<usize, DecompressError> {
     const EXTRA: u8 = 4;
     const NAME: u8 = 8;
     const COMMENT: u8 = 16;
+
     let Some(fixed) = input.first_chunk::<10>() else {
         return Err(TRUNCATED);
     };
     if fixed[..3] != HEADER[..3] {
         return Err(CORRUPT("no gzip header"));
     }
+
+    // The flags announce optional fields, which follow in a fixed order. The name and the comment end with a zero
+    // byte.
     let flags = fixed[3];
     let mut length = fixed.len();
     if flags & EXTRA != 0 {
@@ -199,6 +214,7 @@ fn header_length(input: &[u8]) -> Result<usize, DecompressError> {
             length += rest.iter().position(|byte| *byte == 0).ok_or(TRUNCATED)? + 1;
         }
     }
+
     if flags & HEADER_CRC != 0 {
         let claimed = input.get(length..).and_then(|rest| rest.first_chunk::<2>()).ok_or(TRUNCATED)?;
         if u16::from_le_bytes(*claimed) != crc_fast::crc32_iso_hdlc(&input[..length]) as u16 {
@@ -206,5 +222,6 @@ fn header_length(input: &[u8]) -> Result<usize, DecompressError> {
         }
         length += 2;
     }
+
     if length > input.len() { Err(TRUNCATED) } else { Ok(length) }
 }

@@ -5,8 +5,7 @@
 //! chunk: length i32 | one raw snappy block
 //! raw block: uncompressed length, uvarint | literals and copies
 //! ```
-//! Some clients send one raw block without any framing; Java's reader takes that too, so it is read here as
-//! well.
+//! Some clients send one raw block without any framing. Java's reader accepts such a block, and so does this decoder.
 
 use super::window::{HISTORY, InvalidOffset, Window};
 use super::{CompressionType, DecompressError};
@@ -14,9 +13,9 @@ use super::{CompressionType, DecompressError};
 /// The first bytes of the framing.
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The uncompressed chunk size, as in the Java writer.
-const CHUNK: usize = 32 * 1024;
+const CHUNK_SIZE: usize = 32 * 1024;
 
-/// A hash table and a chunk being filled, reused.
+/// An encoder whose hash table and partly filled chunk are reused from batch to batch.
 pub(super) struct Encoder {
     snap: snap::raw::Encoder,
     chunk: Vec<u8>,
@@ -36,15 +35,17 @@ impl Encoder {
 
     pub(super) fn write(&mut self, mut input: &[u8], out: &mut Vec<u8>) {
         while !input.is_empty() {
-            if self.chunk.is_empty() && input.len() >= CHUNK {
-                self.snap.put_chunk(&input[..CHUNK], out);
-                input = &input[CHUNK..];
+            // A full chunk is compressed straight from the input, without a copy.
+            if self.chunk.is_empty() && input.len() >= CHUNK_SIZE {
+                self.snap.put_chunk(&input[..CHUNK_SIZE], out);
+                input = &input[CHUNK_SIZE..];
                 continue;
             }
-            let (now, later) = input.split_at(input.len().min(CHUNK - self.chunk.len()));
+
+            let (now, later) = input.split_at(input.len().min(CHUNK_SIZE - self.chunk.len()));
             self.chunk.extend_from_slice(now);
             input = later;
-            if self.chunk.len() == CHUNK {
+            if self.chunk.len() == CHUNK_SIZE {
                 self.flush(out);
             }
         }
@@ -63,6 +64,7 @@ impl Encoder {
 }
 
 trait PutChunk {
+    /// Appends `chunk` as a length and one raw snappy block.
     fn put_chunk(&mut self, chunk: &[u8], out: &mut Vec<u8>);
 }
 
@@ -81,25 +83,29 @@ const CORRUPT: fn(&'static str) -> DecompressError =
 const TRUNCATED: DecompressError = DecompressError::Truncated(CompressionType::Snappy);
 /// The largest declared compression ratio for which a block is decoded in one piece. Few real blocks exceed
 /// it.
-const RATIO: usize = 8;
+const MAX_ONE_SHOT_RATIO: usize = 8;
 /// The size of the magic and the two version fields, which are ignored.
-const FRAMING: usize = 16;
+const FRAMING_SIZE: usize = 16;
 
-/// The state of a stream decoder. The library's decoder would allocate a block's declared size, up to 4 GiB.
-/// This one allocates at most [`RATIO`] times the compressed size, and streams larger blocks through a fixed
-/// window. There, a copy from beyond the window's history is treated as corrupt, although the format allows
-/// it.
+/// The state of a stream decoder. The library's decoder would allocate a block's declared size, up to 4 GiB. This
+/// decoder allocates at most [`MAX_ONE_SHOT_RATIO`] times the compressed size, and streams larger blocks through a
+/// fixed window. In a streamed block, a copy from beyond the window's history is treated as corrupt, although the
+/// format allows such a copy.
 #[derive(Default)]
 pub(super) struct Decoder {
+    /// Whether the input has xerial's framing, as opposed to being one raw block.
     framed: bool,
     started: bool,
     /// Where the current block's compressed bytes end.
     block_end: usize,
     /// The block's declared uncompressed bytes that are not yet decoded.
-    owed: u64,
+    block_left: u64,
+    /// The literals of the current element that are not yet in the window.
     literals: usize,
-    copy: usize,
-    offset: usize,
+    /// The bytes of the current copy that are not yet in the window.
+    copy_left: usize,
+    /// How far back in the output the current copy starts.
+    copy_offset: usize,
 }
 
 impl Decoder {
@@ -107,6 +113,7 @@ impl Decoder {
         *self = Self::default();
     }
 
+    /// Decompresses from `input[*at..]` into `out`, and advances `at`. Returns the bytes written; 0 at the end.
     pub(super) fn read(
         &mut self,
         input: &[u8],
@@ -119,8 +126,9 @@ impl Decoder {
             if count > 0 {
                 return Ok(count);
             }
-            if *at == self.block_end && self.literals == 0 && self.copy == 0 {
-                if self.owed != 0 {
+
+            if *at == self.block_end && self.literals == 0 && self.copy_left == 0 {
+                if self.block_left != 0 {
                     return Err(CORRUPT("block shorter than its declared length"));
                 }
                 if !self.start_block(input, at, window)? {
@@ -140,18 +148,20 @@ impl Decoder {
     ) -> Result<bool, DecompressError> {
         if !self.started {
             self.started = true;
-            self.framed = input.len() >= FRAMING && input.starts_with(&MAGIC);
+            self.framed = input.len() >= FRAMING_SIZE && input.starts_with(&MAGIC);
             if self.framed {
-                *at = FRAMING;
+                *at = FRAMING_SIZE;
             } else {
                 return self.start_raw(input, at, input.len(), window).map(|()| true);
             }
         }
-        // A stream may be followed by another one.
-        while self.framed && input.len() - *at >= FRAMING && input[*at..].starts_with(&MAGIC) {
-            *at += FRAMING;
+
+        // Framed streams may be concatenated, so another framing header can precede any chunk.
+        while self.framed && input.len() - *at >= FRAMING_SIZE && input[*at..].starts_with(&MAGIC) {
+            *at += FRAMING_SIZE;
         }
-        // Java reads an incomplete length as the end, and so does this.
+
+        // An unframed input has only one block. As in Java, an incomplete chunk length also ends the stream.
         let (true, Some(length)) = (self.framed, input[*at..].first_chunk::<4>()) else {
             return Ok(false);
         };
@@ -164,6 +174,7 @@ impl Decoder {
         self.start_raw(input, at, *at + length, window).map(|()| true)
     }
 
+    /// Reads the declared length of the raw block `input[*at..end]`, and starts to decode the block.
     fn start_raw(
         &mut self,
         input: &[u8],
@@ -172,11 +183,12 @@ impl Decoder {
         window: &mut Window,
     ) -> Result<(), DecompressError> {
         self.block_end = end;
-        self.owed = 0;
+        self.block_left = 0;
         let start = *at;
+
         for shift in [0, 7, 14, 21, 28] {
-            let byte = next(&input[..end], at)?;
-            self.owed |= u64::from(byte & 0x7f) << shift;
+            let byte = next_byte(&input[..end], at)?;
+            self.block_left |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return self.decode_or_start(&input[start..end], at, window);
             }
@@ -192,12 +204,13 @@ impl Decoder {
         at: &mut usize,
         window: &mut Window,
     ) -> Result<(), DecompressError> {
-        let length = self.owed as usize;
-        if length > HISTORY.max(RATIO * block.len()) {
+        let length = self.block_left as usize;
+        if length > HISTORY.max(MAX_ONE_SHOT_RATIO * block.len()) {
             window.start_block();
             return Ok(());
         }
-        self.owed = 0;
+
+        self.block_left = 0;
         *at = self.block_end;
         let decoded = window.whole_block(length, |out| snap::raw::Decoder::new().decompress(block, out));
         decoded.map_err(|_| CORRUPT("invalid block"))
@@ -210,11 +223,11 @@ impl Decoder {
                 let count = window.literals(&block[*at..], self.literals);
                 *at += count;
                 self.literals -= count;
-            } else if self.copy > 0 {
-                let count = window.repeat(self.offset, self.copy);
-                self.copy -= count.map_err(|InvalidOffset| CORRUPT("copy from before the block"))?;
+            } else if self.copy_left > 0 {
+                let count = window.repeat(self.copy_offset, self.copy_left);
+                self.copy_left -= count.map_err(|InvalidOffset| CORRUPT("copy from before the block"))?;
             } else if *at < block.len() {
-                self.element(block, at)?;
+                self.read_element(block, at)?;
             } else {
                 break;
             }
@@ -224,9 +237,10 @@ impl Decoder {
 
     /// Reads one tag: a run of literals or a copy.
     #[inline]
-    fn element(&mut self, block: &[u8], at: &mut usize) -> Result<(), DecompressError> {
-        let tag = next(block, at)?;
+    fn read_element(&mut self, block: &[u8], at: &mut usize) -> Result<(), DecompressError> {
+        let tag = next_byte(block, at)?;
         let length = match tag & 3 {
+            // Literals. A length field of 60 to 63 means that the length follows in 1 to 4 bytes.
             0 => {
                 let length = match tag >> 2 {
                     short @ 0..60 => usize::from(short),
@@ -238,19 +252,22 @@ impl Decoder {
                 }
                 self.literals
             }
+            // A short copy with an offset of 11 bits.
             1 => {
-                self.offset = usize::from(tag >> 5) << 8 | usize::from(next(block, at)?);
-                self.copy = 4 + usize::from(tag >> 2 & 7);
-                self.copy
+                self.copy_offset = usize::from(tag >> 5) << 8 | usize::from(next_byte(block, at)?);
+                self.copy_left = 4 + usize::from(tag >> 2 & 7);
+                self.copy_left
             }
+            // A copy with an offset of two or four bytes.
             width => {
-                self.offset = little_endian(block, at, if width == 2 { 2 } else { 4 })?;
-                self.copy = 1 + usize::from(tag >> 2);
-                self.copy
+                self.copy_offset = little_endian(block, at, if width == 2 { 2 } else { 4 })?;
+                self.copy_left = 1 + usize::from(tag >> 2);
+                self.copy_left
             }
         };
-        match self.owed.checked_sub(length as u64) {
-            Some(owed) => self.owed = owed,
+
+        match self.block_left.checked_sub(length as u64) {
+            Some(block_left) => self.block_left = block_left,
             None => return Err(CORRUPT("block longer than its declared length")),
         }
         Ok(())
@@ -258,7 +275,7 @@ impl Decoder {
 }
 
 #[inline]
-fn next(block: &[u8], at: &mut usize) -> Result<u8, DecompressError> {
+fn next_byte(block: &[u8], at: &mut usize) -> Result<u8, DecompressError> {
     let byte = block.get(*at).ok_or(TRUNCATED)?;
     *at += 1;
     Ok(*byte)
@@ -267,7 +284,7 @@ fn next(block: &[u8], at: &mut usize) -> Result<u8, DecompressError> {
 fn little_endian(block: &[u8], at: &mut usize, bytes: usize) -> Result<usize, DecompressError> {
     let mut value = 0;
     for index in 0..bytes {
-        value |= usize::from(next(block, at)?) << (8 * index);
+        value |= usize::from(next_byte(block, at)?) << (8 * index);
     }
     Ok(value)
 }

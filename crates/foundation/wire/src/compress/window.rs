@@ -12,16 +12,18 @@
 /// copies from anywhere in it. Untouched pages cost no memory.
 pub(super) const HISTORY: usize = 1024 * 1024;
 const CAPACITY: usize = 3 * HISTORY;
-const SIZE: usize = CAPACITY + STEP;
-/// Short copies are done in one step of this size, beyond their end if need be.
-const STEP: usize = 16;
+const SIZE: usize = CAPACITY + FAST_COPY_SIZE;
+/// A short copy always moves this many bytes, even beyond its end, because a copy of fixed size is faster.
+const FAST_COPY_SIZE: usize = 16;
 
-/// The window; reused from stream to stream.
+/// The window, which is reused from stream to stream.
 pub(super) struct Window {
-    /// `CAPACITY` bytes, and room for the last step to overshoot; more while a larger block is decoded whole.
+    /// `CAPACITY` bytes, plus room for a short copy to overshoot. The buffer is longer while it holds a larger block
+    /// that was decoded in one piece.
     bytes: Vec<u8>,
     read: usize,
     written: usize,
+    /// Where the current block starts. A copy must not reach back before this position.
     floor: usize,
 }
 
@@ -42,7 +44,7 @@ impl Window {
         }
     }
 
-    /// Whether it holds the memory of a large block.
+    /// Returns whether the buffer was enlarged for a large block.
     pub(super) fn is_oversized(&self) -> bool {
         self.bytes.len() > SIZE
     }
@@ -56,8 +58,8 @@ impl Window {
         }
     }
 
-    /// Decodes a whole block of at most `limit` bytes with `fill`, which returns its length. No output may be
-    /// unread.
+    /// Decodes a whole block of at most `limit` bytes with `fill`, which returns the block's length. All earlier
+    /// output must have been read.
     pub(super) fn whole_block<E>(
         &mut self,
         limit: usize,
@@ -81,8 +83,8 @@ impl Window {
         count
     }
 
-    /// Returns whether output must be read before more can be written. Slides the window first if all of it
-    /// was read.
+    /// Returns whether output must be read before more can be written. If the window is at its end and all output was
+    /// read, the window slides first.
     pub(super) fn is_full(&mut self) -> bool {
         if self.written == CAPACITY && self.read == CAPACITY {
             let from = CAPACITY - HISTORY;
@@ -98,8 +100,8 @@ impl Window {
     pub(super) fn literals(&mut self, input: &[u8], length: usize) -> usize {
         let count = length.min(CAPACITY - self.written);
         let target = &mut self.bytes[self.written..];
-        match (input.first_chunk::<STEP>(), target.first_chunk_mut::<STEP>()) {
-            (Some(from), Some(to)) if count <= STEP => *to = *from,
+        match (input.first_chunk::<FAST_COPY_SIZE>(), target.first_chunk_mut::<FAST_COPY_SIZE>()) {
+            (Some(from), Some(to)) if count <= FAST_COPY_SIZE => *to = *from,
             _ => target[..count].copy_from_slice(&input[..count]),
         }
         self.written += count;
@@ -112,11 +114,13 @@ impl Window {
         if offset == 0 || offset > self.written - self.floor || offset > HISTORY {
             return Err(InvalidOffset);
         }
+
         let count = length.min(CAPACITY - self.written);
         let (from, to) = (self.written - offset, self.written);
-        if count <= STEP && offset >= STEP {
-            let step = *self.bytes[from..].first_chunk::<STEP>().expect("room for a step beyond the end");
-            self.bytes[to..to + STEP].copy_from_slice(&step);
+        if count <= FAST_COPY_SIZE && offset >= FAST_COPY_SIZE {
+            let step =
+                *self.bytes[from..].first_chunk::<FAST_COPY_SIZE>().expect("room for a step beyond the end");
+            self.bytes[to..to + FAST_COPY_SIZE].copy_from_slice(&step);
         } else {
             // The copied bytes repeat with the same period, so each round can copy more.
             let mut done = 0;
@@ -126,6 +130,7 @@ impl Window {
                 done += part;
             }
         }
+
         self.written += count;
         Ok(count)
     }

@@ -28,6 +28,7 @@ pub(super) fn xxh32(bytes: &[u8]) -> u32 {
         P5
     };
     hash = hash.wrapping_add(bytes.len() as u32);
+
     let (words, rest) = rest.as_chunks();
     for word in words {
         hash = hash.wrapping_add(u32::from_le_bytes(*word).wrapping_mul(P3)).rotate_left(17).wrapping_mul(P4);
@@ -35,6 +36,7 @@ pub(super) fn xxh32(bytes: &[u8]) -> u32 {
     for byte in rest {
         hash = hash.wrapping_add(u32::from(*byte).wrapping_mul(P5)).rotate_left(11).wrapping_mul(P1);
     }
+
     hash = (hash ^ (hash >> 15)).wrapping_mul(P2);
     hash = (hash ^ (hash >> 13)).wrapping_mul(P3);
     hash ^ (hash >> 16)

@@ -1,4 +1,4 @@
-//! Zstandard frames, with contexts that are reused: making one costs more than compressing a small batch.
+//! Zstandard frames. Contexts are reused, because creating a context costs more than compressing a small batch.
 
 use zstd::stream::raw::{self, CParameter, InBuffer, Operation, OutBuffer};
 use zstd::zstd_safe::{DCtx, ResetDirective};
@@ -6,7 +6,7 @@ use zstd::zstd_safe::{DCtx, ResetDirective};
 use super::{CompressionType, DecompressError};
 
 /// The minimum output space for each compressor call.
-const STEP: usize = 4 * 1024;
+const MIN_OUTPUT_SPACE: usize = 4 * 1024;
 /// With valid parameters, compression can fail only by running out of memory.
 const INFALLIBLE: &str = "zstd compresses any bytes";
 
@@ -34,7 +34,7 @@ impl Encoder {
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
         let mut input = InBuffer::around(input);
         while input.pos() < input.src.len() {
-            room(out, input.src.len() / 4);
+            reserve_output(out, input.src.len() / 4);
             let at = out.len();
             self.raw.run(&mut input, &mut OutBuffer::around_pos(out, at)).expect(INFALLIBLE);
         }
@@ -42,7 +42,7 @@ impl Encoder {
 
     pub(super) fn finish(&mut self, out: &mut Vec<u8>) {
         loop {
-            room(out, 0);
+            reserve_output(out, 0);
             let at = out.len();
             let left = self.raw.finish(&mut OutBuffer::around_pos(out, at), true).expect(INFALLIBLE);
             if left == 0 {
@@ -52,37 +52,39 @@ impl Encoder {
     }
 }
 
-fn room(out: &mut Vec<u8>, wish: usize) {
-    if out.capacity() - out.len() < STEP {
-        out.reserve(wish.max(STEP));
+/// Makes sure that `out` has the minimum spare capacity. If `out` must grow, at least `preferred` bytes are reserved.
+fn reserve_output(out: &mut Vec<u8>, preferred: usize) {
+    if out.capacity() - out.len() < MIN_OUTPUT_SPACE {
+        out.reserve(preferred.max(MIN_OUTPUT_SPACE));
     }
 }
 
-/// A context above this size is freed after use. Levels up to 19 stay below it.
-const KEPT: usize = 9 * 1024 * 1024;
+/// A decompression context above this size is freed after use. Frames of levels up to 19 need less.
+const MAX_RETAINED_CONTEXT_SIZE: usize = 9 * 1024 * 1024;
 
 /// A reusable decompression context. It accepts windows up to 128 MiB, the library's limit and therefore
 /// Kafka's.
 pub(super) struct Decoder {
     context: DCtx<'static>,
     /// Whether the input read so far ends in the middle of a frame.
-    inside: bool,
+    inside_frame: bool,
 }
 
 impl Decoder {
     pub(super) fn new() -> Self {
-        Self { context: DCtx::try_create().expect("memory for a zstd context"), inside: false }
+        Self { context: DCtx::try_create().expect("memory for a zstd context"), inside_frame: false }
     }
 
     pub(super) fn start(&mut self) {
         self.context.reset(ResetDirective::SessionOnly).expect("a session can always be reset");
-        self.inside = false;
+        self.inside_frame = false;
     }
 
     pub(super) fn is_oversized(&self) -> bool {
-        self.context.sizeof() > KEPT
+        self.context.sizeof() > MAX_RETAINED_CONTEXT_SIZE
     }
 
+    /// Decompresses from `input[*at..]` into `out`, and advances `at`. Returns the bytes written; 0 at the end.
     pub(super) fn read(
         &mut self,
         input: &[u8],
@@ -92,20 +94,23 @@ impl Decoder {
         let mut source = InBuffer::around(&input[*at..]);
         loop {
             // Without input left there may still be output left, but only inside a frame.
-            if source.pos() == source.src.len() && !self.inside {
+            if source.pos() == source.src.len() && !self.inside_frame {
                 *at = input.len();
                 return Ok(0);
             }
-            let (consumed, mut target) = (source.pos(), OutBuffer::around(&mut *out));
+
+            let consumed = source.pos();
+            let mut target = OutBuffer::around(&mut *out);
             let hint = self.context.decompress_stream(&mut target, &mut source);
             let hint = hint.map_err(|_| DecompressError::Corrupt(CompressionType::Zstd, "invalid frame"))?;
             let count = target.pos();
-            self.inside = hint != 0;
+            self.inside_frame = hint != 0;
+
             if count > 0 {
                 *at += source.pos();
                 return Ok(count);
             }
-            if source.pos() == consumed && self.inside {
+            if source.pos() == consumed && self.inside_frame {
                 return Err(DecompressError::Truncated(CompressionType::Zstd));
             }
         }

@@ -1,9 +1,8 @@
 //! A single-pass, allocation-free cursor over a batch's records, compressed or not.
 //!
-//! It reads from a slice, or from a decompressor through a fixed read-ahead buffer, and skips keys, values
-//! and headers. Like Kafka, it has two modes. In strict mode a record's fields must exactly fill its declared
-//! length. In lenient mode, which Kafka's validator uses for a compressed batch that it stores unchanged, the
-//! length is ignored.
+//! The cursor reads from a slice, or from a decompressor through a fixed read-ahead buffer, and skips keys, values and
+//! headers. Like Kafka, it has two modes. In strict mode a record's fields must exactly fill its declared length. In
+//! lenient mode, which Kafka's validator uses for a compressed batch that it stores unchanged, the length is ignored.
 
 use std::ops::Range;
 
@@ -14,11 +13,11 @@ use crate::batch::{Batch, TimestampType};
 use crate::compress::{CompressionType, DecompressError, Decompressor, Decompressors};
 
 /// The size of the read-ahead buffer.
-const AHEAD: usize = 16 * 1024;
+const READ_AHEAD_SIZE: usize = 16 * 1024;
 
-/// The limit on a batch's uncompressed size, which Kafka counts in an `int`. Memory use does not depend on
-/// it, but a decompression bomb could otherwise occupy a thread for minutes.
-const MOST: u64 = i32::MAX as u64;
+/// The limit on a batch's uncompressed size, which Kafka counts in an `int`. Memory use does not depend on the
+/// uncompressed size, but without a limit a decompression bomb could occupy a thread for minutes.
+const MAX_UNCOMPRESSED_SIZE: u64 = i32::MAX as u64;
 
 /// Why a batch's records could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -37,21 +36,21 @@ pub enum RecordsError {
     Decompress(#[from] DecompressError),
 }
 
-const ENDS: RecordsError = RecordsError::Malformed("the batch ends inside a record");
-const REMAINING: RecordsError = RecordsError::Malformed("bytes remain after the last record");
+const ENDS_INSIDE_RECORD: RecordsError = RecordsError::Malformed("the batch ends inside a record");
+const TRAILING_BYTES: RecordsError = RecordsError::Malformed("bytes remain after the last record");
 
 /// A record's metadata, without its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHead {
-    /// Its offset. In a producer's batch, this is its index.
+    /// The record's offset. In a producer's batch, this is the record's index.
     pub offset: Offset,
-    /// Its timestamp in ms; the batch's max timestamp with `LogAppendTime`.
+    /// The record's timestamp in ms; the batch's max timestamp with `LogAppendTime`.
     pub timestamp: i64,
-    /// Bytes of the key; `None` for null.
+    /// The length of the key in bytes; `None` for null.
     pub key_length: Option<u32>,
-    /// Bytes of the value; `None` for null.
+    /// The length of the value in bytes; `None` for null.
     pub value_length: Option<u32>,
-    /// How many headers it has.
+    /// The number of headers.
     pub header_count: u32,
 }
 
@@ -67,8 +66,9 @@ pub enum Reading {
 /// An iterator over record metadata. It ends after the batch's record count, or after the first error.
 pub struct RecordCursor<'d> {
     source: AnySource<'d>,
-    clock: Clock,
+    bases: DeltaBases,
     reading: Reading,
+    /// The number of records that are not yet read.
     left: i32,
 }
 
@@ -84,7 +84,7 @@ impl<'d> RecordCursor<'d> {
     ) -> Result<Self, RecordsError> {
         let left = count_of(batch)?;
         let source = AnySource::new(batch, decompressors)?;
-        Ok(Self { source, clock: Clock::of(batch), reading, left })
+        Ok(Self { source, bases: DeltaBases::of(batch), reading, left })
     }
 
     /// Returns the declared length of the first record that is longer than `limit`, without decompressing it.
@@ -100,6 +100,7 @@ impl<'d> RecordCursor<'d> {
             }
             None
         }
+
         match &mut self.source {
             AnySource::Memory(source) => find(source, self.left, self.reading, limit),
             AnySource::Stream(source) => find(source, self.left, self.reading, limit),
@@ -108,10 +109,10 @@ impl<'d> RecordCursor<'d> {
 
     fn read(&mut self) -> Result<RecordHead, RecordsError> {
         self.left -= 1;
-        let (clock, reading, last) = (self.clock, self.reading, self.left == 0);
+        let (bases, reading, last) = (self.bases, self.reading, self.left == 0);
         match &mut self.source {
-            AnySource::Memory(source) => read_record(source, clock, reading, last),
-            AnySource::Stream(source) => read_record(source, clock, reading, last),
+            AnySource::Memory(source) => read_record(source, bases, reading, last),
+            AnySource::Stream(source) => read_record(source, bases, reading, last),
         }
     }
 }
@@ -132,28 +133,30 @@ impl Iterator for RecordCursor<'_> {
     }
 }
 
+/// Reads the metadata of the next record. If that is the batch's `last` record, the source must end after it.
 fn read_record(
     source: &mut impl Source,
-    clock: Clock,
+    bases: DeltaBases,
     reading: Reading,
     last: bool,
 ) -> Result<RecordHead, RecordsError> {
-    let head = match plain_record(source.ahead()?) {
+    let head = match plain_record(source.peek()?) {
         Some(plain) => {
             source.advance(plain.size);
             RecordHead {
-                offset: clock.offset(plain.offset_delta),
-                timestamp: clock.timestamp(i64::from(plain.timestamp_delta)),
+                offset: bases.offset(plain.offset_delta),
+                timestamp: bases.timestamp(i64::from(plain.timestamp_delta)),
                 key_length: u32::try_from(plain.key_length).ok(),
                 value_length: u32::try_from(plain.value_length).ok(),
                 header_count: 0,
             }
         }
         None => {
-            let (prefix, body) = read_whole(source, reading, &mut ())?;
-            clock.head(&prefix, &body)
+            let (prefix, body) = read_prefix_and_body(source, reading, &mut ())?;
+            bases.head(&prefix, &body)
         }
     };
+
     if last {
         expect_end(source)?;
     }
@@ -176,27 +179,28 @@ pub(crate) fn read_in_memory(
     visitor: &mut impl Visitor,
 ) -> Result<(Prefix, usize), RecordsError> {
     let mut source = Memory::new(bytes);
-    let (prefix, _) = read_whole(&mut source, Reading::Strict, visitor)?;
+    let (prefix, _) = read_prefix_and_body(&mut source, Reading::Strict, visitor)?;
     if last {
         expect_end(&mut source)?;
     }
     Ok((prefix, source.position() as usize))
 }
 
-/// After the last record nothing may follow.
+/// Fails unless the source is exhausted, as it must be after a batch's last record.
 pub(crate) fn expect_end(source: &mut impl Source) -> Result<(), RecordsError> {
-    if source.ahead()?.is_empty() { Ok(()) } else { Err(REMAINING) }
+    if source.peek()?.is_empty() { Ok(()) } else { Err(TRAILING_BYTES) }
 }
 
 /// The bases for a batch's offset and timestamp deltas.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock {
+pub(crate) struct DeltaBases {
     base_offset: i64,
     base_timestamp: i64,
+    /// The batch's log append time, which replaces every record's timestamp; `None` with `CreateTime`.
     append_time: Option<i64>,
 }
 
-impl Clock {
+impl DeltaBases {
     pub(crate) fn of(batch: &Batch<'_>) -> Self {
         let appended = batch.attributes().timestamp_type() == TimestampType::LogAppendTime;
         Self {
@@ -231,8 +235,8 @@ impl Clock {
 /// Where records are read from, front to back.
 pub(crate) trait Source {
     /// Returns the next bytes: at least one, except at the end.
-    fn ahead(&mut self) -> Result<&[u8], RecordsError>;
-    /// Consumes bytes that `ahead` returned.
+    fn peek(&mut self) -> Result<&[u8], RecordsError>;
+    /// Consumes bytes that `peek` returned.
     fn advance(&mut self, count: usize);
     /// Returns the number of bytes consumed.
     fn position(&self) -> u64;
@@ -248,11 +252,14 @@ pub(crate) struct Memory<'a> {
 pub(crate) struct Stream<'d> {
     decompressor: Decompressor<'d>,
     buffer: &'d mut [u8],
+    /// The unread bytes are `buffer[start..end]`.
     start: usize,
     end: usize,
-    before: u64,
+    /// The number of bytes that earlier fillings of the buffer held.
+    consumed_before_buffer: u64,
 }
 
+/// The source that suits a batch's codec. Callers match on it, so that each source gets its own compiled loop.
 pub(crate) enum AnySource<'d> {
     Memory(Memory<'d>),
     Stream(Stream<'d>),
@@ -277,7 +284,7 @@ impl<'a> Memory<'a> {
 
 impl Source for Memory<'_> {
     #[inline]
-    fn ahead(&mut self) -> Result<&[u8], RecordsError> {
+    fn peek(&mut self) -> Result<&[u8], RecordsError> {
         Ok(&self.bytes[self.at..])
     }
 
@@ -295,19 +302,19 @@ impl Source for Memory<'_> {
 impl<'d> Stream<'d> {
     fn new(compression: CompressionType, payload: &'d [u8], decompressors: &'d mut Decompressors) -> Self {
         let (decompressor, buffer) = decompressors.start_with_buffer(compression, payload);
-        buffer.resize(AHEAD, 0);
-        Self { decompressor, buffer, start: 0, end: 0, before: 0 }
+        buffer.resize(READ_AHEAD_SIZE, 0);
+        Self { decompressor, buffer, start: 0, end: 0, consumed_before_buffer: 0 }
     }
 }
 
 impl Source for Stream<'_> {
     #[inline]
-    fn ahead(&mut self) -> Result<&[u8], RecordsError> {
+    fn peek(&mut self) -> Result<&[u8], RecordsError> {
         if self.start == self.end {
-            self.before += self.end as u64;
+            self.consumed_before_buffer += self.end as u64;
             (self.start, self.end) = (0, 0);
-            if self.before > MOST {
-                return Err(DecompressError::TooLarge(MOST as usize).into());
+            if self.consumed_before_buffer > MAX_UNCOMPRESSED_SIZE {
+                return Err(DecompressError::TooLarge(MAX_UNCOMPRESSED_SIZE as usize).into());
             }
             self.end = self.decompressor.read(self.buffer)?;
         }
@@ -321,7 +328,7 @@ impl Source for Stream<'_> {
 
     #[inline]
     fn position(&self) -> u64 {
-        self.before + self.start as u64
+        self.consumed_before_buffer + self.start as u64
     }
 }
 
@@ -330,7 +337,7 @@ impl Source for Stream<'_> {
 pub(crate) struct Prefix {
     /// The declared length; never negative in strict mode.
     pub(crate) length: i32,
-    /// Where the bytes that the length counts start.
+    /// The position after the length field, from which the declared length counts.
     pub(crate) start: u64,
     /// The position of the key length field.
     pub(crate) end: u64,
@@ -355,7 +362,7 @@ pub(crate) trait Visitor {
 
 impl Visitor for () {}
 
-pub(crate) fn read_whole(
+pub(crate) fn read_prefix_and_body(
     source: &mut impl Source,
     reading: Reading,
     visitor: &mut impl Visitor,
@@ -375,6 +382,7 @@ pub(crate) fn read_prefix(source: &mut impl Source, reading: Reading) -> Result<
     if reading == Reading::Strict && length < 0 {
         return Err(RecordsError::Malformed("negative record length"));
     }
+
     let start = source.position();
     let end = end_of(reading, start, length);
     let _attributes = byte(source, end)?;
@@ -398,21 +406,24 @@ pub(crate) fn read_body(
     let value = nullable(source, end)?;
     let value_length = length_of(&value);
     visitor.value(value);
+
     let header_count = varint(source, end)?;
     let header_count =
         u32::try_from(header_count).map_err(|_| RecordsError::Malformed("negative header count"))?;
-    let headers = source.position();
+    let headers_start = source.position();
     for _ in 0..header_count {
         nullable(source, end)?.ok_or(RecordsError::Malformed("header without a key"))?;
         nullable(source, end)?;
     }
-    visitor.headers(headers..source.position(), header_count);
+    visitor.headers(headers_start..source.position(), header_count);
+
     if reading == Reading::Strict && source.position() != end {
         return Err(RecordsError::Malformed("a record is longer than its fields"));
     }
     Ok(Body { key_length, value_length, header_count })
 }
 
+/// Returns the source position that a record's fields must not exceed.
 #[inline]
 fn end_of(reading: Reading, start: u64, length: i32) -> u64 {
     match reading {
@@ -429,12 +440,13 @@ fn length_of(range: &Option<Range<u64>>) -> Option<u32> {
 
 const TOO_LONG: RecordsError = RecordsError::Malformed("a varint has too many bytes");
 
+/// Reads one byte, which must lie before the source position `end`.
 #[inline]
 fn byte(source: &mut impl Source, end: u64) -> Result<u8, RecordsError> {
     if source.position() >= end {
-        return Err(ENDS);
+        return Err(ENDS_INSIDE_RECORD);
     }
-    let byte = *source.ahead()?.first().ok_or(ENDS)?;
+    let byte = *source.peek()?.first().ok_or(ENDS_INSIDE_RECORD)?;
     source.advance(1);
     Ok(byte)
 }
@@ -449,18 +461,18 @@ pub(crate) fn nullable(source: &mut impl Source, end: u64) -> Result<Option<Rang
     let start = source.position();
     let after = start + length as u64;
     if after > end {
-        return Err(ENDS);
+        return Err(ENDS_INSIDE_RECORD);
     }
-    pass_over(source, length as usize)?;
+    skip(source, length as usize)?;
     Ok(Some(start..after))
 }
 
 #[inline]
-fn pass_over(source: &mut impl Source, mut left: usize) -> Result<(), RecordsError> {
+fn skip(source: &mut impl Source, mut left: usize) -> Result<(), RecordsError> {
     while left > 0 {
-        let count = source.ahead()?.len().min(left);
+        let count = source.peek()?.len().min(left);
         if count == 0 {
-            return Err(ENDS);
+            return Err(ENDS_INSIDE_RECORD);
         }
         source.advance(count);
         left -= count;
@@ -485,24 +497,28 @@ pub(crate) struct PlainRecord {
     pub(crate) value_length: i32,
 }
 
-/// The fast path, which covers nearly all records: parses the record at the start of `bytes` if it is
-/// complete, has no headers and exactly fills its length. Returns `None` for anything else, valid or not. The
-/// general parser gives the same result in both modes.
+/// Parses the record at the start of `bytes` if the record is complete, has no headers and exactly fills its declared
+/// length. This fast path covers nearly all records, and the general parser would give the same result in both modes.
+/// Returns `None` for any other record, valid or not.
 #[inline]
 pub(crate) fn plain_record(bytes: &[u8]) -> Option<PlainRecord> {
     let mut at = 0;
-    let length = usize::try_from(short(bytes, &mut at)?).ok()?;
+    let length = usize::try_from(short_varint(bytes, &mut at)?).ok()?;
     let bytes = bytes.get(..at + length)?;
+
     // Record attributes are unused.
     at += 1;
-    let timestamp_delta = short(bytes, &mut at)?;
-    let offset_delta = short(bytes, &mut at)?;
+    let timestamp_delta = short_varint(bytes, &mut at)?;
+    let offset_delta = short_varint(bytes, &mut at)?;
+
     let body = at;
-    let key_length = short(bytes, &mut at)?;
+    let key_length = short_varint(bytes, &mut at)?;
     let key = at;
     at += key_length.max(0) as usize;
-    let value_length = short(bytes, &mut at)?;
+    let value_length = short_varint(bytes, &mut at)?;
     at += value_length.max(0) as usize;
+
+    // Exactly one byte must remain: the header count of zero.
     if at + 1 != bytes.len() || bytes[at] != 0 {
         return None;
     }
@@ -519,7 +535,7 @@ pub(crate) fn plain_record(bytes: &[u8]) -> Option<PlainRecord> {
 
 /// Reads a zigzag varint of at most three bytes.
 #[inline]
-fn short(bytes: &[u8], at: &mut usize) -> Option<i32> {
+fn short_varint(bytes: &[u8], at: &mut usize) -> Option<i32> {
     let [b0, rest @ ..] = bytes.get(*at..)? else { return None };
     let mut raw = u32::from(*b0);
     *at += 1;
@@ -536,34 +552,35 @@ fn short(bytes: &[u8], at: &mut usize) -> Option<i32> {
             }
         }
     }
-    Some(signed(raw))
+    Some(zigzag_decode(raw))
 }
 
 #[inline]
-fn signed(raw: u32) -> i32 {
+fn zigzag_decode(raw: u32) -> i32 {
     (raw >> 1) as i32 ^ -((raw & 1) as i32)
 }
 
-/// The maximum sizes of a varint and a varlong.
-const VARINT: usize = 5;
-const VARLONG: usize = 10;
+/// The maximum encoded size of a varint.
+const VARINT_MAX_BYTES: usize = 5;
+/// The maximum encoded size of a varlong.
+const VARLONG_MAX_BYTES: usize = 10;
 
 #[inline]
 fn varint(source: &mut impl Source, end: u64) -> Result<i32, RecordsError> {
-    Ok(signed(number::<VARINT>(source, end)? as u32))
+    Ok(zigzag_decode(unsigned_varint::<VARINT_MAX_BYTES>(source, end)? as u32))
 }
 
 #[inline]
 fn varlong(source: &mut impl Source, end: u64) -> Result<i64, RecordsError> {
-    let raw = number::<VARLONG>(source, end)?;
+    let raw = unsigned_varint::<VARLONG_MAX_BYTES>(source, end)?;
     Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }
 
-/// Reads an unsigned varint of at most `MOST` bytes, with fast paths for one and two bytes.
+/// Reads an unsigned varint of at most `MAX_BYTES` bytes, with fast paths for one and two bytes.
 #[inline]
-fn number<const MOST: usize>(source: &mut impl Source, end: u64) -> Result<u64, RecordsError> {
+fn unsigned_varint<const MAX_BYTES: usize>(source: &mut impl Source, end: u64) -> Result<u64, RecordsError> {
     let left = end - source.position();
-    match *source.ahead()? {
+    match *source.peek()? {
         [first, ..] if first < 0x80 && left >= 1 => {
             source.advance(1);
             Ok(u64::from(first))
@@ -572,14 +589,14 @@ fn number<const MOST: usize>(source: &mut impl Source, end: u64) -> Result<u64, 
             source.advance(2);
             Ok(u64::from(first & 0x7f) | u64::from(second) << 7)
         }
-        _ => long_number(source, end, MOST),
+        _ => long_unsigned_varint(source, end, MAX_BYTES),
     }
 }
 
-/// Reads a varint of any length up to `most`. As in Kafka, bits beyond the type's width are dropped.
-fn long_number(source: &mut impl Source, end: u64, most: usize) -> Result<u64, RecordsError> {
+/// Reads a varint of any length up to `max_bytes`. As in Kafka, bits beyond the type's width are dropped.
+fn long_unsigned_varint(source: &mut impl Source, end: u64, max_bytes: usize) -> Result<u64, RecordsError> {
     let mut raw: u64 = 0;
-    for group in 0..most {
+    for group in 0..max_bytes {
         let byte = byte(source, end)?;
         raw |= u64::from(byte & 0x7f) << (7 * group);
         if byte & 0x80 == 0 {

@@ -1,7 +1,7 @@
 //! Decodes records with their keys, values and headers, for consumers, coordinators and tools.
 //!
-//! An uncompressed batch is not copied: keys, values and headers are slices of its buffer. A compressed one
-//! is decompressed once, within a limit, and they are slices of that.
+//! An uncompressed batch is not copied: keys, values and headers are slices of its buffer. A compressed batch is
+//! decompressed once, within a limit, and the fields are slices of the decompressed buffer.
 
 use std::ops::Range;
 
@@ -9,16 +9,18 @@ use base::ids::Offset;
 use bytes::Bytes;
 
 use super::RecordHeader;
-use super::cursor::{Clock, Memory, RecordsError, Visitor, count_of, nullable, plain_record, read_in_memory};
+use super::cursor::{
+    DeltaBases, Memory, RecordsError, Visitor, count_of, nullable, plain_record, read_in_memory,
+};
 use crate::batch::{BATCH_HEADER_SIZE, Batch};
 use crate::compress::{CompressionType, Decompressors};
 
 /// A record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp in ms, or [`crate::batch::NO_TIMESTAMP`].
+    /// The record's timestamp in ms, or [`crate::batch::NO_TIMESTAMP`].
     pub timestamp: i64,
     /// The key, which determines the partition and the record's identity in compaction.
     pub key: Option<Bytes>,
@@ -31,7 +33,7 @@ pub struct Record {
 /// A record's encoded headers, decoded on demand.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct RecordHeaders {
-    /// Known to hold `count` headers and nothing else.
+    /// The encoded headers, which were validated to be exactly `count` headers.
     bytes: Bytes,
     count: u32,
 }
@@ -42,7 +44,7 @@ impl RecordHeaders {
         self.count as usize
     }
 
-    /// Whether there are none.
+    /// Returns whether the record has no headers.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -76,7 +78,7 @@ fn slice(bytes: &Bytes, range: Range<u64>) -> Bytes {
 pub struct Records {
     bytes: Bytes,
     at: usize,
-    clock: Clock,
+    bases: DeltaBases,
     left: i32,
 }
 
@@ -90,24 +92,27 @@ impl Records {
             Batch::parse(bytes).map_err(|_| RecordsError::Malformed("incomplete or invalid batch"))?;
         let compression = batch.attributes().compression().map_err(RecordsError::UnknownCompression)?;
         let left = count_of(&batch)?;
-        let clock = Clock::of(&batch);
+        let bases = DeltaBases::of(&batch);
+
         let bytes = if compression == CompressionType::None || left == 0 {
             bytes.slice(BATCH_HEADER_SIZE..batch.size())
         } else {
             Bytes::from(decompressors.decompress(compression, batch.payload(), limit)?)
         };
-        Ok(Self { bytes, at: 0, clock, left })
+        Ok(Self { bytes, at: 0, bases, left })
     }
 
+    /// Reads the next record with the general parser.
     fn read(&mut self) -> Result<Record, RecordsError> {
         self.left -= 1;
         let mut fields = Fields::default();
         let (prefix, size) = read_in_memory(&self.bytes[self.at..], self.left == 0, &mut fields)?;
         let bytes = self.bytes.slice(self.at..self.at + size);
         self.at += size;
+
         Ok(Record {
-            offset: self.clock.offset(prefix.offset_delta),
-            timestamp: self.clock.timestamp(prefix.timestamp_delta),
+            offset: self.bases.offset(prefix.offset_delta),
+            timestamp: self.bases.timestamp(prefix.timestamp_delta),
             key: fields.key.map(|range| slice(&bytes, range)),
             value: fields.value.map(|range| slice(&bytes, range)),
             headers: RecordHeaders { bytes: slice(&bytes, fields.headers), count: fields.header_count },
@@ -123,23 +128,28 @@ impl Iterator for Records {
         if self.left == 0 {
             return None;
         }
-        // `read` also checks that nothing follows the last record.
+
+        // The last record never takes the fast path, because `read` also checks that nothing follows it.
         if self.left > 1
             && let Some(plain) = plain_record(&self.bytes[self.at..])
         {
-            // Only the count of headers follows the value.
-            let (key_start, value_end) = (self.at + plain.key, self.at + plain.size - 1);
-            (self.at, self.left) = (self.at + plain.size, self.left - 1);
+            let key_start = self.at + plain.key;
+            // Only the header count, which is one byte, follows the value.
+            let value_end = self.at + plain.size - 1;
+            self.at += plain.size;
+            self.left -= 1;
+
             let [key, value] =
                 [plain.key_length, plain.value_length].map(|length| usize::try_from(length).ok());
             return Some(Ok(Record {
-                offset: self.clock.offset(plain.offset_delta),
-                timestamp: self.clock.timestamp(plain.timestamp_delta.into()),
+                offset: self.bases.offset(plain.offset_delta),
+                timestamp: self.bases.timestamp(plain.timestamp_delta.into()),
                 key: key.map(|length| self.bytes.slice(key_start..key_start + length)),
                 value: value.map(|length| self.bytes.slice(value_end - length..value_end)),
                 headers: RecordHeaders::default(),
             }));
         }
+
         let item = self.read();
         if item.is_err() {
             self.left = 0;
@@ -148,6 +158,7 @@ impl Iterator for Records {
     }
 }
 
+/// Collects the positions of a record's fields from the parser.
 #[derive(Default)]
 struct Fields {
     key: Option<Range<u64>>,
@@ -166,6 +177,7 @@ impl Visitor for Fields {
     }
 
     fn headers(&mut self, range: Range<u64>, count: u32) {
-        (self.headers, self.header_count) = (range, count);
+        self.headers = range;
+        self.header_count = count;
     }
 }

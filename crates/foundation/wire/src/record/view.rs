@@ -3,20 +3,20 @@
 
 use base::ids::Offset;
 
-use super::cursor::{Clock, RecordsError, Visitor, count_of, plain_record, read_in_memory};
+use super::cursor::{DeltaBases, RecordsError, Visitor, count_of, plain_record, read_in_memory};
 use crate::batch::Batch;
 use std::ops::Range;
 
 /// A record borrowed from its batch's buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp in ms; the batch's max timestamp with `LogAppendTime`.
+    /// The record's timestamp in ms; the batch's max timestamp with `LogAppendTime`.
     pub timestamp: i64,
-    /// Its key.
+    /// The key; `None` for null.
     pub key: Option<&'a [u8]>,
-    /// Whether its value is not null.
+    /// Whether the value is not null.
     pub has_value: bool,
     /// The encoded record from the key length on, which is independent of the batch's base offset and
     /// timestamp.
@@ -26,40 +26,44 @@ pub struct RecordView<'a> {
 /// The records of one batch, read strictly. Ends after the batch's record count, or after the first error.
 pub struct RecordViews<'a> {
     bytes: &'a [u8],
-    clock: Clock,
+    bases: DeltaBases,
     left: i32,
 }
 
 impl<'a> RecordViews<'a> {
-    /// The records of a batch in `records`: its payload, decompressed if it was compressed.
+    /// Returns an iterator over `records`, which is the payload of `batch`, decompressed if it was compressed.
     ///
     /// # Errors
     /// `Malformed` for a negative record count.
     pub fn new(batch: &Batch<'_>, records: &'a [u8]) -> Result<Self, RecordsError> {
-        Ok(Self { bytes: records, clock: Clock::of(batch), left: count_of(batch)? })
+        Ok(Self { bytes: records, bases: DeltaBases::of(batch), left: count_of(batch)? })
     }
 
     fn read(&mut self) -> Result<RecordView<'a>, RecordsError> {
         self.left -= 1;
         let bytes = self.bytes;
+
+        // The last record takes the fast path only if nothing follows it. Otherwise the general parser reports the
+        // error.
         if let Some(plain) = plain_record(bytes)
             && (self.left > 0 || plain.size == bytes.len())
         {
             self.bytes = &bytes[plain.size..];
             return Ok(RecordView {
-                offset: self.clock.offset(plain.offset_delta),
-                timestamp: self.clock.timestamp(i64::from(plain.timestamp_delta)),
+                offset: self.bases.offset(plain.offset_delta),
+                timestamp: self.bases.timestamp(i64::from(plain.timestamp_delta)),
                 key: usize::try_from(plain.key_length).ok().map(|length| &bytes[plain.key..][..length]),
                 has_value: plain.value_length >= 0,
                 body: &bytes[plain.body..plain.size],
             });
         }
+
         let mut fields = Fields::default();
         let (prefix, end) = read_in_memory(bytes, self.left == 0, &mut fields)?;
         self.bytes = &bytes[end..];
         Ok(RecordView {
-            offset: self.clock.offset(prefix.offset_delta),
-            timestamp: self.clock.timestamp(prefix.timestamp_delta),
+            offset: self.bases.offset(prefix.offset_delta),
+            timestamp: self.bases.timestamp(prefix.timestamp_delta),
             key: fields.key.map(|range| &bytes[range.start as usize..range.end as usize]),
             has_value: fields.has_value,
             body: &bytes[prefix.end as usize..end],
@@ -82,6 +86,7 @@ impl<'a> Iterator for RecordViews<'a> {
     }
 }
 
+/// Collects what a view needs from the parser.
 #[derive(Default)]
 struct Fields {
     key: Option<Range<u64>>,

@@ -14,6 +14,7 @@ pub(super) struct Checks<'a> {
     /// Whether the batch has the timestamp type `LogAppendTime`, which a producer must not set.
     claims_append_time: bool,
     reading: Reading,
+    /// The number of records checked so far.
     count: i32,
     pub(super) max_timestamp: i64,
     pub(super) index_of_max_timestamp: i32,
@@ -24,6 +25,7 @@ pub(super) struct Checks<'a> {
     /// highly compressed batch cannot cause a huge response.
     errors_limit: usize,
     error_count: usize,
+    /// The error code for the response if any record is invalid.
     code: ErrorCode,
 }
 
@@ -64,6 +66,7 @@ impl<'a> Checks<'a> {
             (self.max_timestamp, self.index_of_max_timestamp) = (record.timestamp, index);
         }
         self.in_order &= record.offset.0 == i64::from(index);
+
         if self.rules.compacted && record.key_length.is_none() {
             self.missing_key(index);
         } else if self.rules.timestamp_type == TimestampType::CreateTime && record.timestamp != NO_TIMESTAMP {
@@ -108,7 +111,7 @@ impl<'a> Checks<'a> {
     #[cold]
     fn append_time_claimed(&mut self, batch_index: i32, record: &RecordHead) {
         self.code = ErrorCode::INVALID_TIMESTAMP;
-        // The text names the class that Kafka reads such a batch with.
+        // The message names the Java class with which Kafka reads a record in this mode.
         let class = match self.reading {
             Reading::Strict => "DefaultRecord",
             Reading::Lenient => "PartialDefaultRecord",
@@ -126,6 +129,7 @@ impl<'a> Checks<'a> {
         });
     }
 
+    /// Counts an invalid record, and formats its message only while the limit on listed errors is not reached.
     fn error(&mut self, batch_index: i32, message: impl FnOnce() -> String) {
         self.error_count += 1;
         if self.errors.len() < self.errors_limit {
@@ -159,7 +163,7 @@ fn describe(error: &RecordError) -> String {
 }
 
 /// Validates all records of a batch whose payload is stored unchanged.
-pub(super) fn walk(
+pub(super) fn validate_records(
     batch: &Batch<'_>,
     rules: &AppendRules<'_>,
     now: WallTime,
@@ -169,15 +173,17 @@ pub(super) fn walk(
     let reading = if compressed { Reading::Lenient } else { Reading::Strict };
     let unreadable = |error| Refused::unreadable(error, compressed);
     let mut checks = Checks::new(batch, rules, now, reading);
+
     for record in RecordCursor::new(batch, reading, &mut scratch.decompressors).map_err(unreadable)? {
         checks.record(&record.map_err(unreadable)?);
     }
+
     checks.errors()?;
     if compressed && !checks.in_order {
         // Kafka tries to rewrite such a batch, but fails because it has skipped the keys and values.
         return Err(Refused::of(ErrorCode::UNKNOWN_SERVER_ERROR));
     }
-    keep(batch, checks)
+    accept_unchanged_payload(batch, checks)
 }
 
 /// Validates only the header, checking its max timestamp like a record's.
@@ -187,6 +193,8 @@ pub(super) fn trust_header(
     now: WallTime,
 ) -> Result<Accepted, Box<Refused>> {
     let mut checks = Checks::new(batch, rules, now, Reading::Lenient);
+
+    // The stand-in record has a key, so that the batch passes the check for compacted topics.
     checks.record(&RecordHead {
         offset: batch.base_offset(),
         timestamp: batch.max_timestamp(),
@@ -196,10 +204,11 @@ pub(super) fn trust_header(
     });
     checks.errors()?;
     checks.index_of_max_timestamp = batch.last_offset_delta();
-    keep(batch, checks)
+    accept_unchanged_payload(batch, checks)
 }
 
-fn keep(batch: &Batch<'_>, checks: Checks<'_>) -> Result<Accepted, Box<Refused>> {
+/// Accepts the batch with the client's payload, correcting only the header's timestamp type and max timestamp.
+fn accept_unchanged_payload(batch: &Batch<'_>, checks: Checks<'_>) -> Result<Accepted, Box<Refused>> {
     let mut header = batch.header();
     let max_timestamp = checks.log_append_time().unwrap_or(checks.max_timestamp);
     header.set_max_timestamp(checks.rules.timestamp_type, max_timestamp);

@@ -17,33 +17,38 @@ const UP_TO_PRODUCER_ID: usize = 51;
 /// The error for the response, which may apply to the whole request.
 pub fn only_batch(records: &[u8], version: i16) -> Result<Batch<'_>, Box<Refused>> {
     let invalid = || Refused::without_log_start(ErrorCode::INVALID_RECORD);
-    let broken = || Refused::whole_request(ErrorCode::UNKNOWN_SERVER_ERROR, None);
-    let first = match next(records) {
-        Next::Entry(entry) => entry,
-        Next::End => return Err(invalid()),
-        Next::Corrupt(message) => {
+    let unknown_error = || Refused::whole_request(ErrorCode::UNKNOWN_SERVER_ERROR, None);
+
+    let first = match peek_entry(records) {
+        NextEntry::Entry(entry) => entry,
+        NextEntry::End => return Err(invalid()),
+        NextEntry::Corrupt(message) => {
             return Err(Refused::whole_request(ErrorCode::CORRUPT_MESSAGE, Some(message)));
         }
-        Next::Overflow => return Err(broken()),
+        NextEntry::Overflow => return Err(unknown_error()),
     };
+
     if first.magic < 2 {
         return Err(invalid());
     }
     if version < FIRST_ZSTD_VERSION && compression(&records[..first.size]) == CompressionType::Zstd.id() {
         return Err(Refused::without_log_start(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
     }
-    match next(&records[first.size..]) {
-        Next::Entry(_) => return Err(invalid()),
-        Next::End => {}
-        Next::Corrupt(_) => return Err(Refused::without_log_start(ErrorCode::CORRUPT_MESSAGE)),
-        Next::Overflow => return Err(broken()),
+
+    // A second complete entry is an error, but an incomplete one is ignored.
+    match peek_entry(&records[first.size..]) {
+        NextEntry::Entry(_) => return Err(invalid()),
+        NextEntry::End => {}
+        NextEntry::Corrupt(_) => return Err(Refused::without_log_start(ErrorCode::CORRUPT_MESSAGE)),
+        NextEntry::Overflow => return Err(unknown_error()),
     }
+
     if first.size < UP_TO_PRODUCER_ID {
-        return Err(broken());
+        return Err(unknown_error());
     }
     Batch::parse(&records[..first.size]).map_err(|_| {
-        // The batch is shorter than a header. Kafka detects that at the CRC check, after it checks the base
-        // offset.
+        // The batch is shorter than a header. Kafka detects this at the CRC check, which comes after its check of the
+        // base offset.
         match first.offset.0 {
             0 => Refused::without_log_start(ErrorCode::CORRUPT_MESSAGE),
             _ => Refused::of(ErrorCode::INVALID_RECORD),
@@ -51,24 +56,29 @@ pub fn only_batch(records: &[u8], version: i16) -> Result<Batch<'_>, Box<Refused
     })
 }
 
-enum Next {
+/// What Kafka's batch iterator would find at the start of some bytes.
+enum NextEntry {
     Entry(LogEntry),
+    /// No complete entry follows.
     End,
+    /// The length or the magic is invalid. The string is Kafka's error message.
     Corrupt(String),
     /// The length plus the offset and length fields overflows an `i32`.
     Overflow,
 }
 
-fn next(bytes: &[u8]) -> Next {
+fn peek_entry(bytes: &[u8]) -> NextEntry {
     match LogEntry::peek(bytes) {
-        Ok(entry) if entry.size <= bytes.len() => Next::Entry(entry),
-        Ok(_) | Err(BatchError::Torn { .. }) => Next::End,
-        Err(BatchError::InvalidLength(length)) if length > i32::MAX - LOG_OVERHEAD as i32 => Next::Overflow,
+        Ok(entry) if entry.size <= bytes.len() => NextEntry::Entry(entry),
+        Ok(_) | Err(BatchError::Torn { .. }) => NextEntry::End,
+        Err(BatchError::InvalidLength(length)) if length > i32::MAX - LOG_OVERHEAD as i32 => {
+            NextEntry::Overflow
+        }
         Err(BatchError::InvalidLength(length)) => {
-            Next::Corrupt(format!("Record size {length} is less than the minimum record overhead (14)"))
+            NextEntry::Corrupt(format!("Record size {length} is less than the minimum record overhead (14)"))
         }
         Err(BatchError::UnknownMagic(magic) | BatchError::LegacyMagic(magic)) => {
-            Next::Corrupt(format!("Invalid magic found in record: {magic}"))
+            NextEntry::Corrupt(format!("Invalid magic found in record: {magic}"))
         }
     }
 }

@@ -11,10 +11,11 @@ use super::{Accepted, AppendRules, Refused, Scratch, conclude};
 use crate::batch::{Attributes, BATCH_HEADER_SIZE, Batch, BatchHeader, NO_TIMESTAMP, TimestampType};
 use crate::compress::{Compression, Compressor};
 use crate::record::{
-    AnySource, Clock, Reading, RecordHead, RecordsError, Source, expect_end, read_body, read_prefix,
+    AnySource, DeltaBases, Reading, RecordHead, RecordsError, Source, expect_end, read_body, read_prefix,
 };
 use crate::varint::{put_varint, put_varlong, varint_size, varlong_size};
 
+/// Validates the records of `batch` while recompressing them with the codec `target`.
 pub(super) fn rewrite(
     batch: &Batch<'_>,
     rules: &AppendRules<'_>,
@@ -25,14 +26,16 @@ pub(super) fn rewrite(
     let compressed = batch.attributes().is_compressed();
     let unreadable = |error| Refused::unreadable(error, compressed);
     let mut checks = Checks::new(batch, rules, now, Reading::Strict);
+
     let mut payload = Vec::new();
     let limit = rules.max_message_bytes.saturating_sub(BATCH_HEADER_SIZE);
     let compressor = scratch.compressors.start(target, None, &mut payload);
     let mut rewriter = Rewriter {
-        clock: Clock::of(batch),
+        bases: DeltaBases::of(batch),
         base_timestamp: NO_TIMESTAMP,
-        sink: Sink { compressor, out: &mut payload, pending: Vec::new(), limit, is_over: false },
+        sink: Sink { compressor, out: &mut payload, pending: Vec::new(), limit, is_too_large: false },
     };
+
     let source = AnySource::new(batch, &mut scratch.decompressors).map_err(unreadable)?;
     let count = batch.record_count();
     match source {
@@ -40,6 +43,8 @@ pub(super) fn rewrite(
         AnySource::Stream(mut source) => rewriter.records(&mut source, count, &mut checks),
     }
     .map_err(unreadable)?;
+
+    // Invalid records take precedence over an oversized result.
     checks.errors()?;
     let base_timestamp = rewriter.base_timestamp;
     if !rewriter.sink.finish() {
@@ -64,12 +69,14 @@ fn header(
         .with_transactional(batch.attributes().is_transactional());
     let mut header = batch.header();
     let max_timestamp = checks.log_append_time().unwrap_or(checks.max_timestamp);
-    header.describe(attributes, base_timestamp, max_timestamp, payload);
+    header.set_payload(attributes, base_timestamp, max_timestamp, payload);
     header
 }
 
+/// Copies records from the old batch into the new payload.
 struct Rewriter<'o, 'c> {
-    clock: Clock,
+    bases: DeltaBases,
+    /// The new batch's base timestamp, which is the timestamp of the first record.
     base_timestamp: i64,
     sink: Sink<'o, 'c>,
 }
@@ -91,23 +98,26 @@ impl Rewriter<'_, '_> {
     /// copied.
     fn record(&mut self, source: &mut impl Source, index: i32) -> Result<RecordHead, RecordsError> {
         let prefix = read_prefix(source, Reading::Strict)?;
-        let timestamp = self.clock.timestamp(prefix.timestamp_delta);
+        let timestamp = self.bases.timestamp(prefix.timestamp_delta);
         if index == 0 {
             self.base_timestamp = timestamp;
         }
-        let delta = timestamp.wrapping_sub(self.base_timestamp);
-        // Negative if the prefix alone exceeds the declared length, which `read_body` then rejects.
-        let rest = i64::from(prefix.length) - (source.position() - prefix.start) as i64;
-        let length = (1 + varlong_size(delta) + varint_size(index)) as i64 + rest;
+        let timestamp_delta = timestamp.wrapping_sub(self.base_timestamp);
+
+        // The body length is negative if the prefix alone exceeds the declared length, which `read_body` rejects.
+        let body_length = i64::from(prefix.length) - (source.position() - prefix.start) as i64;
+        let length = (1 + varlong_size(timestamp_delta) + varint_size(index)) as i64 + body_length;
+
         let mut head = Vec::with_capacity(24);
         put_varint(&mut head, i32::try_from(length).unwrap_or(i32::MAX));
         head.push(0);
-        put_varlong(&mut head, delta);
+        put_varlong(&mut head, timestamp_delta);
         put_varint(&mut head, index);
         self.sink.write(&head);
+
         let mut tee = Tee { source, sink: &mut self.sink };
         let body = read_body(&mut tee, Reading::Strict, &prefix, &mut ())?;
-        Ok(self.clock.head(&prefix, &body))
+        Ok(self.bases.head(&prefix, &body))
     }
 }
 
@@ -118,13 +128,13 @@ struct Tee<'s, 'o, 'c, S> {
 }
 
 impl<S: Source> Source for Tee<'_, '_, '_, S> {
-    fn ahead(&mut self) -> Result<&[u8], RecordsError> {
-        self.source.ahead()
+    fn peek(&mut self) -> Result<&[u8], RecordsError> {
+        self.source.peek()
     }
 
     fn advance(&mut self, count: usize) {
-        let ahead = self.source.ahead().expect("`ahead` already returned these bytes");
-        self.sink.write(&ahead[..count]);
+        let bytes = self.source.peek().expect("`peek` already returned these bytes");
+        self.sink.write(&bytes[..count]);
         self.source.advance(count);
     }
 
@@ -133,41 +143,43 @@ impl<S: Source> Source for Tee<'_, '_, '_, S> {
     }
 }
 
-/// The new batch's payload. Stops growing above the limit, while the records are still checked.
+/// The new batch's payload. Once the payload exceeds the limit, further writes are dropped, so that the remaining
+/// records can still be checked.
 struct Sink<'o, 'c> {
     compressor: Compressor<'c>,
     out: &'o mut Vec<u8>,
     /// Buffers small writes, which are expensive for compressors.
     pending: Vec<u8>,
     limit: usize,
-    is_over: bool,
+    is_too_large: bool,
 }
 
 impl Sink<'_, '_> {
-    const GATHERED: usize = 4 * 1024;
+    const MAX_PENDING: usize = 4 * 1024;
 
     fn write(&mut self, bytes: &[u8]) {
-        if self.is_over {
+        if self.is_too_large {
             return;
         }
-        if self.pending.len() + bytes.len() <= Self::GATHERED {
+        if self.pending.len() + bytes.len() <= Self::MAX_PENDING {
             self.pending.extend_from_slice(bytes);
             return;
         }
+
         self.compressor.write(&self.pending, self.out);
         self.pending.clear();
         self.compressor.write(bytes, self.out);
-        self.is_over = self.out.len() > self.limit;
+        self.is_too_large = self.out.len() > self.limit;
     }
 
     /// Ends the stream. Returns false if the output exceeds the limit.
     fn finish(mut self) -> bool {
-        if !self.is_over {
+        if !self.is_too_large {
             self.compressor.write(&self.pending, self.out);
             self.pending.clear();
             self.compressor.finish(self.out);
-            self.is_over = self.out.len() > self.limit;
+            self.is_too_large = self.out.len() > self.limit;
         }
-        !self.is_over
+        !self.is_too_large
     }
 }
