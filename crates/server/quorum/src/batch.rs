@@ -10,23 +10,24 @@ use wire::record::Records;
 use crate::control_records::ControlRecord;
 use crate::error::Error;
 
-/// The most bytes that a compressed batch may hold. Kafka writes none, but reads them.
+/// The most bytes to which a batch may decompress. Kafka never compresses the metadata log, but reads compressed
+/// batches.
 const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A decoded record batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogBatch {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base: Offset,
-    /// The offset after its last record.
+    /// The offset after the batch's last record.
     pub end: Offset,
-    /// The epoch of the leader that wrote it.
+    /// The epoch of the leader that wrote the batch.
     pub epoch: LeaderEpoch,
-    /// The maximum timestamp of its records.
+    /// The maximum timestamp of the records.
     pub timestamp: WallTime,
-    /// Its size in the log, in bytes.
+    /// The batch's size in the log, in bytes.
     pub size: usize,
-    /// Its records.
+    /// The records.
     pub content: Content,
 }
 
@@ -39,7 +40,7 @@ pub enum Content {
     Data(Vec<(Offset, Bytes)>),
 }
 
-/// An iterator over the batches in a buffer that starts at a batch boundary. It stops after the first error.
+/// An iterator over the batches in a buffer that starts at a batch boundary. Iteration stops after the first error.
 pub struct LogBatches {
     bytes: Bytes,
     decompressors: Decompressors,
@@ -57,6 +58,7 @@ impl LogBatches {
         if !batch.is_crc_valid() {
             return Err(damaged("CRC mismatch".to_owned()));
         }
+
         let records = Records::new(&self.bytes, &mut self.decompressors, DECOMPRESSED_BYTES_MAX);
         let mut records = records.map_err(|error| damaged(error.to_string()))?;
         let content = if batch.attributes().is_control() {
@@ -67,9 +69,11 @@ impl LogBatches {
             }
             Content::Control(control)
         } else {
-            let values = records.map(|record| record.map(|one| (one.offset, one.value.unwrap_or_default())));
+            let values =
+                records.map(|record| record.map(|record| (record.offset, record.value.unwrap_or_default())));
             Content::Data(values.collect::<Result<_, _>>().map_err(|error| damaged(error.to_string()))?)
         };
+
         Ok(LogBatch {
             base: batch.base_offset(),
             end: batch.next_offset(),

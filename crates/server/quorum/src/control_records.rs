@@ -4,7 +4,7 @@
 //! key    | version i16 = 0 | type i16 |
 //! value  | the record, whose first field is its version |
 //! ```
-//! See KIP-595, KIP-630 and KIP-853. They are stored in batches with the control bit set.
+//! See KIP-595, KIP-630 and KIP-853. Control records are stored in batches with the control bit set.
 
 use base::ids::{LeaderEpoch, Offset};
 use base::time::WallTime;
@@ -41,7 +41,8 @@ pub enum ControlRecord {
     KRaftVersion(KRaftVersionRecord),
     /// Sets the voter set from this offset on.
     Voters(VotersRecord),
-    /// Any other type, such as a transaction marker or one from a newer Kafka version. It is ignored.
+    /// Any other type, such as a transaction marker or a type from a newer Kafka version. The quorum ignores these
+    /// records.
     Other(i16),
 }
 
@@ -67,6 +68,7 @@ impl ControlRecord {
         })
     }
 
+    /// Returns the record's key and value.
     fn encode(&self) -> (Vec<u8>, Vec<u8>) {
         let (kind, value) = match self {
             Self::LeaderChange(record) => (LEADER_CHANGE, write(record, record.version)),
@@ -92,7 +94,7 @@ pub fn control_batch(base: Offset, epoch: LeaderEpoch, now: WallTime, records: &
     batch.finish()
 }
 
-/// Decodes a control record value. Its first field is the schema version, so that is read first.
+/// Decodes the value of a control record, in the schema version that the value's first field gives.
 fn read<M: Message>(what: &'static str, value: Bytes) -> Result<M, Error> {
     let decode = |value: Bytes| -> Result<M, DecodeError> {
         let version = Reader::new(value.clone()).i16()?;

@@ -15,11 +15,11 @@ use crate::role::Role;
 use crate::voters::{ReplicaKey, Voter};
 
 /// The first response version with directory ids and node endpoints.
-const DIRECTORIES_FROM: i16 = 2;
+const FIRST_VERSION_WITH_DIRECTORIES: i16 = 2;
 
 /// Returns `response` without the fields that `version` cannot encode.
 pub fn in_version(mut response: DescribeQuorumResponse, version: i16) -> DescribeQuorumResponse {
-    if version >= DIRECTORIES_FROM {
+    if version >= FIRST_VERSION_WITH_DIRECTORIES {
         return response;
     }
     response.nodes.clear();
@@ -36,7 +36,8 @@ impl Quorum {
     pub fn describe(&self, request: &DescribeQuorumRequest, now: Now) -> DescribeQuorumResponse {
         let is_metadata_partition = match &request.topics[..] {
             [topic] => {
-                topic.topic_name == TOPIC && topic.partitions.iter().all(|one| one.partition_index == 0)
+                topic.topic_name == TOPIC
+                    && topic.partitions.iter().all(|partition| partition.partition_index == 0)
             }
             _ => false,
         };
@@ -46,13 +47,17 @@ impl Quorum {
         let Role::Leader(leader) = &self.role else {
             return refusal(request, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
-        let replica_state = |key: ReplicaKey, at: Option<&crate::role::leader::Progress>| ReplicaState {
-            replica_id: key.id.0,
-            replica_directory_id: key.directory.0,
-            log_end_offset: at.and_then(|at| at.end).map_or(-1, |end| end.0),
-            last_fetch_timestamp: at.map_or(-1, |at| at.last_fetch.wall.0),
-            last_caught_up_timestamp: at.and_then(|at| at.caught_up).map_or(-1, |at| at.0),
-        };
+
+        let replica_state =
+            |key: ReplicaKey, progress: Option<&crate::role::leader::Progress>| ReplicaState {
+                replica_id: key.id.0,
+                replica_directory_id: key.directory.0,
+                log_end_offset: progress.and_then(|progress| progress.end).map_or(-1, |end| end.0),
+                last_fetch_timestamp: progress.map_or(-1, |progress| progress.last_fetch.wall.0),
+                last_caught_up_timestamp: progress
+                    .and_then(|progress| progress.caught_up)
+                    .map_or(-1, |time| time.0),
+            };
         let local_state = ReplicaState {
             replica_id: self.local.key.id.0,
             replica_directory_id: self.local.key.directory.0,
@@ -60,10 +65,11 @@ impl Quorum {
             last_fetch_timestamp: now.wall.0,
             last_caught_up_timestamp: now.wall.0,
         };
+
         let voters = self.history.voters();
         // Static voters have no directory id.
         let is_static = self.history.voters_offset().is_none();
-        let state = |voter: &Voter| {
+        let voter_state = |voter: &Voter| {
             let state = match voter.key.id == self.local.key.id {
                 true => local_state.clone(),
                 false => replica_state(voter.key, leader.progress_of(voter)),
@@ -71,16 +77,19 @@ impl Quorum {
             let directory = if is_static { Uuid::default() } else { state.replica_directory_id };
             ReplicaState { replica_directory_id: directory, ..state }
         };
+
+        // A negative id belongs to a client that fetches the log without being a replica.
         let observers =
             leader.replicas.iter().filter(|(key, _)| !voters.contains(**key) && key.id >= NodeId(0));
         let observers = observers.map(|(key, progress)| replica_state(*key, Some(progress)));
+
         let partition = PartitionData {
             partition_index: 0,
             error_code: ErrorCode::NONE,
             leader_id: self.local.key.id.0,
             leader_epoch: self.epoch().0,
             high_watermark: self.leader_high_watermark().map_or(-1, |offset| offset.0),
-            current_voters: voters.iter().map(state).collect(),
+            current_voters: voters.iter().map(voter_state).collect(),
             observers: observers.collect(),
             ..Default::default()
         };
@@ -108,8 +117,8 @@ pub fn refusal(request: &DescribeQuorumRequest, error_code: ErrorCode) -> Descri
         partitions: topic
             .partitions
             .iter()
-            .map(|one| PartitionData {
-                partition_index: one.partition_index,
+            .map(|partition| PartitionData {
+                partition_index: partition.partition_index,
                 error_code,
                 ..Default::default()
             })

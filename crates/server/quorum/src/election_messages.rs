@@ -102,7 +102,9 @@ impl InboundRequest {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
         let [partition] = &topic.partitions[..] else { return Err(ErrorCode::INVALID_REQUEST) };
-        let (epoch, last_epoch) = (partition.replica_epoch, partition.last_offset_epoch);
+
+        let epoch = partition.replica_epoch;
+        let last_epoch = partition.last_offset_epoch;
         // A candidate has incremented its epoch past that of its last record; a pre-vote sender has not.
         let has_valid_epochs = if partition.pre_vote { last_epoch <= epoch } else { last_epoch < epoch };
         let is_valid = topic.topic_name == TOPIC
@@ -114,6 +116,7 @@ impl InboundRequest {
         if !is_valid {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
         let vote = VoteRequest {
             epoch: LeaderEpoch(epoch),
             voter: voter(request.voter_id, partition.voter_directory_id),
@@ -140,14 +143,15 @@ impl InboundRequest {
         if !is_metadata_partition || partition.leader_id < 0 || partition.leader_epoch < 0 {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
         let endpoint = request.leader_endpoints.first();
         let body = RaftRequest::BeginEpoch {
             epoch: LeaderEpoch(partition.leader_epoch),
             voter: voter(request.voter_id, partition.voter_directory_id),
-            endpoint: endpoint.map(|one| Endpoint {
-                name: one.name.clone(),
-                host: one.host.clone(),
-                port: one.port,
+            endpoint: endpoint.map(|listener| Endpoint {
+                name: listener.name.clone(),
+                host: listener.host.clone(),
+                port: listener.port,
             }),
         };
         Ok(Self::without_limits(body, partition.leader_id, DirectoryId::default().0))
@@ -165,29 +169,36 @@ impl InboundRequest {
         if !is_metadata_partition || partition.leader_id < 0 || partition.leader_epoch < 0 {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
+        // Version 1 lists the successors with directory ids as `preferred_candidates`. Version 0 has only their node
+        // ids.
         let candidates = partition.preferred_candidates.iter();
         let mut successors: Vec<_> = candidates
-            .map(|one| ReplicaKey::new(NodeId(one.candidate_id), DirectoryId(one.candidate_directory_id)))
+            .map(|candidate| {
+                ReplicaKey::new(NodeId(candidate.candidate_id), DirectoryId(candidate.candidate_directory_id))
+            })
             .collect();
         if successors.is_empty() {
             let ids = partition.preferred_successors.iter();
             successors.extend(ids.map(|id| ReplicaKey::new(NodeId(*id), DirectoryId::default())));
         }
+
         let endpoint = request.leader_endpoints.first();
         let body = RaftRequest::EndEpoch {
             epoch: LeaderEpoch(partition.leader_epoch),
             successors,
-            endpoint: endpoint.map(|one| Endpoint {
-                name: one.name.clone(),
-                host: one.host.clone(),
-                port: one.port,
+            endpoint: endpoint.map(|listener| Endpoint {
+                name: listener.name.clone(),
+                host: listener.host.clone(),
+                port: listener.port,
             }),
         };
         Ok(Self::without_limits(body, partition.leader_id, DirectoryId::default().0))
     }
 }
 
-/// Defines the conversions of an election response. The three differ only in Vote's `vote_granted`.
+/// Defines the conversions of one election response from and to Kafka's message. The responses to Vote,
+/// BeginQuorumEpoch and EndQuorumEpoch differ only in Vote's field `vote_granted`.
 macro_rules! response_conversions {
     ($module:ident :: $response:ident, $from:ident, $to:ident, $read:expr $(, $field:ident = $write:expr)?) => {
         impl RaftResponse {
@@ -195,11 +206,13 @@ macro_rules! response_conversions {
                 if response.error_code != ErrorCode::NONE {
                     return Ok(Self::refusal(response.error_code));
                 }
+
                 let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
                 let partition = partition.ok_or("the response lacks the requested partition")?;
                 let leader = partition.leader_id;
                 let node = response.node_endpoints.into_iter().find(|node| node.node_id == leader);
                 let endpoint = node.map(|node| Endpoint { name: String::new(), host: node.host, port: node.port });
+
                 let content = $read(&partition);
                 let epoch = partition.leader_epoch;
                 Ok(Self { leadership: Leadership::new(partition.error_code, leader, epoch, endpoint), content })
@@ -215,6 +228,7 @@ macro_rules! response_conversions {
                     leader_epoch: epoch.0,
                     $($field: $write(&self.content),)?
                 };
+
                 let node = leader.zip(endpoint).map(|(id, endpoint)| $module::NodeEndpoint {
                     node_id: id.0,
                     host: endpoint.host,

@@ -2,7 +2,7 @@
 
 use wire::reader::DecodeError;
 
-/// An error that stops a replica. None is retriable.
+/// An error that stops a replica. No variant is retriable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The `quorum-state` file is malformed.

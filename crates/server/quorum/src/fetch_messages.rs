@@ -1,7 +1,7 @@
 //! The requests ([`RaftRequest`]) and responses ([`RaftResponse`]) between replicas of the metadata log, and their
 //! conversion from and to Kafka's Fetch and FetchSnapshot messages.
 //!
-//! Every message is for the single partition `__cluster_metadata-0`. Inbound requests for any other are
+//! Every message is for the single partition `__cluster_metadata-0`. Inbound requests for any other partition are
 //! rejected.
 
 use base::error_code::ErrorCode;
@@ -30,7 +30,7 @@ pub enum RaftRequest {
         offset: Offset,
         /// The epoch of the sender's last record.
         last_epoch: LeaderEpoch,
-        /// The sender's high watermark. The leader responds at once if its own is higher.
+        /// The sender's high watermark. The leader responds at once if its own high watermark is higher.
         high_watermark: Option<Offset>,
     },
     /// FetchSnapshot: requests the bytes of a snapshot from `position` on.
@@ -132,7 +132,7 @@ pub enum Payload {
         end: Offset,
     },
     /// The fetch offset precedes the leader's log: the follower must fetch this snapshot.
-    SeeSnapshot(SnapshotId),
+    FetchSnapshot(SnapshotId),
     /// A chunk of a snapshot.
     Part {
         /// The snapshot's id.
@@ -153,57 +153,12 @@ pub enum Payload {
 impl RaftRequest {
     /// Returns the Kafka request message.
     pub fn to_request(self, sender: &RequestSender) -> Request {
-        let directory = sender.key.directory.0;
         match self {
             Self::Fetch { epoch, offset, last_epoch, high_watermark } => {
-                let partition = fetch_request::FetchPartition {
-                    partition: 0,
-                    current_leader_epoch: epoch.0,
-                    fetch_offset: offset.0,
-                    last_fetched_epoch: last_epoch.0,
-                    log_start_offset: -1,
-                    partition_max_bytes: 0,
-                    replica_directory_id: directory,
-                    high_watermark: high_watermark.map_or(-1, |offset| offset.0),
-                };
-                let topic = fetch_request::FetchTopic {
-                    topic: TOPIC.to_owned(),
-                    topic_id: TopicId::METADATA.0,
-                    partitions: vec![partition],
-                };
-                let replica_state =
-                    fetch_request::ReplicaState { replica_id: sender.key.id.0, ..Default::default() };
-                Request::Fetch(fetch_request::FetchRequest {
-                    cluster_id: Some(sender.cluster_id.clone()),
-                    replica_state,
-                    max_wait_ms: sender.max_wait_ms,
-                    min_bytes: 0,
-                    max_bytes: sender.max_bytes,
-                    topics: vec![topic],
-                    ..Default::default()
-                })
+                Request::Fetch(new_fetch_request(epoch, offset, last_epoch, high_watermark, sender))
             }
             Self::Snapshot { epoch, id, position } => {
-                let partition = fetch_snapshot_request::PartitionSnapshot {
-                    partition: 0,
-                    current_leader_epoch: epoch.0,
-                    snapshot_id: fetch_snapshot_request::SnapshotId {
-                        end_offset: id.end_offset.0,
-                        epoch: id.epoch.0,
-                    },
-                    position: i64::try_from(position).unwrap_or(i64::MAX),
-                    replica_directory_id: directory,
-                };
-                let topic = fetch_snapshot_request::TopicSnapshot {
-                    name: TOPIC.to_owned(),
-                    partitions: vec![partition],
-                };
-                Request::FetchSnapshot(fetch_snapshot_request::FetchSnapshotRequest {
-                    cluster_id: Some(sender.cluster_id.clone()),
-                    replica_id: sender.key.id.0,
-                    max_bytes: sender.max_bytes,
-                    topics: vec![topic],
-                })
+                Request::FetchSnapshot(new_fetch_snapshot_request(epoch, id, position, sender))
             }
             Self::Vote(vote) => Request::Vote(election_messages::vote_request(vote, sender)),
             Self::BeginEpoch { epoch, voter, endpoint } => {
@@ -221,6 +176,64 @@ impl RaftRequest {
                 Request::UpdateRaftVoter(voter_change_messages::update_request(epoch, voter, sender))
             }
         }
+    }
+}
+
+fn new_fetch_request(
+    epoch: LeaderEpoch,
+    offset: Offset,
+    last_epoch: LeaderEpoch,
+    high_watermark: Option<Offset>,
+    sender: &RequestSender,
+) -> fetch_request::FetchRequest {
+    let partition = fetch_request::FetchPartition {
+        partition: 0,
+        current_leader_epoch: epoch.0,
+        fetch_offset: offset.0,
+        last_fetched_epoch: last_epoch.0,
+        log_start_offset: -1,
+        partition_max_bytes: 0,
+        replica_directory_id: sender.key.directory.0,
+        high_watermark: high_watermark.map_or(-1, |offset| offset.0),
+    };
+    let topic = fetch_request::FetchTopic {
+        topic: TOPIC.to_owned(),
+        topic_id: TopicId::METADATA.0,
+        partitions: vec![partition],
+    };
+
+    let replica_state = fetch_request::ReplicaState { replica_id: sender.key.id.0, ..Default::default() };
+    fetch_request::FetchRequest {
+        cluster_id: Some(sender.cluster_id.clone()),
+        replica_state,
+        max_wait_ms: sender.max_wait_ms,
+        min_bytes: 0,
+        max_bytes: sender.max_bytes,
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+fn new_fetch_snapshot_request(
+    epoch: LeaderEpoch,
+    id: SnapshotId,
+    position: u64,
+    sender: &RequestSender,
+) -> fetch_snapshot_request::FetchSnapshotRequest {
+    let partition = fetch_snapshot_request::PartitionSnapshot {
+        partition: 0,
+        current_leader_epoch: epoch.0,
+        snapshot_id: fetch_snapshot_request::SnapshotId { end_offset: id.end_offset.0, epoch: id.epoch.0 },
+        position: i64::try_from(position).unwrap_or(i64::MAX),
+        replica_directory_id: sender.key.directory.0,
+    };
+    let topic = fetch_snapshot_request::TopicSnapshot { name: TOPIC.to_owned(), partitions: vec![partition] };
+
+    fetch_snapshot_request::FetchSnapshotRequest {
+        cluster_id: Some(sender.cluster_id.clone()),
+        replica_id: sender.key.id.0,
+        max_bytes: sender.max_bytes,
+        topics: vec![topic],
     }
 }
 
@@ -248,23 +261,28 @@ impl RaftResponse {
         if response.error_code != ErrorCode::NONE {
             return Ok(Self::refusal(response.error_code));
         }
+
         let mut topics = response.responses;
         let partition = topics.pop().and_then(|mut topic| topic.partitions.pop());
         let partition = partition.ok_or("the response lacks the requested partition")?;
+
         let leader = partition.current_leader;
         let endpoints = response.node_endpoints.iter();
         let endpoint = endpoints.filter(|node| node.node_id == leader.leader_id).find_map(|node| {
             let port = u16::try_from(node.port).ok()?;
             Some(Endpoint { name: String::new(), host: node.host.clone(), port })
         });
+
+        // The diverging epoch and the snapshot id are optional. Their fields are -1 when they are absent.
         let code = partition.error_code;
-        let (diverging, snapshot) = (partition.diverging_epoch, partition.snapshot_id);
+        let diverging = partition.diverging_epoch;
+        let snapshot = partition.snapshot_id;
         let content = if code != ErrorCode::NONE {
             Payload::Nothing
         } else if diverging.epoch >= 0 || diverging.end_offset >= 0 {
             Payload::Diverges { epoch: LeaderEpoch(diverging.epoch), end: Offset(diverging.end_offset) }
         } else if snapshot.end_offset >= 0 || snapshot.epoch >= 0 {
-            Payload::SeeSnapshot(SnapshotId {
+            Payload::FetchSnapshot(SnapshotId {
                 end_offset: Offset(snapshot.end_offset),
                 epoch: LeaderEpoch(snapshot.epoch),
             })
@@ -274,6 +292,7 @@ impl RaftResponse {
             let high_watermark = (partition.high_watermark >= 0).then_some(Offset(partition.high_watermark));
             Payload::Batches { bytes, high_watermark }
         };
+
         Ok(Self {
             leadership: Leadership::new(code, leader.leader_id, leader.leader_epoch, endpoint),
             content,
@@ -284,14 +303,17 @@ impl RaftResponse {
         if response.error_code != ErrorCode::NONE {
             return Ok(Self::refusal(response.error_code));
         }
+
         let mut topics = response.topics;
         let partition = topics.pop().and_then(|mut topic| topic.partitions.pop());
         let partition = partition.ok_or("the response lacks the requested partition")?;
+
         let leader = partition.current_leader;
         let endpoints = response.node_endpoints.iter().filter(|node| node.node_id == leader.leader_id);
         let endpoint = endpoints
             .map(|node| Endpoint { name: String::new(), host: node.host.clone(), port: node.port })
             .next();
+
         let code = partition.error_code;
         let content = match code {
             ErrorCode::NONE => Payload::Part {
@@ -305,6 +327,7 @@ impl RaftResponse {
             },
             _ => Payload::Nothing,
         };
+
         Ok(Self {
             leadership: Leadership::new(code, leader.leader_id, leader.leader_epoch, endpoint),
             content,
@@ -346,6 +369,7 @@ impl InboundRequest {
         check_cluster(request.cluster_id.as_deref(), cluster_id)?;
         let [topic] = &request.topics[..] else { return Err(ErrorCode::INVALID_REQUEST) };
         let [partition] = &topic.partitions[..] else { return Err(ErrorCode::INVALID_REQUEST) };
+
         let is_metadata_partition = TopicId(topic.topic_id) == TopicId::METADATA || topic.topic == TOPIC;
         let is_valid = request.max_wait_ms >= 0
             && partition.partition == 0
@@ -355,6 +379,8 @@ impl InboundRequest {
         if !is_metadata_partition || !is_valid {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
+        // The sender's id is in one of two fields, depending on the request's version. The other field is -1.
         let id = request.replica_id.max(request.replica_state.replica_id);
         let known = |offset: i64| (0..i64::MAX).contains(&offset).then_some(Offset(offset));
         Ok(Self {
@@ -362,8 +388,8 @@ impl InboundRequest {
                 epoch: LeaderEpoch(partition.current_leader_epoch),
                 offset: Offset(partition.fetch_offset),
                 last_epoch: LeaderEpoch(partition.last_fetched_epoch),
-                // `i64::MAX` means that the sender omitted its high watermark. It never compares below the
-                // leader's, so it never causes an early response.
+                // `i64::MAX` means that the sender omitted its high watermark. That value is never below the leader's
+                // high watermark, so it never causes an early response.
                 high_watermark: match partition.high_watermark {
                     i64::MAX => Some(Offset(i64::MAX)),
                     offset => known(offset),
@@ -391,6 +417,7 @@ impl InboundRequest {
         if topic.name != TOPIC || partition.partition != 0 {
             return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         }
+
         let id = &partition.snapshot_id;
         Ok(Self {
             body: RaftRequest::Snapshot {
@@ -405,6 +432,7 @@ impl InboundRequest {
     }
 }
 
+/// Rejects a request from another cluster. A request without a cluster id is accepted.
 pub(crate) fn check_cluster(theirs: Option<&str>, ours: &str) -> Result<(), ErrorCode> {
     match theirs {
         Some(theirs) if theirs != ours => Err(ErrorCode::INCONSISTENT_CLUSTER_ID),
@@ -426,6 +454,7 @@ impl RaftResponse {
             records: Some(Piece::default()),
             ..Default::default()
         };
+
         match self.content {
             Payload::Nothing | Payload::Part { .. } | Payload::Vote(_) | Payload::Versions(_) => {}
             Payload::Batches { bytes, high_watermark } => {
@@ -436,11 +465,12 @@ impl RaftResponse {
                 partition.diverging_epoch =
                     fetch_response::EpochEndOffset { epoch: epoch.0, end_offset: end.0 };
             }
-            Payload::SeeSnapshot(id) => {
+            Payload::FetchSnapshot(id) => {
                 partition.snapshot_id =
                     fetch_response::SnapshotId { end_offset: id.end_offset.0, epoch: id.epoch.0 };
             }
         }
+
         let node_endpoints = leader.zip(endpoint).map(|(id, endpoint)| fetch_response::NodeEndpoint {
             node_id: id.0,
             host: endpoint.host,
@@ -470,6 +500,7 @@ impl RaftResponse {
             },
             ..Default::default()
         };
+
         if let Payload::Part { id, size, position, bytes } = self.content {
             partition.snapshot_id =
                 fetch_snapshot_response::SnapshotId { end_offset: id.end_offset.0, epoch: id.epoch.0 };
@@ -477,6 +508,7 @@ impl RaftResponse {
             partition.position = i64::try_from(position).unwrap_or(i64::MAX);
             partition.unaligned_records = Piece::Memory(bytes);
         }
+
         let node_endpoints = leader.zip(endpoint).map(|(id, endpoint)| {
             fetch_snapshot_response::NodeEndpoint { node_id: id.0, host: endpoint.host, port: endpoint.port }
         });

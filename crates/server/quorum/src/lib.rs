@@ -6,6 +6,15 @@
 //! ```
 //! The crate does no I/O and reads no clock. The caller owns the log of `__cluster_metadata-0`, executes each
 //! [`Effect`] in order, sends requests to other replicas, and reports how far the log is fsynced.
+//!
+//! Read the modules in this order:
+//!
+//! 1. [`node`] has the state machine [`Quorum`], its invariants, and how to drive it.
+//! 2. `role` has one file for each Raft role, and `vote` has the rules for granting a vote.
+//! 3. [`voters`] and [`voter_changes`] keep and change the voter set.
+//! 4. [`log_divergence`] reconciles a follower's log with the leader's.
+//! 5. [`fetch_messages`], `election_messages`, [`voter_change_messages`] and [`describe`] convert Kafka's messages.
+//! 6. [`state_file`], [`snapshot`], [`control_records`] and [`batch`] are the stored formats.
 
 pub mod batch;
 pub mod control_records;

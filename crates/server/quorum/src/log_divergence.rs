@@ -26,27 +26,33 @@ impl LogRange {
     /// Validates a fetch offset and last fetched epoch. Returns the snapshot id or diverging epoch to respond
     /// with, or `None` if the follower's log matches this one up to `offset`.
     ///
-    /// `end_of` returns the largest epoch in this log that does not exceed its argument, and its end offset.
+    /// `end_of` returns the largest epoch in this log that does not exceed its argument, and the end offset of that
+    /// epoch.
     pub fn part(
         &self,
         offset: Offset,
         last_epoch: LeaderEpoch,
         end_of: impl FnOnce(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
     ) -> Option<Payload> {
+        // A follower gets a snapshot if its log is empty, or if this log no longer reaches back far enough to be
+        // compared with the follower's.
         if let Some((oldest, newest)) = self.snapshots {
             let is_behind = offset < self.log_start
                 || (offset == Offset::ZERO && last_epoch == LeaderEpoch(0))
                 || (offset == self.log_start && offset == oldest.end_offset && last_epoch != oldest.epoch)
                 || last_epoch < oldest.epoch;
             if is_behind {
-                return Some(Payload::SeeSnapshot(newest));
+                return Some(Payload::FetchSnapshot(newest));
             }
         }
-        let end = SnapshotId { end_offset: offset, epoch: last_epoch };
-        if offset == Offset::ZERO || self.snapshots.is_some_and(|(oldest, _)| oldest == end) {
+
+        // An empty log matches any log, and so does a log that ends exactly where the oldest snapshot ends.
+        let follower_end = SnapshotId { end_offset: offset, epoch: last_epoch };
+        if offset == Offset::ZERO || self.snapshots.is_some_and(|(oldest, _)| oldest == follower_end) {
             return None;
         }
-        // With no record of that epoch or an older one, the logs have no common prefix.
+
+        // If this log has no record of `last_epoch` or an older epoch, the logs have no common prefix.
         let (epoch, end) = end_of(last_epoch).unwrap_or((last_epoch, self.log_start));
         (epoch != last_epoch || end < offset).then_some(Payload::Diverges { epoch, end })
     }
@@ -55,8 +61,8 @@ impl LogRange {
 /// Returns the offset to which a follower truncates, given the leader's diverging `epoch` and its `end`
 /// offset.
 ///
-/// `own` is the largest local epoch that does not exceed `epoch`, and its end offset. If there is none, the
-/// whole log is truncated, to `log_start`.
+/// `own` is the largest local epoch that does not exceed `epoch`, with the end offset of that local epoch. If there is
+/// no such epoch, the whole log is truncated, to `log_start`.
 pub fn cut_at(
     own: Option<(LeaderEpoch, Offset)>,
     epoch: LeaderEpoch,

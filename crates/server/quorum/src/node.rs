@@ -11,16 +11,17 @@
 //! committed. Each role has a file in `role`; the voting rules are in `vote`.
 //!
 //! Invariants:
-//! - A new epoch or vote is persisted before any request or response depends on it, if the caller executes
-//!   [`Effect::WriteState`] first. `the_first_start_bumps_the_epoch_and_writes_the_voters` and
+//! - A new epoch or vote is persisted before any request or response depends on it, provided that the caller
+//!   executes [`Effect::WriteState`] first.
+//!   `the_first_start_bumps_the_epoch_and_writes_the_voters` and
 //!   `one_vote_per_epoch_survives_restart_and_stale_epochs_are_rejected` test the effects, not the caller.
 //! - The epoch never decreases, unless the `quorum-state` file is lost, replaced by an older copy, or
-//!   quarantined with the log (`ottla storage reset-metadata`). `advance_epoch` asserts it, and
-//!   `start_election` adds one.
-//! - This replica's high watermark never decreases while the process runs. It is unknown after a restart, and
-//!   a new leader's may be lower than the old leader's until it commits a record of its own epoch.
-//!   `advance_high_watermark` and [`Quorum::follow_to`] ignore a lower offset, and `raise_high_watermark`, its
-//!   only writer, asserts it.
+//!   quarantined with the log (`ottla storage reset-metadata`). `advance_epoch` asserts that the epoch grows,
+//!   and `start_election` increments the epoch.
+//! - This replica's high watermark never decreases while the process runs. The high watermark is unknown after
+//!   a restart, and a new leader's may be lower than the old leader's until the new leader commits a record of
+//!   its own epoch. `advance_high_watermark` and [`Quorum::follow_to`] ignore a lower offset, and
+//!   `raise_high_watermark`, the field's only writer, asserts that the offset grows.
 //! - The leader counts each voter's log, including its own, only up to the fsynced offset. Apache Kafka's
 //!   leader counts its own log before the fsync, so Kafka can lose acknowledged records with a single voter.
 //!   `nothing_is_committed_before_it_is_durable` tests a sole voter.
@@ -53,7 +54,7 @@ mod simulation_tests;
 #[cfg(test)]
 mod tests;
 
-/// The maximum delay before the first pre-vote after startup, in ms. It can be short because a pre-vote does
+/// The maximum delay before the first pre-vote after startup, in ms. The delay can be short because a pre-vote does
 /// not disrupt a live leader.
 const STARTUP_JITTER_MS: i64 = 100;
 /// The base of the exponential backoff after a lost election, in ms.
@@ -114,9 +115,9 @@ pub enum Effect {
     WriteState(String),
     /// Append this control batch to the log.
     Append {
-        /// The offset of its first record.
+        /// The offset of the batch's first record.
         base: Offset,
-        /// The offset after its last record.
+        /// The offset after the batch's last record.
         end: Offset,
         /// The batch.
         batch: Bytes,
@@ -169,6 +170,7 @@ pub enum RequestFailure {
 /// A replica of the metadata quorum.
 pub struct Quorum {
     pub(crate) local: Voter,
+    /// The bootstrap servers, which are asked for the leader.
     pub(crate) servers: Vec<Endpoint>,
     pub(crate) is_controller: bool,
     pub(crate) auto_join: bool,
@@ -176,10 +178,12 @@ pub struct Quorum {
     pub(crate) rng: Rng,
     pub(crate) history: VoterHistory,
     pub(crate) role: Role,
+    /// The epoch, leader and vote, as the last [`Effect::WriteState`] stores them.
     pub(crate) state: StateFile,
     pub(crate) log_end: Offset,
     /// The epoch of the log's last record.
     pub(crate) last_epoch: LeaderEpoch,
+    /// The offset up to which the local log is fsynced.
     pub(crate) durable_end: Offset,
     high_watermark: Option<Offset>,
     /// The number of the most recent outbound request.
@@ -192,7 +196,7 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// Returns a replica with the recovered state. It is idle until [`Quorum::start`].
+    /// Returns a replica with the recovered state. The replica is idle until [`Quorum::start`].
     ///
     /// # Errors
     /// No leader could ever be elected or discovered, or the voter set conflicts with this node's roles or
@@ -201,11 +205,14 @@ impl Quorum {
         let Loaded { state, history, log_end, last_epoch } = loaded;
         let Settings { local, servers, is_controller, auto_join, timing, seed } = settings;
         check_voters(history.voters(), local.key, is_controller, !servers.is_empty())?;
-        let mut state = state.unwrap_or(StateFile::NOTHING);
-        // The log has a higher epoch than `quorum-state`, so that file was lost or restored. Use the log's.
+
+        // If the log has a higher epoch than `quorum-state`, that file was lost or restored from an older copy.
+        // The log's epoch then applies.
+        let mut state = state.unwrap_or(StateFile::INITIAL);
         if state.leader_epoch < last_epoch {
             state = StateFile { leader_epoch: last_epoch, leader_id: None, voted: None };
         }
+
         Ok(Self {
             local,
             servers,
@@ -233,10 +240,13 @@ impl Quorum {
         if self.is_voter() && self.is_sole_voter() {
             return self.start_election(now, effects);
         }
+
         if self.leader() == Some(self.local.key.id) {
-            // Records that it replicated as leader may be lost locally, so it must never resume that epoch.
+            // The restart may have lost records that this replica had already replicated as leader, so it must never
+            // resume that epoch.
             self.leave_resigned_epoch(now, effects);
         }
+
         let wait_ms = self.rng.below(STARTUP_JITTER_MS);
         self.become_unattached(wait_ms, now, effects);
     }
@@ -244,6 +254,7 @@ impl Quorum {
     /// Handles expired timeouts, and completes a committed voter change.
     pub fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.complete_change(now, effects);
+
         let may_start = self.may_start_election();
         let is_due = |at: MonoTime| at <= now.mono;
         match &self.role {
@@ -287,6 +298,8 @@ impl Quorum {
         if let Some((destination, body)) = self.next_api_versions_request(number) {
             return Some(OutboundRequest { number, whom: destination, body });
         }
+
+        // A replica that fetches has no round of requests. In every other role, the round selects the next voter.
         let (epoch, log_end, last_epoch) = (self.epoch(), self.log_end, self.last_epoch);
         let endpoint = self.local.endpoints.first().cloned();
         let (round, is_pre_vote) = match &mut self.role {
@@ -303,10 +316,12 @@ impl Quorum {
             Role::Leader(role) => (&mut role.begin_epoch_round, false),
             Role::Resigned(role) => (&mut role.end_epoch_round, false),
         };
+
         let id = round.next(number, now)?;
         // Skip a voter that was removed after the round started.
         let voter = self.history.voters().get(id)?;
         let destination = voter.endpoints.first()?.clone();
+
         let body = match &self.role {
             Role::Leader(_) => RaftRequest::BeginEpoch { epoch, voter: Some(voter.key), endpoint },
             Role::Resigned(role) => {
@@ -337,9 +352,12 @@ impl Quorum {
         if self.fetch_state.take(number) {
             return self.on_fetch_response(response, now, effects);
         }
+
         self.update_leader_and_epoch(&response.leadership, now, effects);
+
+        // The response belongs to the role's round, to a leader's check of a new voter, or to a follower's
+        // membership request. A leader's round is BeginQuorumEpoch, where any response is an acknowledgement.
         let is_leader = self.is_leader();
-        // For a leader the round is BeginQuorumEpoch, where any response counts as an acknowledgement.
         let granted = response.content == Payload::Vote(true) || is_leader;
         if self.role.round().is_some_and(|round| round.on_response(number, granted)) {
             self.count_pre_votes(now, effects);
@@ -367,6 +385,7 @@ impl Quorum {
         if self.fetch_state.take(number) {
             return self.on_fetch_failure(failure == RequestFailure::Gone, now);
         }
+
         let is_prospective = matches!(self.role, Role::Prospective(_));
         let is_resigned = matches!(self.role, Role::Resigned(_));
         if let Some(round) = self.role.round() {
@@ -382,6 +401,7 @@ impl Quorum {
                 _ => round.on_failure(number, now),
             }
         }
+
         self.on_api_versions_response(number, None, now, effects);
     }
 
@@ -447,7 +467,8 @@ impl Quorum {
         Leadership { code, epoch: self.epoch(), leader: self.leader(), endpoint: endpoint.cloned() }
     }
 
-    /// Validates a request that only the leader of `epoch` may serve. Returns its error code, or NONE.
+    /// Validates a request that only the leader of `epoch` may serve. Returns the error code for the response, or
+    /// NONE.
     pub fn check_epoch(&self, epoch: LeaderEpoch) -> ErrorCode {
         if epoch < self.epoch() {
             ErrorCode::FENCED_LEADER_EPOCH
@@ -480,19 +501,20 @@ impl Quorum {
         self.is_controller && self.history.voters().contains(self.local.key)
     }
 
-    /// Returns whether this replica may start an election. A removed voter may until it knows that its
-    /// removal is committed: the others may still need its vote, and it rejects any candidate whose log lacks
-    /// that record (Ongaro's thesis, section 4.2.2).
+    /// Returns whether this replica may start an election. A removed voter may do so until it knows that its removal
+    /// is committed. The reason is that the other voters may still need its vote, while it rejects every candidate
+    /// whose log lacks the removal record (Ongaro's thesis, section 4.2.2).
     fn may_start_election(&self) -> bool {
         let uncommitted_change =
             self.history.voters_offset().filter(|offset| Some(*offset) >= self.high_watermark);
-        let before = uncommitted_change.and_then(|offset| self.history.before(offset).1);
+        let previous_voters = uncommitted_change.and_then(|offset| self.history.before(offset).1);
         let is_removal_uncommitted =
-            self.is_controller && before.is_some_and(|voters| voters.contains(self.local.key));
+            self.is_controller && previous_voters.is_some_and(|voters| voters.contains(self.local.key));
         (self.is_voter() || is_removal_uncommitted) && !self.is_stopping
     }
 
-    /// Returns whether `others` granted votes elect this replica. Its own vote counts only if it is a voter.
+    /// Returns whether the votes of `others` other voters elect this replica. The replica's own vote counts only if
+    /// the replica is a voter.
     pub(crate) fn is_elected_by(&self, others: usize) -> bool {
         self.is_majority(others + usize::from(self.is_voter()))
     }
@@ -537,12 +559,14 @@ impl Quorum {
             Role::Resigned(_) => assert!(was_leader, "only a leader resigns"),
             Role::Unattached(_) | Role::Follower(_) | Role::Prospective(_) => {}
         }
+
         self.abort_change(effects);
         self.role = role;
         self.fetch_state.reset(now);
         effects.extend(was_leader.then_some(Effect::Resigned));
     }
 
+    /// Returns the effect that writes the current epoch, leader and vote to the `quorum-state` file.
     pub(crate) fn persist_state(&self) -> Effect {
         Effect::WriteState(self.state.to_json(self.history.kraft_version(), self.history.voters()))
     }

@@ -1,4 +1,4 @@
-//! A round of requests: one to each of several voters, retried with backoff until it gets a response.
+//! A round of requests: one request to each of several voters, retried with backoff until the voter responds.
 //!
 //! Invariant: a round awaits at most one request per voter and keeps at most one result per voter, so a retry
 //! cannot make a vote count twice. A request that timed out may still reach the voter, but the round ignores
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use base::ids::NodeId;
 use base::time::{MonoTime, Now};
 
-/// The backoff after the first failure, in ms. It doubles with each further failure.
+/// The backoff after the first failure, in ms. Each further failure doubles the backoff.
 const BACKOFF_MS: i64 = 20;
 /// The maximum retry backoff, in ms.
 const BACKOFF_MS_MAX: i64 = 500;

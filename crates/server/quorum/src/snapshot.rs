@@ -40,22 +40,22 @@ const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Identifies a snapshot by the log prefix that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
-    /// The offset after the last record that it covers.
+    /// The offset after the last record that the snapshot covers.
     pub end_offset: Offset,
-    /// The epoch of that record.
+    /// The epoch of the last record that the snapshot covers.
     pub epoch: LeaderEpoch,
 }
 
 /// A decoded snapshot.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Snapshot {
-    /// The append time of the last record in it.
+    /// The append time of the last log record that the snapshot covers.
     pub last_contained_log_timestamp: WallTime,
     /// The `kraft.version`, or 0 if the snapshot has no such record.
     pub kraft_version: i16,
     /// The voter set, if the snapshot has one.
     pub voters: Option<VoterSet>,
-    /// The values of its records.
+    /// The values of the snapshot's data records.
     pub records: Vec<Bytes>,
 }
 
@@ -69,7 +69,7 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotId {
-    /// The id of the bootstrap snapshot written by formatting. It covers no log record.
+    /// The id of the bootstrap snapshot, which formatting writes and which covers no log record.
     pub const BOOTSTRAP: Self = Self { end_offset: Offset::ZERO, epoch: LeaderEpoch(0) };
 
     /// Returns the snapshot's file name.
@@ -118,6 +118,7 @@ impl SnapshotWriter {
             records.push(ControlRecord::KRaftVersion(version));
             records.push(ControlRecord::Voters(voters.to_record()));
         }
+
         let bytes = control_batch(Offset::ZERO, epoch, now, &records).to_vec();
         let next_offset = Offset(records.len() as i64);
         Self { epoch, now, next_offset, batch: BatchBuilder::new(Compression::None), bytes }

@@ -4,7 +4,7 @@
 //! ```text
 //! {"leaderId":1,"leaderEpoch":2,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}
 //! ```
-//! Data version 0 is used with `kraft.version` 0. It lists the static voters and has no directory id.
+//! Data version 0 is used with `kraft.version` 0. That version lists the static voters and has no directory id.
 
 use base::ids::{DirectoryId, LeaderEpoch, NodeId};
 use base::uuid::Uuid;
@@ -21,21 +21,22 @@ pub const NAME: &str = "quorum-state";
 pub struct StateFile {
     /// The highest epoch seen.
     pub leader_epoch: LeaderEpoch,
-    /// Its leader, when known.
+    /// The leader of `leader_epoch`, if known.
     pub leader_id: Option<NodeId>,
-    /// The candidate that this replica voted for in that epoch.
+    /// The candidate that this replica voted for in `leader_epoch`.
     pub voted: Option<ReplicaKey>,
 }
 
 impl StateFile {
     /// The initial state, used when the file does not exist.
-    pub const NOTHING: Self = Self { leader_epoch: LeaderEpoch(0), leader_id: None, voted: None };
+    pub const INITIAL: Self = Self { leader_epoch: LeaderEpoch(0), leader_id: None, voted: None };
 
     /// Returns the file's text, in the data version that `kraft_version` requires.
     pub fn to_json(&self, kraft_version: i16, voters: &VoterSet) -> String {
         let leader = self.leader_id.unwrap_or(NodeId::NONE);
         let epoch = self.leader_epoch;
         let voted = self.voted.map_or(NodeId::NONE, |key| key.id);
+
         if kraft_version == 0 {
             let voters: Vec<_> =
                 voters.iter().map(|voter| format!("{{\"voterId\":{}}}", voter.key.id)).collect();
@@ -45,6 +46,7 @@ impl StateFile {
                 voters.join(",")
             );
         }
+
         let directory = self.voted.map_or(DirectoryId::MIGRATING, |key| key.directory);
         format!(
             "{{\"leaderId\":{leader},\"leaderEpoch\":{epoch},\"votedId\":{voted},\
@@ -63,12 +65,14 @@ impl StateFile {
             let number = json.get(key).and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
             number.ok_or_else(|| Error::StateFile(format!("{key} is missing or not a 32-bit integer")))
         };
+
         let data_version = number("data_version")?;
         let directory = match data_version {
             0 => DirectoryId::MIGRATING,
             1 => DirectoryId(uuid(&json, "votedDirectoryId")?),
             other => return Err(Error::StateFile(format!("unknown data_version {other}"))),
         };
+
         let node = |id: i32| (id >= 0).then_some(NodeId(id));
         let epoch = number("leaderEpoch")?;
         if epoch < 0 {

@@ -19,10 +19,10 @@ use crate::node::{Effect, Quorum};
 use crate::role::Role;
 use crate::voters::{Endpoint, ReplicaKey};
 
-/// The election delay per position in EndQuorumEpoch's preferred candidates, in ms. The first has none.
+/// The election delay per position in EndQuorumEpoch's preferred candidates, in ms. The first candidate has no delay.
 const SUCCESSOR_BACKOFF_MS: i64 = 100;
-/// The highest epoch to which a request may move a replica in one step. No real quorum reaches it, and it
-/// leaves as many epochs for later elections.
+/// The highest epoch to which a request may move a replica in one step. No real quorum reaches this epoch, and about
+/// as many epochs remain above it for later elections.
 const EPOCH_JUMP_MAX: LeaderEpoch = LeaderEpoch(1 << 30);
 
 /// A Vote request.
@@ -41,8 +41,8 @@ pub struct VoteRequest {
 }
 
 impl Quorum {
-    /// Handles a Vote, BeginQuorumEpoch or EndQuorumEpoch request, and returns the response. Send it only
-    /// after executing the effects.
+    /// Handles a Vote, BeginQuorumEpoch or EndQuorumEpoch request, and returns the response. The caller must execute
+    /// the effects before sending the response.
     pub fn on_request(
         &mut self,
         request: &InboundRequest,
@@ -86,6 +86,7 @@ impl Quorum {
                 unreachable!("the caller routes voter changes and ApiVersions")
             }
         };
+
         RaftResponse { leadership: self.leadership(code), content }
     }
 
@@ -111,6 +112,7 @@ impl Quorum {
         if vote.voter.is_some_and(|voter| !voter.is_same(self.local.key)) {
             return (ErrorCode::INVALID_VOTER_KEY, Payload::Nothing);
         }
+
         let is_log_up_to_date = (vote.last_epoch, vote.log_end) >= (self.last_epoch, self.log_end);
         let granted = match vote.is_pre_vote {
             true => is_log_up_to_date && !self.has_live_leader(),
@@ -127,8 +129,8 @@ impl Quorum {
         }
     }
 
-    /// Returns whether the vote is granted. It is if the candidate's log is up to date, and this replica has
-    /// neither voted for another candidate nor learned of a leader in this epoch.
+    /// Grants the vote if the candidate's log is up to date, and this replica has neither voted for another candidate
+    /// nor learned of a leader in this epoch. Returns whether the vote is granted.
     fn try_grant_vote(
         &mut self,
         candidate: ReplicaKey,
@@ -145,6 +147,7 @@ impl Quorum {
         if self.leader().is_some() || !is_log_up_to_date {
             return false;
         }
+
         self.state.voted = Some(candidate);
         effects.push(self.persist_state());
         let wait_ms = self.election_ms();
@@ -168,8 +171,10 @@ impl Quorum {
             tracing::error!(%epoch, one = ?self.leader(), other = %leader, "two nodes claim leadership of the same epoch");
             return ErrorCode::INVALID_REQUEST;
         }
+
         let reported = Leadership { code: ErrorCode::NONE, epoch, leader: Some(leader.id), endpoint };
         self.update_leader_and_epoch(&reported, now, effects);
+
         // A prospective voter abandons its pre-vote and follows this leader.
         if matches!(self.role, Role::Prospective(_))
             && let Some(endpoint) = self.endpoint_of(leader.id, reported.endpoint.as_ref())

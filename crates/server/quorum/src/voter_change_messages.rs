@@ -87,14 +87,18 @@ pub(crate) fn read_update_response(response: UpdateRaftVoterResponse) -> RaftRes
     }
 }
 
-fn check_change(theirs: Option<&str>, ours: &str) -> Result<(), Refusal> {
-    let refuse = |theirs: &str| {
-        let message = format!("The given id \"{theirs}\" doesn't match the cluster id \"{ours}\"");
-        Err(Refusal::new(ErrorCode::INCONSISTENT_CLUSTER_ID, message))
-    };
-    theirs.filter(|theirs| *theirs != ours).map_or(Ok(()), refuse)
+/// Rejects a voter change from another cluster. A request without a cluster id is accepted.
+fn check_cluster_id(theirs: Option<&str>, ours: &str) -> Result<(), Refusal> {
+    match theirs {
+        Some(theirs) if theirs != ours => {
+            let message = format!("The given id \"{theirs}\" doesn't match the cluster id \"{ours}\"");
+            Err(Refusal::new(ErrorCode::INCONSISTENT_CLUSTER_ID, message))
+        }
+        _ => Ok(()),
+    }
 }
 
+/// Validates the voter that a request names. `verb` is the first word of the error message.
 fn voter(id: i32, directory: Uuid, verb: &str) -> Result<ReplicaKey, Refusal> {
     if id < 0 || directory == Uuid::ZERO {
         let message = format!("{verb} voter request didn't include a valid voter");
@@ -110,11 +114,11 @@ impl Change {
     /// INCONSISTENT_CLUSTER_ID if the cluster id differs, INVALID_REQUEST for an invalid voter or directory
     /// id.
     pub fn from_add(request: &AddRaftVoterRequest, cluster_id: &str) -> Result<Self, Refusal> {
-        check_change(request.cluster_id.as_deref(), cluster_id)?;
-        let endpoints = request.listeners.iter().map(|one| Endpoint {
-            name: one.name.clone(),
-            host: one.host.clone(),
-            port: one.port,
+        check_cluster_id(request.cluster_id.as_deref(), cluster_id)?;
+        let endpoints = request.listeners.iter().map(|listener| Endpoint {
+            name: listener.name.clone(),
+            host: listener.host.clone(),
+            port: listener.port,
         });
         let key = voter(request.voter_id, request.voter_directory_id, "Add")?;
         Ok(Self::Add {
@@ -129,7 +133,7 @@ impl Change {
     /// # Errors
     /// As for [`Change::from_add`].
     pub fn from_remove(request: &RemoveRaftVoterRequest, cluster_id: &str) -> Result<Self, Refusal> {
-        check_change(request.cluster_id.as_deref(), cluster_id)?;
+        check_cluster_id(request.cluster_id.as_deref(), cluster_id)?;
         Ok(Self::Remove(voter(request.voter_id, request.voter_directory_id, "Remove")?))
     }
 
@@ -138,11 +142,11 @@ impl Change {
     /// # Errors
     /// As for [`Change::from_add`].
     pub fn from_update(request: &UpdateRaftVoterRequest, cluster_id: &str) -> Result<Self, Refusal> {
-        check_change(request.cluster_id.as_deref(), cluster_id)?;
-        let endpoints = request.listeners.iter().map(|one| Endpoint {
-            name: one.name.clone(),
-            host: one.host.clone(),
-            port: one.port,
+        check_cluster_id(request.cluster_id.as_deref(), cluster_id)?;
+        let endpoints = request.listeners.iter().map(|listener| Endpoint {
+            name: listener.name.clone(),
+            host: listener.host.clone(),
+            port: listener.port,
         });
         let levels = &request.kraft_version_feature;
         Ok(Self::Update(Voter {

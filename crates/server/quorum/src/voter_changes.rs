@@ -37,7 +37,7 @@ pub enum Change {
     Add {
         /// The new voter. Its `kraft.version` range is filled in from its ApiVersions response.
         voter: Voter,
-        /// How long to wait for that response, in ms.
+        /// How long to wait for the new voter's ApiVersions response, in ms.
         timeout_ms: i64,
         /// Whether the response waits until the change is committed (`ack_when_committed`).
         waits: bool,
@@ -65,7 +65,7 @@ pub(crate) struct PendingChange {
 enum Stage {
     /// Waiting for the new voter's ApiVersions response. `in_flight` is the request number, once sent.
     AwaitingApiVersions { voter: Voter, waits: bool, in_flight: Option<u64>, deadline: MonoTime },
-    /// Appended. The change is committed when the high watermark reaches this offset.
+    /// The `VotersRecord` is appended. The change is committed when the high watermark reaches this offset.
     AwaitingCommit(Offset),
 }
 
@@ -101,68 +101,11 @@ impl Quorum {
     ) -> Result<(), Refusal> {
         self.check_default_listener(&change)?;
         self.check_change_allowed()?;
-        let level = self.history.kraft_version();
-        let voters = self.history.voters();
+
         match change {
-            Change::Add { voter, timeout_ms, waits } => {
-                check_level(level, "adding")?;
-                if voters.get(voter.key.id).is_some() {
-                    return refuse(
-                        ErrorCode::DUPLICATE_VOTER,
-                        format!(
-                            "The voter id for {} is already part of the set of voters {}.",
-                            format_key(voter.key),
-                            format_voters(voters)
-                        ),
-                    );
-                }
-                let deadline = now.mono.plus_ms(timeout_ms);
-                self.set_pending(PendingChange {
-                    id: Some(id),
-                    stage: Stage::AwaitingApiVersions { voter, waits, in_flight: None, deadline },
-                });
-            }
-            Change::Remove(key) => {
-                check_level(level, "removing")?;
-                if voters.get(key.id).is_none_or(|voter| voter.key != key) || voters.len() == 1 {
-                    return refuse(
-                        ErrorCode::VOTER_NOT_FOUND,
-                        format!(
-                            "Cannot remove voter {} from the set of voters {}",
-                            format_key(key),
-                            format_voters(voters)
-                        ),
-                    );
-                }
-                let voters = voters.without(key.id);
-                self.append_voters(Some(id), voters, false, now, effects);
-            }
-            Change::Update(voter) => {
-                if !voters.contains(voter.key) {
-                    return refuse(
-                        ErrorCode::VOTER_NOT_FOUND,
-                        format!("{} is not in the voter set {voters}", voter.key),
-                    );
-                }
-                if voter.endpoints.is_empty() || !supports(&voter, level) {
-                    return refuse(
-                        ErrorCode::INVALID_REQUEST,
-                        format!("{} must have a listener and support kraft.version {level}", voter.key),
-                    );
-                }
-                if level == 0 {
-                    // Static voters are not in the log. Keep the update in memory for a later upgrade.
-                    if let Role::Leader(leader) = &mut self.role {
-                        leader.updated.insert(voter.key.id, voter);
-                    }
-                    effects.push(Effect::Changed(id, Ok(())));
-                } else if voters.get(voter.key.id) == Some(&voter) {
-                    effects.push(Effect::Changed(id, Ok(())));
-                } else {
-                    let voters = voters.with(voter);
-                    self.append_voters(Some(id), voters, false, now, effects);
-                }
-            }
+            Change::Add { voter, timeout_ms, waits } => self.begin_add(id, voter, timeout_ms, waits, now),
+            Change::Remove(key) => self.begin_remove(id, key, now, effects),
+            Change::Update(voter) => self.begin_update(id, voter, now, effects),
             Change::Upgrade { only_check } => {
                 let voters = self.upgraded_voters()?;
                 if only_check {
@@ -170,7 +113,101 @@ impl Quorum {
                 } else {
                     self.append_voters(Some(id), voters, true, now, effects);
                 }
+                Ok(())
             }
+        }
+    }
+
+    /// Starts to add a voter. Nothing is appended until the new voter has answered an ApiVersions request.
+    fn begin_add(
+        &mut self,
+        id: u64,
+        voter: Voter,
+        timeout_ms: i64,
+        waits: bool,
+        now: Now,
+    ) -> Result<(), Refusal> {
+        check_level(self.history.kraft_version(), "adding")?;
+        let voters = self.history.voters();
+        if voters.get(voter.key.id).is_some() {
+            return refuse(
+                ErrorCode::DUPLICATE_VOTER,
+                format!(
+                    "The voter id for {} is already part of the set of voters {}.",
+                    format_key(voter.key),
+                    format_voters(voters)
+                ),
+            );
+        }
+
+        let deadline = now.mono.plus_ms(timeout_ms);
+        self.set_pending(PendingChange {
+            id: Some(id),
+            stage: Stage::AwaitingApiVersions { voter, waits, in_flight: None, deadline },
+        });
+        Ok(())
+    }
+
+    /// Appends the voter set without the voter `key`. The last voter cannot be removed.
+    fn begin_remove(
+        &mut self,
+        id: u64,
+        key: ReplicaKey,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        check_level(self.history.kraft_version(), "removing")?;
+        let voters = self.history.voters();
+        if voters.get(key.id).is_none_or(|voter| voter.key != key) || voters.len() == 1 {
+            return refuse(
+                ErrorCode::VOTER_NOT_FOUND,
+                format!(
+                    "Cannot remove voter {} from the set of voters {}",
+                    format_key(key),
+                    format_voters(voters)
+                ),
+            );
+        }
+
+        let voters = voters.without(key.id);
+        self.append_voters(Some(id), voters, false, now, effects);
+        Ok(())
+    }
+
+    /// Records a voter's endpoints and `kraft.version` range. An unchanged voter succeeds without an append.
+    fn begin_update(
+        &mut self,
+        id: u64,
+        voter: Voter,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let level = self.history.kraft_version();
+        let voters = self.history.voters();
+        if !voters.contains(voter.key) {
+            return refuse(
+                ErrorCode::VOTER_NOT_FOUND,
+                format!("{} is not in the voter set {voters}", voter.key),
+            );
+        }
+        if voter.endpoints.is_empty() || !supports(&voter, level) {
+            return refuse(
+                ErrorCode::INVALID_REQUEST,
+                format!("{} must have a listener and support kraft.version {level}", voter.key),
+            );
+        }
+
+        if level == 0 {
+            // Static voters are not in the log. Keep the update in memory for a later upgrade.
+            if let Role::Leader(leader) = &mut self.role {
+                leader.updated.insert(voter.key.id, voter);
+            }
+            effects.push(Effect::Changed(id, Ok(())));
+        } else if voters.get(voter.key.id) == Some(&voter) {
+            effects.push(Effect::Changed(id, Ok(())));
+        } else {
+            let voters = voters.with(voter);
+            self.append_voters(Some(id), voters, false, now, effects);
         }
         Ok(())
     }
@@ -200,6 +237,7 @@ impl Quorum {
                 "Request timed out waiting for leader to handle previous voter change request",
             );
         }
+
         let Some(committed) = self.leader_high_watermark() else {
             return refuse(
                 ErrorCode::REQUEST_TIMED_OUT,
@@ -268,43 +306,57 @@ impl Quorum {
         if *in_flight != Some(number) {
             return;
         }
+
         let Some(PendingChange { id, stage: Stage::AwaitingApiVersions { mut voter, waits, .. } }) =
             leader.pending.take()
         else {
             unreachable!("the stage was just matched")
         };
         let id = id.expect("no response was sent yet");
-        let level = self.history.kraft_version();
-        let checked = match levels {
-            None => refuse(
-                ErrorCode::REQUEST_TIMED_OUT,
-                format!("New voter {} is not ready to receive requests", format_key(voter.key)),
-            ),
-            Some(levels) => {
-                voter.kraft_versions = levels;
-                match supports(&voter, level) {
-                    true => self.check_caught_up(&voter, now),
-                    false => refuse(
-                        ErrorCode::INVALID_REQUEST,
-                        format!(
-                            "Aborted add voter operation for {} since the kraft.version range [min_version:{}, \
-                             max_version:{}] doesn't support the finalized version {level}",
-                            format_key(voter.key),
-                            levels.0,
-                            levels.1
-                        ),
-                    ),
-                }
-            }
-        };
-        if let Err(refusal) = checked {
+
+        if let Err(refusal) = self.check_new_voter(&mut voter, levels, now) {
             return effects.push(Effect::Changed(id, Err(refusal)));
         }
+
+        // Without `ack_when_committed`, the response goes out now and the commit is not reported.
         let voters = self.history.voters().with(voter);
         if !waits {
             effects.push(Effect::Changed(id, Ok(())));
         }
         self.append_voters(waits.then_some(id), voters, false, now, effects);
+    }
+
+    /// Checks that a new voter is reachable, supports the current `kraft.version` and has caught up. Stores
+    /// `levels`, the range from the voter's ApiVersions response, in `voter`.
+    fn check_new_voter(
+        &self,
+        voter: &mut Voter,
+        levels: Option<(i16, i16)>,
+        now: Now,
+    ) -> Result<(), Refusal> {
+        let Some(levels) = levels else {
+            return refuse(
+                ErrorCode::REQUEST_TIMED_OUT,
+                format!("New voter {} is not ready to receive requests", format_key(voter.key)),
+            );
+        };
+
+        voter.kraft_versions = levels;
+        let level = self.history.kraft_version();
+        if !supports(voter, level) {
+            return refuse(
+                ErrorCode::INVALID_REQUEST,
+                format!(
+                    "Aborted add voter operation for {} since the kraft.version range [min_version:{}, \
+                     max_version:{}] doesn't support the finalized version {level}",
+                    format_key(voter.key),
+                    levels.0,
+                    levels.1
+                ),
+            );
+        }
+
+        self.check_caught_up(voter, now)
     }
 
     /// Checks that a new voter has caught up. A lagging voter could stall commits.
@@ -337,6 +389,7 @@ impl Quorum {
             matches!(&self.role, Role::Leader(leader) if leader.pending.is_none()),
             "only the leader changes the voter set, one change at a time"
         );
+
         let base = self.log_end;
         let mut records = Vec::new();
         if is_upgrade {
@@ -346,16 +399,21 @@ impl Quorum {
         }
         records.push(ControlRecord::Voters(voters.to_record()));
         self.history.set_voters(base.plus(records.len() as i64 - 1), voters);
+
         self.log_end = base.plus(records.len() as i64);
         self.last_epoch = self.epoch();
         let batch = control_batch(base, self.epoch(), now.wall, &records);
         effects.push(Effect::Append { base, end: self.log_end, batch });
         self.await_commit(id);
+
+        // A new voter must learn of this leader, and a leader that was the sole voter must start to check the quorum.
         let others: Vec<_> = self.other_voters().collect();
         let check_quorum_at = self.check_quorum_at(now);
         if let Role::Leader(leader) = &mut self.role {
             leader.check_quorum_at = check_quorum_at;
-            others.into_iter().for_each(|id| leader.begin_epoch_round.resend(id, now));
+            for voter_id in others {
+                leader.begin_epoch_round.resend(voter_id, now);
+            }
         }
     }
 
@@ -379,12 +437,14 @@ impl Quorum {
             Stage::AwaitingApiVersions { deadline, .. } => *deadline <= now.mono,
         };
         let Some(PendingChange { id, stage }) = leader.pending.take_if(is_done) else { return };
+
         let outcome = match stage {
             Stage::AwaitingCommit(_) => Ok(()),
             Stage::AwaitingApiVersions { .. } => {
                 refuse(ErrorCode::REQUEST_TIMED_OUT, "New voter is not ready to receive requests")
             }
         };
+
         effects.extend(id.map(|id| Effect::Changed(id, outcome)));
         if !self.is_voter() {
             self.resign(now, effects);
@@ -418,6 +478,7 @@ fn supports(voter: &Voter, level: i16) -> bool {
     (voter.kraft_versions.0..=voter.kraft_versions.1).contains(&level)
 }
 
+/// Rejects adding or removing a voter while the voters are static. `what` names the operation in the error message.
 fn check_level(level: i16, what: &str) -> Result<(), Refusal> {
     match level {
         0 => refuse(
@@ -454,11 +515,13 @@ impl Quorum {
         self.needed_membership_request().map(|_| follower.membership_request_at)
     }
 
+    /// Returns the request that would bring this replica's entry in the voter set up to date, if any is needed.
     fn needed_membership_request(&self) -> Option<RaftRequest> {
         let Role::Follower(follower) = &self.role else { return None };
         if !self.is_controller || self.is_stopping || !follower.has_live_leader {
             return None;
         }
+
         let (voters, level) = (self.history.voters(), self.history.kraft_version());
         let may_auto_join = self.auto_join && level > 0;
         match voters.get(self.local.key.id) {

@@ -39,9 +39,9 @@ pub struct Endpoint {
 pub struct Voter {
     /// The voter's replica key.
     pub key: ReplicaKey,
-    /// Its controller listeners, the default one first.
+    /// The voter's controller listeners, with the default listener first.
     pub endpoints: Vec<Endpoint>,
-    /// The levels of `kraft.version` that it supports, both inclusive.
+    /// The minimum and maximum `kraft.version` that the voter supports, both inclusive.
     pub kraft_versions: (i16, i16),
 }
 
@@ -54,6 +54,7 @@ pub struct VoterSet(BTreeMap<NodeId, Voter>);
 pub struct VoterHistory {
     levels: BTreeMap<Offset, i16>,
     sets: BTreeMap<Offset, VoterSet>,
+    /// The static voters of `controller.quorum.voters`, which apply while `sets` is empty.
     configured: VoterSet,
 }
 
@@ -63,7 +64,7 @@ impl ReplicaKey {
         Self { id, directory }
     }
 
-    /// Returns whether both keys identify the same replica. An unknown directory id matches any.
+    /// Returns whether both keys identify the same replica. An unknown directory id matches every directory id.
     pub fn is_same(self, other: Self) -> bool {
         let unknown = |key: Self| key.directory == DirectoryId::MIGRATING;
         self.id == other.id && (unknown(self) || unknown(other) || self.directory == other.directory)
@@ -267,6 +268,7 @@ impl VoterHistory {
     }
 }
 
+/// Removes the entries below `start`, except the last of them.
 fn keep_last_below<T>(map: &mut BTreeMap<Offset, T>, start: Offset) {
     if let Some((&last, _)) = map.range(..start).next_back() {
         *map = map.split_off(&last);

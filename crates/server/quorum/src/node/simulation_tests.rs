@@ -181,7 +181,7 @@ impl World {
         }
         let (before, end) = (self.committed.len(), faults_end.plus_ms(RECOVERY_MS));
         while self.committed.len() < before + 10
-            || self.machines.iter().any(|one| one.log != self.machines[0].log)
+            || self.machines.iter().any(|machine| machine.log != self.machines[0].log)
         {
             assert!(self.now.mono < end, "the quorum did not recover:\n{}", self.describe());
             self.step();

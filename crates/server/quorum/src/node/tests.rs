@@ -227,7 +227,7 @@ fn a_pre_vote_changes_no_persistent_state() {
     let (mut quorum, effects) = prospective();
     let request = quorum.next_request(at(100)).expect("a pre-vote request");
     assert!(matches!(request.body, RaftRequest::Vote(VoteRequest { is_pre_vote: true, .. })));
-    assert_eq!((effects, quorum.state), (Vec::new(), StateFile::NOTHING));
+    assert_eq!((effects, quorum.state), (Vec::new(), StateFile::INITIAL));
 }
 
 #[test]

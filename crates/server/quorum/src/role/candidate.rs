@@ -1,10 +1,10 @@
 //! The candidate role: increments the epoch and requests votes.
 //!
-//! Invariant: the new epoch and the candidate's vote for itself are persisted before it sends a Vote request
-//! in that epoch, so it cannot vote again in it after a restart. This relies on the caller to execute
-//! [`Effect::WriteState`] before it calls [`Quorum::next_request`]. `transition_to` asserts the vote in
-//! memory. `the_first_start_bumps_the_epoch_and_writes_the_voters` tests that the write is the first effect,
-//! but with a sole voter, which sends no request.
+//! Invariant: the new epoch and the candidate's vote for itself are persisted before the candidate sends a Vote
+//! request, so it cannot vote again in that epoch after a restart. This relies on the caller to execute
+//! [`Effect::WriteState`] before calling [`Quorum::next_request`]. `transition_to` asserts the vote in memory.
+//! `the_first_start_bumps_the_epoch_and_writes_the_voters` tests that the write is the first effect, but only with a
+//! sole voter, which sends no request.
 
 use base::time::{MonoTime, Now};
 
@@ -27,6 +27,7 @@ impl Quorum {
         let Some(epoch) = self.next_epoch_or_unattach(now, effects) else { return };
         self.state = StateFile { leader_epoch: epoch, leader_id: None, voted: Some(self.local.key) };
         effects.push(self.persist_state());
+
         let deadline = now.mono.plus_ms(self.election_ms());
         let round = RequestRound::new(self.other_voters(), now);
         self.elections += 1;
@@ -37,11 +38,12 @@ impl Quorum {
     /// Counts the votes. Becomes leader on a majority, and backs off once a majority is impossible.
     pub(crate) fn count_votes(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Candidate(role) = &mut self.role else { return };
-        let (granted, rejected) =
-            (role.round.voters_with_result(true).count(), role.round.voters_with_result(false).count());
+        let granted = role.round.voters_with_result(true).count();
+        let rejected = role.round.voters_with_result(false).count();
         if self.is_elected_by(granted) {
             return self.become_leader(now, effects);
         }
+
         if !self.is_majority(self.history.voters().len().saturating_sub(rejected)) {
             // Most likely a split vote. The random backoff lets one candidate start first next time.
             let wait_ms = self.backoff_ms();

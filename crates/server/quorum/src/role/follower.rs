@@ -32,11 +32,11 @@ use crate::node::{Effect, Quorum};
 use crate::snapshot::SnapshotId;
 use crate::voters::Endpoint;
 
-/// The backoff after the first failed fetch, in ms. It doubles with each further failure.
+/// The backoff after the first failed fetch, in ms. Each further failure doubles the backoff.
 const BACKOFF_MS: i64 = 20;
 /// The maximum fetch backoff, in ms.
 const BACKOFF_MS_MAX: i64 = 1_000;
-/// The largest snapshot that is fetched. The node would not have the memory for a larger image either.
+/// The size of the largest snapshot that is fetched. A node would not have the memory for a larger metadata image.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 /// When the leader is known to be down, the fetch timeout is cut to a random delay below this, in ms. The
 /// jitter makes split votes rare.
@@ -49,15 +49,15 @@ pub(crate) struct Follower {
     pub(crate) endpoint: Endpoint,
     /// When the fetch timeout expires. A voter then starts a pre-vote.
     pub(crate) fetch_deadline: MonoTime,
-    /// Whether a fetch has succeeded in this role, and the leader is not known to be down or resigned since.
-    /// While true, pre-votes are rejected.
+    /// Whether a fetch has succeeded in this role, and the leader has not been found down or resigned since. While
+    /// this is true, the replica rejects pre-votes.
     pub(crate) has_live_leader: bool,
     /// The earliest time for the next AddRaftVoter, RemoveRaftVoter or UpdateRaftVoter request about this
     /// replica (see `next_membership_request`).
     pub(crate) membership_request_at: MonoTime,
-    /// The number of that request while it is in flight.
+    /// The number of the membership request that is in flight.
     pub(crate) membership_request: Option<u64>,
-    /// Whether the leader accepted the last such request.
+    /// Whether the leader accepted the last membership request.
     pub(crate) is_update_acknowledged: bool,
 }
 
@@ -68,6 +68,7 @@ pub(crate) struct FetchState {
     in_flight: Option<u64>,
     /// Consecutive failed fetches.
     failures: u32,
+    /// The earliest time for the next fetch.
     next_at: MonoTime,
     /// The round-robin position for leader discovery.
     next_server: usize,
@@ -88,10 +89,13 @@ impl FetchState {
         *self = Self { next_server: self.next_server, next_at: now.mono, ..Self::default() };
     }
 
-    pub(crate) fn failures(&self) -> u32 {
-        self.failures
+    /// Returns whether the next fetch of a follower goes to the leader. After failures, fetches alternate between
+    /// the leader and leader discovery.
+    pub(crate) fn is_leaders_turn(&self) -> bool {
+        self.failures.is_multiple_of(2)
     }
 
+    /// Returns the index of the next of `count` servers to ask for the leader, or `None` if there is no server.
     pub(crate) fn next_server(&mut self, count: usize) -> Option<usize> {
         let index = self.next_server.checked_rem(count);
         self.next_server = self.next_server.wrapping_add(1);
@@ -126,12 +130,14 @@ impl Quorum {
             return None;
         }
         let server = self.fetch_destination()?;
+
         assert!(self.fetch_state.in_flight.is_none(), "at most one fetch is in flight");
         assert!(
             !self.is_controller || self.durable_end >= self.log_end,
             "a controller's fetch offset is fsynced"
         );
         self.fetch_state.in_flight = Some(self.last_request);
+
         let epoch = self.epoch();
         let request = match &self.fetch_state.snapshot {
             Some((id, bytes)) => RaftRequest::Snapshot { epoch, id: *id, position: bytes.len() as u64 },
@@ -155,7 +161,7 @@ impl Quorum {
 
     /// Handles a fetch that got no response. `is_down` means that the peer's process is known to be down.
     pub(crate) fn on_fetch_failure(&mut self, is_down: bool, now: Now) {
-        let sent_to_leader = self.fetch_state.failures.is_multiple_of(2);
+        let sent_to_leader = self.fetch_state.is_leaders_turn();
         self.fetch_state.fail(now);
         if is_down && sent_to_leader {
             self.on_leader_down(now);
@@ -184,12 +190,15 @@ impl Quorum {
                     .to_owned(),
             ));
         }
-        let sent_to_leader = self.fetch_state.failures.is_multiple_of(2);
+
+        // A new epoch or leader changes the role, which resets the fetch state, so the payload is then dropped.
+        let sent_to_leader = self.fetch_state.is_leaders_turn();
         if self.update_leader_and_epoch(&response.leadership, now, effects) {
             return Ok(());
         }
+
         if response.leadership.code != ErrorCode::NONE {
-            // The snapshot may have been replaced by a newer one. The next Fetch response gives its id.
+            // The snapshot may have been replaced by a newer snapshot, whose id the next Fetch response gives.
             self.fetch_state.snapshot = None;
             self.fetch_state.fail(now);
             let resigned = response.leadership.code == ErrorCode::NOT_LEADER_OR_FOLLOWER
@@ -199,11 +208,14 @@ impl Quorum {
             }
             return Ok(());
         }
-        (self.fetch_state.failures, self.fetch_state.next_at) = (0, now.mono);
+
+        self.fetch_state.failures = 0;
+        self.fetch_state.next_at = now.mono;
         if let Role::Follower(follower) = &mut self.role {
             follower.has_live_leader = true;
             follower.fetch_deadline = now.mono.plus_ms(self.timing.fetch_ms);
         }
+
         match response.content {
             Payload::Nothing | Payload::Vote(_) | Payload::Versions(_) => {}
             Payload::Batches { bytes, high_watermark } => {
@@ -221,7 +233,7 @@ impl Quorum {
                 }
                 effects.push(Effect::Truncate { epoch, end });
             }
-            Payload::SeeSnapshot(id) => self.fetch_state.snapshot = Some((id, Vec::new())),
+            Payload::FetchSnapshot(id) => self.fetch_state.snapshot = Some((id, Vec::new())),
             Payload::Part { id, size, position, bytes } => {
                 self.on_snapshot_chunk(id, size, position, &bytes, effects)
             }
@@ -229,30 +241,33 @@ impl Quorum {
         Ok(())
     }
 
+    /// Adds a chunk to the snapshot being fetched, and has the caller install the snapshot once all `size` bytes are
+    /// there.
     fn on_snapshot_chunk(
         &mut self,
         id: SnapshotId,
         size: u64,
         position: u64,
-        part: &[u8],
+        chunk: &[u8],
         effects: &mut Vec<Effect>,
     ) {
         let Some((wanted, bytes)) = &mut self.fetch_state.snapshot else { return };
         let is_next_chunk = *wanted == id && position == bytes.len() as u64 && size <= SNAPSHOT_BYTES_MAX;
-        if !is_next_chunk || part.is_empty() {
+        if !is_next_chunk || chunk.is_empty() {
             // Abandon the download. The next Fetch response gives the id of the current snapshot.
             self.fetch_state.snapshot = None;
             return;
         }
-        bytes.extend_from_slice(part);
+
+        bytes.extend_from_slice(chunk);
         if bytes.len() as u64 >= size {
             let (id, bytes) = self.fetch_state.snapshot.take().expect("it was there");
             effects.push(Effect::TakeSnapshot(id, bytes));
         }
     }
 
-    /// Applies the epoch and leader reported by a peer. Returns `true` if they change the state: the epoch is
-    /// higher, or a leader is discovered in the current one.
+    /// Applies the epoch and leader reported by a peer. Returns `true` if the report changes the state: the epoch is
+    /// higher, or a leader is discovered in the current epoch.
     pub(crate) fn update_leader_and_epoch(
         &mut self,
         reported: &Leadership,
@@ -262,7 +277,8 @@ impl Quorum {
         if reported.epoch < self.epoch() || reported.epoch < LeaderEpoch(0) {
             return false;
         }
-        // Ignore a peer that names this replica as the leader: only winning an election makes it one.
+
+        // Ignore a peer that names this replica as the leader, because only winning an election makes a leader.
         let leader = reported.leader.filter(|leader| *leader != self.local.key.id);
         let endpoint = leader.and_then(|id| self.endpoint_of(id, reported.endpoint.as_ref()));
         if reported.epoch > self.epoch() {
@@ -282,6 +298,7 @@ impl Quorum {
                 effects.push(self.persist_state());
             }
         }
+
         if let Some(endpoint) = endpoint {
             self.become_follower(endpoint, now, effects);
         }

@@ -3,12 +3,12 @@
 //!
 //! Invariants:
 //! - A new leader does not advance the high watermark until a majority has fsynced a record of its own epoch.
-//!   Records of older epochs commit only with that one (Raft, section 5.4.2). Tested by
+//!   Records of older epochs commit only together with that record (Raft, section 5.4.2). Tested by
 //!   `a_later_start_writes_the_voters_only_when_they_changed`.
 //! - Check quorum: the leader resigns if the voters that fetched in the last 1.5 fetch timeouts are not a
-//!   majority, so that clients do not wait for records that it cannot commit. It counts itself if it is a
-//!   voter, and checks four times per fetch timeout. Its election counts as a fetch by every voter, to give
-//!   them time to find it. Tested by `a_leader_resigns_when_a_majority_stops_fetching`.
+//!   majority, so that clients do not wait for records that cannot be committed. The leader counts itself if it
+//!   is a voter, and checks four times per fetch timeout. The election counts as a fetch by every voter, to give
+//!   the voters time to find the new leader. Tested by `a_leader_resigns_when_a_majority_stops_fetching`.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use crate::request_round::RequestRound;
 use crate::voter_changes::PendingChange;
 use crate::voters::{ReplicaKey, Voter, VoterSet};
 
-/// The progress of a replica that has not fetched for this long is dropped, in ms. It is Kafka's observer
+/// The leader forgets the progress of a replica that has not fetched for this long, in ms. This is Kafka's observer
 /// session timeout.
 const REPLICA_EXPIRY_MS: i64 = 300_000;
 
@@ -49,19 +49,19 @@ pub(crate) struct Leader {
 /// A replica's replication progress, taken from its Fetch requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Progress {
-    /// The match offset: the replica's log equals the leader's below it, and on a voter is fsynced. `None` if
+    /// The match offset: below this offset the replica's log equals the leader's, and on a voter is fsynced. `None` if
     /// the last fetch offset was not valid in the leader's log.
     pub(crate) end: Option<Offset>,
-    /// The time of its last fetch.
+    /// The time of the replica's last fetch.
     pub(crate) last_fetch: Now,
-    /// The last time at which it was caught up with the leader's log end offset.
+    /// The last time at which the replica was caught up with the leader's log end offset.
     pub(crate) caught_up: Option<WallTime>,
     /// The leader's log end offset at the last fetch.
     log_end: Offset,
 }
 
 impl Leader {
-    /// Returns a voter's progress. If its directory id is unknown and several directories of that node have
+    /// Returns a voter's progress. If the voter's directory id is unknown and several directories of that node have
     /// fetched, the most recent fetch counts.
     pub(crate) fn progress_of(&self, voter: &Voter) -> Option<&Progress> {
         let first = ReplicaKey::new(voter.key.id, DirectoryId::default());
@@ -87,11 +87,14 @@ impl Leader {
         let mut last_fetch: Vec<MonoTime> = others
             .map(|voter| {
                 self.progress_of(voter)
-                    .map_or(self.elected_at, |one| one.last_fetch.mono.max(self.elected_at))
+                    .map_or(self.elected_at, |progress| progress.last_fetch.mono.max(self.elected_at))
             })
             .collect();
         last_fetch.sort_unstable_by(|left, right| right.cmp(left));
-        let needed = voters.len() / 2 + usize::from(last_fetch.len() == voters.len());
+
+        // A leader that has removed itself from the voter set does not count toward the majority.
+        let is_leader_removed = last_fetch.len() == voters.len();
+        let needed = voters.len() / 2 + usize::from(is_leader_removed);
         needed.checked_sub(1).and_then(|last| last_fetch.get(last).copied())
     }
 }
@@ -103,10 +106,12 @@ impl Quorum {
         let granting: Vec<_> =
             [self.local.key.id].into_iter().chain(candidate.round.voters_with_result(true)).collect();
         assert!(self.is_elected_by(granting.len() - 1), "a leader has the votes of a majority");
+
         self.state.leader_id = Some(self.local.key.id);
         self.state.voted = None;
         self.elections = 0;
         effects.push(self.persist_state());
+
         let leader = Leader {
             epoch_start: self.log_end,
             replicas: BTreeMap::new(),
@@ -117,26 +122,31 @@ impl Quorum {
             elected_at: now.mono,
         };
         self.transition_to(Role::Leader(leader), now, effects);
+
         effects.push(self.append_epoch_start(&granting, now));
+
+        // A voter whose removal is not yet committed can be elected. Marking the removal as pending makes this
+        // leader resign once the removal commits.
         if !self.is_voter() {
             self.await_commit(None);
         }
         effects.push(Effect::Elected(self.epoch()));
     }
 
-    /// Returns the append of the epoch's first control batch. With `kraft.version` 1 the log must hold the
-    /// voter set, so the batch includes it if it is only in the bootstrap snapshot, or if this voter's entry
-    /// has changed.
+    /// Returns the effect that appends the epoch's first control batch. With `kraft.version` 1 the log must hold the
+    /// voter set. So the batch includes the voter set if that is only in the bootstrap snapshot, or if this voter's
+    /// entry has changed.
     fn append_epoch_start(&mut self, granting: &[NodeId], now: Now) -> Effect {
         assert!(self.is_leader(), "only the leader appends");
         let voter = |id: NodeId| leader_change_message::Voter { voter_id: id.0, ..Default::default() };
         let mut records = vec![ControlRecord::LeaderChange(LeaderChangeMessage {
             version: 0,
             leader_id: self.local.key.id.0,
-            voters: self.history.voters().iter().map(|one| voter(one.key.id)).collect(),
+            voters: self.history.voters().iter().map(|member| voter(member.key.id)).collect(),
             granting_voters: granting.iter().map(|id| voter(*id)).collect(),
             ..Default::default()
         })];
+
         let base = self.log_end;
         let level = self.history.kraft_version();
         let in_log = self.history.voters_offset().is_some_and(|offset| offset >= Offset::ZERO);
@@ -148,6 +158,7 @@ impl Quorum {
             self.history.set_kraft_version(base.plus(1), level);
             self.history.set_voters(base.plus(2), voters);
         }
+
         self.log_end = base.plus(records.len() as i64);
         self.last_epoch = self.epoch();
         let batch = control_batch(base, self.epoch(), now.wall, &records);
@@ -168,6 +179,9 @@ impl Quorum {
         if key.id == self.local.key.id {
             return;
         }
+
+        // If the replica has reached the offset at which this log ended during the replica's previous fetch,
+        // the replica counts as caught up at the time of that fetch.
         let previous = leader.replicas.get(&key).copied();
         let caught_up_time = |end: Offset| match previous {
             _ if end >= log_end => Some(now.wall),
@@ -176,18 +190,20 @@ impl Quorum {
         };
         let caught_up =
             end.and_then(caught_up_time).or_else(|| previous.and_then(|previous| previous.caught_up));
+
         leader.replicas.insert(key, Progress { end, last_fetch: now, caught_up, log_end });
         self.advance_high_watermark(effects);
     }
 
-    /// Returns the high watermark of a leader that has committed a record of its epoch. Before that, an
-    /// earlier leader may have committed more than this one knows, and a replica that had reached it would
+    /// Returns the high watermark of a leader that has committed a record of its epoch. Before that, an earlier leader
+    /// may have committed more than this leader knows, so a replica that had reached the known high watermark might
     /// not be up to date.
     pub fn leader_high_watermark(&self) -> Option<Offset> {
         let Role::Leader(leader) = &self.role else { return None };
         self.high_watermark().filter(|offset| *offset > leader.epoch_start)
     }
 
+    /// Raises a leader's high watermark to the offset that a majority of the voters has fsynced.
     pub(crate) fn advance_high_watermark(&mut self, effects: &mut Vec<Effect>) {
         let Role::Leader(leader) = &self.role else { return };
         let durable = |voter: &Voter| match voter.key.id == self.local.key.id {
@@ -209,6 +225,7 @@ impl Quorum {
         let check_quorum_at = self.check_quorum_at(now);
         let voters = self.history.voters();
         let Role::Leader(leader) = &mut self.role else { return };
+
         let last_fetch = leader.last_majority_fetch(voters, self.local.key.id);
         if last_fetch.is_some_and(|last_fetch| last_fetch.plus_ms(self.timing.fetch_ms * 3 / 2) <= now.mono) {
             tracing::warn!(
@@ -216,16 +233,19 @@ impl Quorum {
             );
             return self.resign(now, effects);
         }
+
         for voter in voters.iter().filter(|voter| voter.key.id != self.local.key.id) {
             let last_fetch = leader.progress_of(voter).map(|progress| progress.last_fetch.mono);
             if last_fetch.is_none_or(|last_fetch| last_fetch.plus_ms(self.timing.fetch_ms / 2) <= now.mono) {
                 leader.begin_epoch_round.resend(voter.key.id, now);
             }
         }
+
         leader.replicas.retain(|_, progress| progress.last_fetch.mono.plus_ms(REPLICA_EXPIRY_MS) > now.mono);
         leader.check_quorum_at = check_quorum_at;
     }
 
+    /// Returns when `check_quorum` should run next, or `None` if there is no other voter.
     pub(crate) fn check_quorum_at(&self, now: Now) -> Option<MonoTime> {
         let has_other_voters = self.other_voters().next().is_some();
         has_other_voters.then(|| now.mono.plus_ms(self.timing.fetch_ms / 4))

@@ -1,22 +1,23 @@
 //! Leader discovery: chooses the destination of each fetch.
 //!
-//! Any controller's response carries the leader that it knows. Observers (brokers, and controllers outside
-//! the voter set) have no role of their own: they are unattached or followers.
+//! Every controller's response names the leader that this controller knows. Observers (brokers, and controllers
+//! outside the voter set) have no role of their own: they are unattached or followers.
 
 use super::{Follower, Role};
 use crate::node::Quorum;
 use crate::voters::Endpoint;
 
 impl Quorum {
-    /// Returns the destination of the next fetch. That is the leader while its fetches succeed. After
-    /// failures, every second fetch goes round-robin to the bootstrap servers and other voters, as does every
-    /// fetch without a leader.
+    /// Returns the destination of the next fetch, which is the leader as long as fetches succeed. After failures,
+    /// every second fetch goes round-robin to the bootstrap servers and other voters, as does every fetch without a
+    /// leader.
     pub(crate) fn fetch_destination(&mut self) -> Option<Endpoint> {
         if let Role::Follower(Follower { endpoint, .. }) = &self.role
-            && self.fetch_state.failures().is_multiple_of(2)
+            && self.fetch_state.is_leaders_turn()
         {
             return Some(endpoint.clone());
         }
+
         let others = self.history.voters().iter().filter(|voter| voter.key.id != self.local.key.id);
         let others = others.filter_map(|voter| voter.endpoints.first());
         let is_other = |server: &&Endpoint| {

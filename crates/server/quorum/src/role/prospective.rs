@@ -1,12 +1,13 @@
 //! The prospective role: requests pre-votes, so that a voter that is partitioned from the leader does not
 //! disrupt the quorum (KIP-996).
 //!
-//! Invariant: becoming prospective and sending pre-votes changes neither the epoch nor the persisted vote.
-//! `a_pre_vote_changes_no_persistent_state` tests it. A prospective replica can still adopt a peer's higher
-//! epoch or grant a vote, and then leaves this role.
+//! Invariant: becoming prospective and sending pre-votes changes neither the epoch nor the persisted vote. Tested by
+//! `a_pre_vote_changes_no_persistent_state`. A prospective replica can still adopt a peer's higher epoch or grant a
+//! vote, and then leaves this role.
 //!
-//! The replica becomes a candidate, which does increment the epoch, when a majority grants its pre-vote. It
-//! does so without that majority if another voter does not support pre-vote. A sole voter skips this role.
+//! The replica becomes a candidate, which does increment the epoch, when a majority grants its pre-vote. If another
+//! voter does not support pre-vote, the replica becomes a candidate without that majority. A sole voter skips this
+//! role.
 
 use base::time::{MonoTime, Now};
 
@@ -37,14 +38,15 @@ impl Quorum {
     /// majority is impossible.
     pub(crate) fn count_pre_votes(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Role::Prospective(role) = &self.role else { return };
-        let (granted, rejected) =
-            (role.round.voters_with_result(true).count(), role.round.voters_with_result(false).count());
+        let granted = role.round.voters_with_result(true).count();
+        let rejected = role.round.voters_with_result(false).count();
         if self.is_elected_by(granted) {
             return self.start_election(now, effects);
         }
         if self.is_majority(self.history.voters().len().saturating_sub(rejected)) {
             return;
         }
+
         // Other voters have a live leader or a more up-to-date log. Return to the leader, or discover it.
         let leader = self.leader().filter(|leader| *leader != self.local.key.id);
         match leader.and_then(|leader| self.endpoint_of(leader, None)) {

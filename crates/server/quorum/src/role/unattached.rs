@@ -1,4 +1,4 @@
-//! The unattached role: a replica with no leader to fetch from. It discovers the leader, and may grant a
+//! The unattached role: a replica with no leader to fetch from. The replica discovers the leader, and may grant a
 //! vote.
 
 use base::ids::{LeaderEpoch, NodeId};
@@ -31,7 +31,8 @@ impl Quorum {
         self.become_unattached(wait_ms, now, effects);
     }
 
-    /// Returns the epoch after the current one. If there is none, logs an error and becomes unattached.
+    /// Returns the epoch after the current one. If the epoch would overflow, logs an error and becomes unattached
+    /// instead.
     pub(crate) fn next_epoch_or_unattach(
         &mut self,
         now: Now,

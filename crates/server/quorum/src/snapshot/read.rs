@@ -21,7 +21,9 @@ impl Snapshot {
             voters: None,
             records: Vec::new(),
         };
-        let (mut has_header, mut has_footer) = (false, false);
+
+        let mut has_header = false;
+        let mut has_footer = false;
         for batch in LogBatches::new(bytes) {
             if has_footer {
                 return Err(Error::Snapshot("records follow the footer".to_owned()));
@@ -42,6 +44,7 @@ impl Snapshot {
                 }
             }
         }
+
         if !has_header || !has_footer {
             let missing = if has_header { "footer" } else { "header" };
             return Err(Error::Snapshot(format!("it has no {missing}")));
