@@ -42,20 +42,20 @@ pub enum Origin {
     Replication,
 }
 
-/// A staged batch with its assigned offsets. It is readable after the next [`crate::log::Log::write_staged`].
+/// A staged batch with its assigned offsets. The batch is readable after the next [`crate::log::Log::write_staged`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub first_offset: Offset,
-    /// The offset of its last record, inclusive. The acknowledgement waits until the offset that `acks`
-    /// requires (log end, durable end or high watermark) exceeds it.
+    /// The offset of the batch's last record, inclusive. The acknowledgement waits until the offset that `acks`
+    /// requires (log end, durable end or high watermark) is above this offset.
     pub last_offset: Offset,
     /// The broker's time with `message.timestamp.type=LogAppendTime`. For a duplicate, the original's
     /// timestamp.
     pub log_append_time: Option<WallTime>,
     /// The log start offset.
     pub log_start_offset: Offset,
-    /// The batch is a producer's retry: nothing was appended, and the offsets are the original's.
+    /// Whether the batch is a producer's retry. If so, nothing was appended, and the offsets are the original's.
     pub duplicate: bool,
 }
 
@@ -77,7 +77,7 @@ pub struct AppendRefusal {
 /// A record that caused its batch to be rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// Its index within the batch, from 0.
+    /// The record's index within the batch, from 0.
     pub batch_index: i32,
     /// The error message for this record.
     pub message: Option<String>,
@@ -147,6 +147,7 @@ impl StagedBatches {
         self.bytes
     }
 
+    /// Frees the list's memory if no batch is staged.
     pub(crate) fn shrink(&mut self) {
         if self.batches.is_empty() {
             self.batches = Vec::new();

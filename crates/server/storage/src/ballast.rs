@@ -1,7 +1,7 @@
 //! `.ottla_ballast`: disk space that a log directory holds back for the moment another program fills its
 //! volume.
 //!
-//! Writes in flight, checkpoints and the metadata log then take their space from this file. It is released in
+//! Writes in flight, checkpoints and the metadata log then take their space from this file. The space is released in
 //! small steps, because the other program may take whatever is free.
 
 use std::io;
@@ -31,7 +31,7 @@ pub fn fill(disk: &dyn Disk, dir: &Path, bytes: u64) -> io::Result<()> {
     disk.open(&dir.join(FILE_NAME), OpenMode::Create)?.allocate(bytes)
 }
 
-/// Frees one step of the ballast. Returns false if none was left.
+/// Frees one step of the ballast. Returns false if no ballast was left.
 pub(crate) fn release(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     let file = disk.open(&dir.join(FILE_NAME), OpenMode::Write)?;
     let length = file.len()?;

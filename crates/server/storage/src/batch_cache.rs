@@ -1,12 +1,13 @@
 //! A cache of the batches that a group of logs has just written, so that followers and consumers at the log end
 //! offset are served without a system call.
 //!
-//! The cache is a queue of writes, numbered by [`CacheKey`]. It never needs to be told that a log has changed: a log
-//! reaches its writes only through the keys in its `RecentBatches`, which it drops whenever it changes written bytes
-//! (`a_cached_read_equals_a_file_read`).
+//! The cache is a queue of writes, numbered by [`CacheKey`]. The cache needs no invalidation when a log changes: a log
+//! reaches its cached writes only through the keys in its `RecentBatches`, and drops those keys whenever it changes
+//! written bytes (`a_cached_read_equals_a_file_read`).
 //!
-//! Invariant: the writes take at most the cache's capacity, apart from the ends of their blocks, and none after two calls of [`BatchCache::expire`] without
-//! an insertion (`the_oldest_writes_leave_when_it_is_full_or_idle`).
+//! Invariant: the writes take at most the cache's capacity, apart from the unused ends of their blocks. The cache is
+//! empty after two calls of [`BatchCache::expire`] without an insertion
+//! (`the_oldest_writes_leave_when_it_is_full_or_idle`).
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,14 +15,16 @@ use std::ops::Range;
 use base::sync::Mutex;
 use bytes::{Bytes, BytesMut};
 
-/// A larger batch is sent from its file, which costs less than the copy.
+/// The size of the largest batch that is cached. Sending a larger batch from its file costs less than the copy.
 pub(crate) const BATCH_BYTES_MAX: usize = 64 << 10;
-/// The limit of one cached write, and of one cached read.
+/// The size limit of one cached write, and of one read from the cache.
 pub(crate) const RUN_BYTES_MAX: usize = 256 << 10;
-/// Small writes share blocks of this size. A block of its own costs more than the copy, because it is cold when it is freed.
+/// Small writes share memory blocks of this size. An allocation per write would cost more than the copy, because that
+/// memory is no longer in the CPU cache when it is freed.
 const BLOCK_BYTES: usize = 64 << 10;
+/// The size of the largest write that goes into a shared block.
 const SHARED_WRITE_BYTES_MAX: usize = BLOCK_BYTES / 16;
-/// What an entry takes beside its batches.
+/// The bytes that each cached write counts for in addition to its batches.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The most recent writes of some logs, up to a size limit.
@@ -36,7 +39,7 @@ pub(crate) struct CacheKey(u64);
 
 #[derive(Default)]
 struct State {
-    /// Oldest first.
+    /// The cached writes, oldest first.
     writes: VecDeque<CachedWrite>,
     /// The key of the oldest write.
     first_key: u64,
@@ -48,7 +51,7 @@ struct State {
 }
 
 struct CachedWrite {
-    /// Its position in the segment file.
+    /// The position of the write in its segment file.
     position: u64,
     batches: Bytes,
 }
@@ -59,17 +62,17 @@ impl CacheKey {
 }
 
 impl BatchCache {
-    /// Returns an empty cache of at most `capacity` bytes. It allocates only for what it holds.
+    /// Returns an empty cache of at most `capacity` bytes. Memory is allocated only for the writes that are cached.
     pub fn new(capacity: usize) -> Self {
         Self { capacity, state: Mutex::default() }
     }
 
-    /// Returns whether it holds no write.
+    /// Returns whether the cache holds no write.
     pub fn is_empty(&self) -> bool {
         self.state.lock().writes.is_empty()
     }
 
-    /// Removes the writes that were already here at the previous call.
+    /// Removes the writes that were already cached at the previous call.
     pub fn expire(&self) {
         let mut state = self.state.lock();
         while state.first_key < state.expiring_below {
@@ -82,13 +85,14 @@ impl BatchCache {
         }
     }
 
-    /// Adds a copy of the batches that were written at `position`. Their `parts` have `length` bytes in all.
+    /// Adds a copy of the batches that were written at `position`. `parts` yields their bytes, `length` in total.
     pub(crate) fn insert<'a>(
         &self,
         position: u64,
         length: usize,
         parts: impl Iterator<Item = &'a [u8]>,
     ) -> CacheKey {
+        // A large write is copied before the lock is taken, so that readers do not wait for the copy.
         let (mut state, batches) = if length <= SHARED_WRITE_BYTES_MAX {
             let mut state = self.state.lock();
             let batches = state.copy_to_block(length, parts);
@@ -98,6 +102,7 @@ impl BatchCache {
             parts.for_each(|part| own.extend_from_slice(part));
             (self.state.lock(), own.into())
         };
+
         let key = CacheKey(state.next_key());
         state.bytes += batches.len() + ENTRY_OVERHEAD_BYTES;
         state.writes.push_back(CachedWrite { position, batches });
@@ -107,8 +112,8 @@ impl BatchCache {
         key
     }
 
-    /// Returns the bytes at `range` of a segment file, if they are all here. `keys` has the key of each batch from the
-    /// start of the range on.
+    /// Returns the bytes at `range` of a segment file, if all of them are cached. `keys` has the key of each batch
+    /// from the start of the range on.
     pub(crate) fn read(&self, range: Range<u64>, mut keys: impl Iterator<Item = CacheKey>) -> Option<Bytes> {
         let state = self.state.lock();
         let mut key = keys.next()?;
@@ -116,6 +121,8 @@ impl BatchCache {
         if range.end <= first.end() {
             return Some(first.batches.slice(first.part(&range)));
         }
+
+        // The range spans several writes, so their bytes are copied into one buffer.
         let mut joined = Vec::with_capacity((range.end - range.start) as usize);
         loop {
             let write = state.get(key)?;
@@ -159,7 +166,7 @@ impl CachedWrite {
         self.position + self.batches.len() as u64
     }
 
-    /// Returns the part of its batches that lies within a range of the file.
+    /// Returns which part of `self.batches` lies within `range`, a range of the segment file.
     fn part(&self, range: &Range<u64>) -> Range<usize> {
         let start = range.start.max(self.position) - self.position;
         let end = range.end.min(self.end()) - self.position;

@@ -19,13 +19,14 @@ use crate::disk::{Disk, read_file, replace_file};
 use crate::error::{Error, IoContext};
 use crate::file_names::TopicPartition;
 
-/// Recovery points: everything below is fsynced.
+/// The checkpoint file of recovery points. Everything below a log's recovery point is fsynced.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-/// Log start offsets, for logs that are tiered or start above their first segment's base offset.
+/// The checkpoint file of log start offsets, for logs that are tiered or start above their first segment's base
+/// offset.
 pub const LOG_STARTS: &str = "log-start-offset-checkpoint";
-/// High watermarks.
+/// The checkpoint file of high watermarks.
 pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-/// First dirty offsets of compacted partitions.
+/// The checkpoint file of the first dirty offsets of compacted partitions.
 pub const FIRST_DIRTY: &str = "cleaner-offset-checkpoint";
 
 /// All checkpoint files of a log directory.
@@ -43,7 +44,7 @@ const VERSION: &str = "0";
 pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
     let mut offsets = Offsets::new();
     read_lines(disk, path, |line| {
-        let (partition, offset) = entry(line)?;
+        let (partition, offset) = parse_entry(line)?;
         offsets.insert(partition, offset);
         Some(())
     })?;
@@ -56,10 +57,10 @@ pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
 /// An I/O operation failed.
 pub(crate) fn salvage_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
     let bytes = read_file(disk, path).context("read", path)?.unwrap_or_default();
-    Ok(String::from_utf8_lossy(&bytes).lines().skip(2).filter_map(entry).collect())
+    Ok(String::from_utf8_lossy(&bytes).lines().skip(2).filter_map(parse_entry).collect())
 }
 
-fn entry(line: &str) -> Option<(TopicPartition, Offset)> {
+fn parse_entry(line: &str) -> Option<(TopicPartition, Offset)> {
     let mut words = line.split_ascii_whitespace();
     let topic = words.next()?.to_owned();
     let partition = PartitionIndex(words.next()?.parse().ok()?);
@@ -73,8 +74,8 @@ fn entry(line: &str) -> Option<(TopicPartition, Offset)> {
 /// An I/O operation failed; the file has either its old or its new content.
 pub fn write_offsets(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> Result<(), Error> {
     let mut text = head(offsets.len());
-    for (at, offset) in offsets {
-        let _ = writeln!(text, "{} {} {offset}", at.topic, at.partition);
+    for (partition, offset) in offsets {
+        let _ = writeln!(text, "{} {} {offset}", partition.topic, partition.partition);
     }
     replace_file(disk, path, text.as_bytes()).context("write", path)
 }
@@ -84,16 +85,17 @@ pub(crate) fn head(count: usize) -> String {
     format!("{VERSION}\n{count}\n")
 }
 
-/// Passes each entry line to `take`, which returns `None` if it is malformed. A missing file has no entries.
+/// Passes each entry line to `on_entry`, which returns `None` if the line is malformed. A missing file has no entries.
 pub(crate) fn read_lines(
     disk: &dyn Disk,
     path: &Path,
-    mut take: impl FnMut(&str) -> Option<()>,
+    mut on_entry: impl FnMut(&str) -> Option<()>,
 ) -> Result<(), Error> {
     let Some(bytes) = read_file(disk, path).context("read", path)? else { return Ok(()) };
     let damaged =
         |line: usize, reason: &str| Error::corrupt(path, line as u64, format!("line {line}: {reason}"));
     let text = std::str::from_utf8(&bytes).map_err(|_| damaged(1, "not text"))?;
+
     let mut lines = text.lines().enumerate().map(|(number, line)| (number + 1, line));
     match lines.next() {
         None => return Ok(()),
@@ -104,9 +106,10 @@ pub(crate) fn read_lines(
         .next()
         .and_then(|(_, count)| count.trim().parse().ok())
         .ok_or_else(|| damaged(2, "no number of entries"))?;
+
     let mut found = 0;
     for (number, line) in lines {
-        take(line).ok_or_else(|| damaged(number, "malformed entry"))?;
+        on_entry(line).ok_or_else(|| damaged(number, "malformed entry"))?;
         found += 1;
     }
     if found != count {

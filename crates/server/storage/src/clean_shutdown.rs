@@ -1,8 +1,8 @@
 //! `.kafka_cleanshutdown`: the clean shutdown marker. Written last at shutdown and removed first at startup.
 //!
-//! Its presence means that indexes and producer snapshots need no recovery. Kafka 4.0 also stores the broker
-//! epoch in it, `{"version":0,"brokerEpoch":17}`, from which the controller detects an unclean restart
-//! (KIP-966); older versions may leave it empty.
+//! If the marker exists, indexes and producer snapshots need no recovery. Kafka 4.0 also stores the broker epoch in
+//! the marker, as `{"version":0,"brokerEpoch":17}`, from which the controller detects an unclean restart (KIP-966).
+//! Older versions may leave the marker empty.
 
 use std::path::{Path, PathBuf};
 
@@ -42,7 +42,7 @@ pub fn write(disk: &dyn Disk, dir: &Path, broker_epoch: BrokerEpoch) -> Result<(
     replace_file(disk, &path, text.as_bytes()).context("write", &path)
 }
 
-/// Removes the marker and fsyncs the directory, so that a crash cannot restore it.
+/// Removes the marker and fsyncs the directory, so that a crash cannot restore the marker.
 ///
 /// # Errors
 /// An I/O operation failed: nothing may be written to the directory's logs.

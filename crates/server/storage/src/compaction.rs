@@ -6,9 +6,9 @@
 //!                                                                    └─┴── once per group, pipelined ──────┘
 //!                                                        round.finish ─► log.cleaned ─► cleaner checkpoint
 //! ```
-//! A job works on a snapshot of the segment list; it cleans only segments that are closed and fsynced. Each
-//! group of them is rewritten into one `.cleaned` segment, which is fsynced before the log's owner swaps it
-//! in by renames.
+//! A job works on a snapshot of the segment list, and cleans only segments that are closed and fsynced. Each group of
+//! adjacent segments is rewritten into one `.cleaned` segment, which is fsynced before the log's owner swaps it in by
+//! renames.
 //!
 //! Invariants:
 //! - Compaction never changes the offset of a record that it keeps (`compaction_changes_no_keys_last_value`).
@@ -38,7 +38,7 @@ pub use self::job::{CleanError, CleanJob, CleanMemory, CleanRound, CleanStats, T
 pub use self::output::{CleanedSegment, UnsyncedSegment};
 pub use self::plan::{Cleanable, dirtiest};
 
-/// The log's handle on the compaction in progress. Cancelling or dropping it aborts the job.
+/// The log's handle on the compaction in progress. Cancelling or dropping the handle aborts the job.
 #[derive(Default)]
 pub(crate) struct CleanerHandle(Arc<AtomicBool>);
 
@@ -59,8 +59,8 @@ impl CleanerHandle {
     }
 
     /// Returns whether the token belongs to the compaction in progress.
-    pub(crate) fn is(&self, cancelled: &CancelToken) -> bool {
-        Arc::ptr_eq(&self.0, &cancelled.0)
+    pub(crate) fn is_current(&self, token: &CancelToken) -> bool {
+        Arc::ptr_eq(&self.0, &token.0)
     }
 }
 
@@ -71,7 +71,7 @@ impl Drop for CleanerHandle {
 }
 
 impl CancelToken {
-    pub(crate) fn get(&self) -> bool {
+    pub(crate) fn is_cancelled(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 }

@@ -5,7 +5,7 @@
 use wire::batch::TimestampType;
 use wire::compress::Compression;
 
-/// The configuration of one log. It is shared and immutable; an update replaces it.
+/// The configuration of one log. The value is shared and immutable, so an update replaces it as a whole.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
     /// `segment.bytes`: the log rolls before a segment would exceed this size.
@@ -34,7 +34,7 @@ pub struct LogConfig {
     pub message_timestamp_type: TimestampType,
     /// `message.timestamp.before.max.ms`: how far a record's timestamp may be behind the broker's clock.
     pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`: how far it may be ahead.
+    /// `message.timestamp.after.max.ms`: how far a record's timestamp may be ahead of the broker's clock.
     pub timestamp_after_max_ms: i64,
     /// `cleanup.policy`.
     pub cleanup_policy: CleanupPolicy,
@@ -71,7 +71,7 @@ impl CleanupPolicy {
 }
 
 impl LogConfig {
-    /// Returns the age at which a segment rolls. `max.compaction.lag.ms` caps it for a compacted log, because
+    /// Returns the age at which a segment rolls. For a compacted log, `max.compaction.lag.ms` caps this age, because
     /// the active segment is never compacted.
     pub(crate) fn segment_ms_max(&self) -> i64 {
         match self.cleanup_policy.compact && self.max_compaction_lag_ms > 0 {

@@ -1,9 +1,9 @@
 //! The file system abstraction: two small synchronous traits, [`Disk`] and [`File`].
 //!
-//! [`os`] is the real file system. [`memory`] is deterministic, injects faults and simulates crashes. Four
-//! wrappers add behaviour: [`resource_exhaustion`] survives descriptor and space exhaustion, [`watched`] shows a
-//! disk that hangs, [`crash_recorder`] records operations to enumerate crash states, and [`backup`] backs up
-//! whatever is modified.
+//! [`os`] is the real file system. [`memory`] is deterministic, injects faults and simulates crashes. Four wrappers
+//! add behaviour: [`resource_exhaustion`] survives descriptor and space exhaustion, [`watched`] reveals a disk that
+//! hangs, [`crash_recorder`] records operations to enumerate crash states, and [`backup`] backs up whatever is
+//! modified.
 //!
 //! The crash model: a file's data and length survive up to its last [`File::sync_data`], and a directory's
 //! entries up to its last [`Disk::sync_dir`]. Of later changes, any part may survive.
@@ -53,7 +53,8 @@ pub trait File: RangeFile {
         self.write_at(&mut [IoSlice::new(&vec![0; length.saturating_sub(start) as usize])], start)
     }
 
-    /// Allocates the blocks of `range` without changing the length. [`File::set_len`] frees those beyond the new length.
+    /// Allocates the blocks of `range` without changing the length. [`File::set_len`] frees the blocks beyond its new
+    /// length.
     fn preallocate(&self, _range: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -77,7 +78,8 @@ pub trait File: RangeFile {
 
 /// A file that is mapped into memory.
 pub trait Mapping: Send + Sync {
-    /// Overwrites a word that the file has, at a multiple of eight bytes. Like a write, it survives the process.
+    /// Overwrites the word at `position`, which must be a multiple of eight and lie within the file. Like a write, the
+    /// change survives a crash of the process.
     fn store(&self, position: usize, word: [u8; 8]);
 
     /// Overwrites consecutive words, in their order.
@@ -106,9 +108,9 @@ pub enum OpenMode {
 pub struct DirEntry {
     /// The file name. Names that are not UTF-8 are not listed; Kafka creates none.
     pub name: String,
-    /// Whether it is a directory, or a link to one.
+    /// Whether the entry is a directory, or a link to a directory.
     pub is_dir: bool,
-    /// Whether it is a symbolic link, which may point to another volume.
+    /// Whether the entry is a symbolic link, which may point to another volume.
     pub is_link: bool,
 }
 
@@ -117,11 +119,11 @@ pub struct DirEntry {
 pub struct Metadata {
     /// Length in bytes; meaningless for directories.
     pub length: u64,
-    /// The bytes that its blocks take on the disk.
+    /// The bytes that the file's blocks take on the disk.
     pub allocated_bytes: u64,
     /// The modification time.
     pub modified: WallTime,
-    /// Whether it is a directory.
+    /// Whether the path is a directory.
     pub is_dir: bool,
 }
 
@@ -146,11 +148,11 @@ pub trait Disk: Send + Sync {
     /// Renames a file or directory, atomically replacing a file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file. Its blocks may be freed later.
+    /// Removes a file. The file's blocks may be freed later.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a file, and waits until its blocks are freed unless it is still open. `after_step` gets the duration of
-    /// each step of that work, and may pause.
+    /// Removes a file and, unless the file is still open, waits until its blocks are freed. `after_step` is called
+    /// with the duration of each step of that work, and may pause.
     fn free_file(&self, path: &Path, _after_step: &dyn Fn(Duration)) -> io::Result<()> {
         self.remove_file(path)
     }
@@ -170,16 +172,16 @@ pub trait Disk: Send + Sync {
     /// Makes the entries of `dir` durable (`fsync` on the directory).
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Returns an identifier of the current boot and of the mount of `dir`; `None` if that is unavailable.
-    /// While it is unchanged the page cache has survived, so files below `dir` hold all that was written,
-    /// fsynced or not, barring a disk failure. Targets of symbolic links in `dir` are not covered.
+    /// Returns an identifier of the current boot and of the mount of `dir`; `None` if that is unavailable. While the
+    /// identifier is unchanged the page cache has survived, so files below `dir` hold all that was written, fsynced or
+    /// not, barring a disk failure. Targets of symbolic links in `dir` are not covered.
     fn incarnation(&self, dir: &Path) -> io::Result<Option<String>> {
         let _ = dir;
         Ok(None)
     }
 
-    /// Takes the lock that Kafka takes on its `.lock` file: a POSIX record lock over the whole file.
-    /// `WouldBlock` when another process holds it.
+    /// Takes the lock that Kafka takes on its `.lock` file: a POSIX record lock over the whole file. Fails with
+    /// `WouldBlock` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>>;
 
     /// Identifies a file until the machine restarts, across mounts and containers. A copy has another
@@ -243,10 +245,12 @@ pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
     let temporary = Path::new(&temporary);
+
     let file = disk.open(temporary, OpenMode::Truncate)?;
     file.write_at(&mut [IoSlice::new(content)], 0)?;
     file.sync_data()?;
     drop(file);
+
     disk.rename(temporary, path)?;
     match path.parent() {
         Some(dir) => disk.sync_dir(dir),

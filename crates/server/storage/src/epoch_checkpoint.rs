@@ -1,9 +1,9 @@
 //! Decides when a log writes its leader epoch checkpoint, which costs two fsyncs.
 //!
-//! The first append of a leader epoch does not wait for them, or a broker that is elected for thousands of
-//! partitions would stall for seconds. The next [`crate::flush::SyncJob`] writes the file, and after a crash
-//! before that, recovery reads the new epochs from the batches. Retention does not wait either, because loading
-//! drops the epochs below the log start offset. Any other change is written at once.
+//! The first append of a leader epoch does not wait for those fsyncs, or a broker that is elected for thousands of
+//! partitions would stall for seconds. The next [`crate::flush::SyncJob`] writes the file. After a crash before that
+//! job, recovery reads the new epochs from the batches. Retention does not wait either, because loading drops the
+//! epochs below the log start offset. Any other change is written at once.
 //!
 //! Invariants:
 //! - The file has a batch's epoch before the recovery point passes the batch, before its segment is rolled
@@ -21,22 +21,22 @@ use crate::leader_epochs::{self, LeaderEpochCache};
 use crate::location::{LOG_DROPPED, LogLocation};
 use crate::log::Log;
 
-/// How the file differs from the leader epoch cache.
+/// How the checkpoint file differs from the leader epoch cache.
 pub(crate) struct EpochCheckpoint {
     location: Arc<LogLocation>,
     /// The number of the last [`EpochWrite`].
     version: u64,
-    /// The cache has changed since that write was created.
+    /// Whether the cache has changed since the last [`EpochWrite`] was created.
     is_changed: bool,
-    /// An epoch was replaced by a lower one, which recovery would not find.
+    /// Whether an epoch was replaced by a lower epoch, which recovery would not find in the batches.
     has_decreased: bool,
-    /// Batches were written since the change.
+    /// Whether batches were written since the cache changed, so that the next sync job must write the file.
     is_due: bool,
-    /// Epochs were dropped from the start.
+    /// Whether epochs were dropped from the start of the cache.
     is_trimmed: bool,
 }
 
-/// A pending write of the file. It may run on any thread.
+/// A pending write of the checkpoint file, which may run on any thread.
 pub(crate) struct EpochWrite {
     version: u64,
     epochs: LeaderEpochCache,
@@ -72,6 +72,7 @@ impl Drop for EpochCheckpoint {
 }
 
 impl EpochWrite {
+    /// Writes the file, unless a newer version was already written or the log was dropped.
     pub(crate) fn run(&self, location: &LogLocation) -> Result<(), Error> {
         let mut written = location.written_epochs();
         if *written < self.version {
@@ -83,15 +84,17 @@ impl EpochWrite {
 }
 
 impl Log {
-    /// Adds an epoch to the cache, unless it is the latest or undefined.
+    /// Adds an epoch to the cache, unless the epoch is already the latest or is undefined.
     pub(crate) fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         if epoch.0 >= 0 && self.latest_epoch != Some(epoch) && self.reader.epochs().assign(epoch, start) {
-            self.epoch_checkpoint.has_decreased |= self.latest_epoch.replace(epoch) > Some(epoch);
+            let previous = self.latest_epoch.replace(epoch);
+            self.epoch_checkpoint.has_decreased |= previous > Some(epoch);
             self.epoch_checkpoint.is_changed = true;
         }
     }
 
-    /// Leaves the new epochs to the next sync job. It must be called before batches are written.
+    /// Leaves the new epochs to the next sync job, or writes them now if an epoch has decreased. Call this before
+    /// batches are written.
     pub(crate) fn schedule_epoch_write(&mut self) -> Result<(), Error> {
         let checkpoint = &mut self.epoch_checkpoint;
         checkpoint.is_due = checkpoint.is_changed;
@@ -123,7 +126,9 @@ impl Log {
 
     fn next_epoch_write(&mut self) -> EpochWrite {
         let checkpoint = &mut self.epoch_checkpoint;
-        (checkpoint.is_changed, checkpoint.has_decreased, checkpoint.is_due) = (false, false, false);
+        checkpoint.is_changed = false;
+        checkpoint.has_decreased = false;
+        checkpoint.is_due = false;
         checkpoint.is_trimmed = false;
         checkpoint.version += 1;
         EpochWrite { version: checkpoint.version, epochs: self.reader.epochs().clone() }

@@ -69,7 +69,7 @@ pub enum ErrorKind {
     Storage,
     /// Report the file; the partition cannot be served.
     Corrupt,
-    /// Report it to the operator; no data is corrupt.
+    /// Report the error to the operator; no data is corrupt.
     Refused,
 }
 

@@ -16,7 +16,7 @@ use base::uuid::Uuid;
 
 /// The topic of the metadata log, which lives in a log directory but is not loaded as a partition.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
-/// The file in the metadata log's directory that has its high watermark.
+/// The file in the metadata log's directory that stores that log's high watermark.
 pub const COMMITTED_OFFSET_FILE: &str = "committed-offset";
 /// The file in the metadata log's directory that keeps the node from starting, and says why.
 pub const HALTED_FILE: &str = "halted";
@@ -102,6 +102,7 @@ impl TopicPartition {
             }
             _ => (name, DirKind::Current),
         };
+
         let (topic, partition) = name.rsplit_once('-')?;
         let digits = !partition.is_empty() && partition.bytes().all(|byte| byte.is_ascii_digit());
         if topic.is_empty() || !digits {
@@ -117,6 +118,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
+/// Returns whether `name` has the form `<topic>-<partition>.<32 hex digits>`.
 fn has_unique_part(name: &str) -> bool {
     name.rsplit_once('.').is_some_and(|(before, unique)| {
         before.contains('-') && unique.len() == 32 && unique.bytes().all(|byte| byte.is_ascii_hexdigit())

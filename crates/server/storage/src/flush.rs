@@ -1,15 +1,15 @@
 //! Flushing: fsyncs a log on another thread than its owner's.
 //!
-//! The owner creates a [`SyncJob`], another thread runs it, and [`Log::synced`] applies the result. At most
-//! one such job is in flight, which `Log::job` asserts. Later appends wait for the next job, so a busy log
-//! gets group commit and an idle one no delay.
+//! The owner creates a [`SyncJob`], another thread runs the job, and [`Log::synced`] applies the result. At most one
+//! sync job is in flight, which `Log::job` asserts. Later appends wait for the next job, so a busy log gets group
+//! commit and an idle log has no delay.
 //!
-//! Invariant: such a job advances `durable_end` only over records that were written before the job was
-//! created, and only after their segment files and those files' directory entries are fsynced. Checked by
+//! Invariant: a sync job advances `durable_end` only over records that were written before the job was created, and
+//! only after their segment files and those files' directory entries are fsynced. Checked by
 //! `crashes_leave_a_prefix_and_all_that_was_durable` and `a_new_segments_directory_entry_is_synced`.
 //!
-//! If the [`crate::journal`] has all that is unflushed, the job commits that instead. The recovery point then waits
-//! for the segment's own fsync.
+//! If the [`crate::journal`] has a copy of all unflushed records, the job commits the journal instead. The recovery
+//! point then waits for the segment's own fsync.
 //!
 //! [`Log::close`] runs a closing job on the calling thread, without waiting for a job in flight, and repeats
 //! that job's fsyncs. `close` fails if any job has failed by then, because a second fsync can hide the error.
@@ -38,7 +38,7 @@ use crate::location::LogLocation;
 use crate::log::Log;
 use crate::segment::Segment;
 
-/// The fsyncs that make everything below `up_to` durable. It may run on any thread.
+/// The fsyncs that make everything below `up_to` durable. The job may run on any thread.
 #[must_use = "the log creates no other job until this one has run"]
 pub struct SyncJob {
     location: Arc<LogLocation>,
@@ -55,8 +55,8 @@ pub struct SyncJob {
 
 /// A file that a job syncs.
 pub(crate) struct SyncFile {
-    /// `None` when descriptors are short: thousands of jobs may be queued, so the file is reopened when the
-    /// job runs.
+    /// The open file, or `None` if descriptors are short. Thousands of jobs may be queued, so the file is then
+    /// reopened when the job runs.
     file: Option<Arc<dyn File>>,
     kind: FileKind,
     base: Offset,
@@ -72,7 +72,7 @@ impl SyncFile {
             return file.sync_data();
         }
         match location.disk().open(&location.path(self.kind, self.base), OpenMode::Write) {
-            // Retention or truncation deleted it, unless the whole directory is missing.
+            // Retention or truncation has deleted the file, which is no error unless the whole directory is missing.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 location.disk().metadata(&location.dir()).map(drop)
             }
@@ -95,6 +95,7 @@ pub struct Synced {
 /// A log's unflushed state.
 #[derive(Default)]
 pub(crate) struct Durability {
+    /// Whether a sync job was created and its result is not yet applied.
     in_flight: bool,
     pub(crate) coverage: Coverage,
     /// The lowest offset to which the log was truncated since the job in flight was created.
@@ -103,11 +104,11 @@ pub(crate) struct Durability {
     pub(crate) closed: Vec<Arc<Segment>>,
     /// Producer snapshots that were not synced, by offset.
     pub(crate) snapshots: Vec<Offset>,
-    /// The partition directory has entries that are not fsynced.
+    /// Whether the partition directory has entries that are not fsynced.
     pub(crate) dir_changed: bool,
-    /// The partition directory's own entry in the log directory is not fsynced.
+    /// Whether the partition directory's own entry in the log directory is not fsynced.
     pub(crate) is_new: bool,
-    /// The log is closed and fully fsynced, including its indexes.
+    /// Whether the log is closed and fully fsynced, including its indexes.
     pub(crate) is_closed: bool,
     /// When the oldest record that is not durable was written.
     pub(crate) unflushed_since: Option<MonoTime>,
@@ -124,7 +125,8 @@ impl SyncJob {
         self.is_awaited
     }
 
-    /// Returns whether the job only commits the journal. Of such jobs, the first that runs does the work of all.
+    /// Returns whether the job only commits the journal. Among queued journal jobs, the first that runs does the work
+    /// of all.
     pub fn uses_journal(&self) -> bool {
         self.ticket.is_some()
     }
@@ -138,6 +140,7 @@ impl SyncJob {
         {
             member.on_failed_sync();
         }
+
         let uses_journal = self.uses_journal();
         let synced_dirs = !self.dirs.is_empty();
         let location = self.location.clone();
@@ -158,6 +161,7 @@ impl SyncJob {
         if let Some(ticket) = self.ticket {
             return location.journal().expect("only a member has tickets").commit(ticket);
         }
+
         self.epochs.iter().try_for_each(|epochs| epochs.run(location))?;
         for file in &self.files {
             let failed =
@@ -192,8 +196,9 @@ impl Log {
     /// Returns a job that flushes up to the log end offset; `None` if nothing is unflushed, a job is in
     /// flight, or the log is offline.
     pub fn sync_job(&mut self) -> Option<SyncJob> {
-        let nothing = self.ends.durable_end >= self.ends.log_end && self.durability.closed.is_empty();
-        if self.durability.in_flight || self.offline || nothing {
+        let has_nothing_to_sync =
+            self.ends.durable_end >= self.ends.log_end && self.durability.closed.is_empty();
+        if self.durability.in_flight || self.offline || has_nothing_to_sync {
             return None;
         }
         self.job(true)
@@ -201,8 +206,8 @@ impl Log {
 
     /// Like [`Log::sync_job`], but flushes only the closed segments, as after a roll, and new leader epochs.
     pub fn background_sync_job(&mut self) -> Option<SyncJob> {
-        let nothing = self.durability.closed.is_empty() && !self.epoch_checkpoint.is_due();
-        if self.durability.in_flight || self.offline || nothing {
+        let has_nothing_to_sync = self.durability.closed.is_empty() && !self.epoch_checkpoint.is_due();
+        if self.durability.in_flight || self.offline || has_nothing_to_sync {
             return None;
         }
         let is_awaited = self.config.flush_messages != i64::MAX || self.config.flush_ms != i64::MAX;
@@ -223,9 +228,12 @@ impl Log {
             return Err(self.fail(*error));
         }
         self.catch_up_journal();
+
         let truncated_to = self.durability.truncated_to.take();
         let up_to = synced.up_to.min(truncated_to.unwrap_or(synced.up_to));
-        // After a truncation, a segment that the job covered may have been appended to and rolled again.
+
+        // The closed segments stay unflushed after a truncation, because a segment that the job covered may since
+        // have been appended to and rolled again.
         if truncated_to.is_none() {
             self.durability.closed.retain(|segment| segment.base() >= synced.closed_below);
             self.durability.snapshots.retain(|snapshot| *snapshot > synced.closed_below);
@@ -233,12 +241,16 @@ impl Log {
         if synced.synced_dirs {
             self.durability.is_new = false;
         }
+
+        // A journal commit leaves the segment itself unsynced, so the recovery point advances only as far as a trim of
+        // the journal has fsynced the segment.
         if synced.uses_journal {
             let trimmed_end = self.location.journal().map_or(Offset::ZERO, Member::synced_end);
             self.recovery_point = self.recovery_point.max(trimmed_end.min(up_to));
         } else {
             self.recovery_point = self.recovery_point.max(up_to);
         }
+
         if up_to > self.ends.durable_end {
             self.ends.durable_end = up_to;
             let has_unflushed = up_to < self.ends.log_end;
@@ -264,11 +276,13 @@ impl Log {
         self.durability.unflushed_since.map(|since| since.plus_ms(self.config.flush_ms))
     }
 
+    /// Creates the next sync job and marks it as in flight. `with_active` includes the active segment. If the job
+    /// cannot be created, the log goes offline.
     fn job(&mut self, with_active: bool) -> Option<SyncJob> {
         assert!(!self.durability.in_flight, "at most one sync job may be in flight");
         let job = match self.journal_ticket() {
             Some(ticket) if with_active => Ok(self.journal_job(ticket)),
-            _ => self.make_job(with_active),
+            _ => self.file_sync_job(with_active),
         };
         match job {
             Ok(job) => {
@@ -276,7 +290,7 @@ impl Log {
                 Some(job)
             }
             Err(error) => {
-                // The log cannot be made durable without its files. The next write reports it as offline.
+                // The log cannot be made durable without its files. The next write reports that the log is offline.
                 tracing::error!(log = %self.topic_partition, %error, "cannot fsync the log; taking it offline");
                 self.offline = true;
                 None
@@ -284,7 +298,7 @@ impl Log {
         }
     }
 
-    /// Returns the journal entry whose commit makes the whole log durable, if there is one.
+    /// Returns the journal entry whose commit makes the whole log durable, if there is such an entry.
     fn journal_ticket(&self) -> Option<Ticket> {
         let unflushed = &self.durability;
         let Coverage::Complete(ticket) = unflushed.coverage else { return None };
@@ -300,12 +314,15 @@ impl Log {
         SyncJob { ticket: Some(ticket), closed_below: Offset::NONE, ..job }
     }
 
-    fn make_job(&mut self, with_active: bool) -> Result<SyncJob, Error> {
+    /// Builds a job that fsyncs the log's own files: the closed segments, their snapshots and, with `with_active`, the
+    /// active segment.
+    fn file_sync_job(&mut self, with_active: bool) -> Result<SyncJob, Error> {
         if !with_active && self.durability.closed.is_empty() {
             // Only leader epochs are due.
             let job = self.job_of(Vec::new(), Vec::new(), Offset::ZERO);
             return Ok(SyncJob { dirs: Vec::new(), closed_below: Offset::NONE, ..job });
         }
+
         let active = &self.active.segment;
         let mut files = Vec::with_capacity(3 * self.durability.closed.len() + 1);
         for segment in &self.durability.closed {
@@ -321,6 +338,7 @@ impl Log {
         if with_active && self.location.journal().is_some() {
             self.durability.coverage = Coverage::AfterSync(active.size());
         }
+
         let up_to = if with_active { self.ends.log_end } else { active.base() };
         let mut dirs = Vec::new();
         if std::mem::take(&mut self.durability.dir_changed) {
@@ -357,9 +375,8 @@ impl Log {
         Ok(SyncFile::new(&self.location, file, FileKind::ProducerSnapshot, snapshot))
     }
 
-    /// Returns the job for closing the log, which includes the active segment's indexes and snapshots. For a
-    /// log that was never written, it covers only the partition directory's entry, because loading re-creates
-    /// the files.
+    /// Returns the job for closing the log, which includes the active segment's indexes and snapshots. For a log that
+    /// was never written, the job covers only the partition directory's entry, because loading re-creates the files.
     pub(crate) fn closing_sync_job(&mut self) -> Result<Option<SyncJob>, Error> {
         // A job in flight may not have synced the directory yet.
         self.durability.dir_changed |= self.durability.in_flight;
@@ -372,17 +389,20 @@ impl Log {
         if is_durable {
             return Ok(None);
         }
+
         let snapshots: Vec<Offset> = self.durability.snapshots.clone();
         if self.ends.log_end == Offset::ZERO && snapshots.is_empty() {
             let job = self.job_of(Vec::new(), Vec::new(), Offset::ZERO);
             self.durability.in_flight = true;
             return Ok(Some(job));
         }
-        let mut job = self.make_job(true)?;
+
+        let mut job = self.file_sync_job(true)?;
         job.files.extend(self.active.segment.index_files()?);
         for snapshot in snapshots.into_iter().filter(|snapshot| *snapshot > job.closed_below) {
             job.files.push(self.snapshot_file(snapshot)?);
         }
+
         job.closed_below = Offset(i64::MAX);
         self.durability.in_flight = true;
         Ok(Some(job))

@@ -1,9 +1,8 @@
 //! `.ottla_incarnation`: the boot and mount ([`Disk::incarnation`]) under which the logs were last recovered.
 //!
-//! If they are unchanged, only the process crashed: the page cache holds every write in order, and only each
-//! file's last write can be partial. If they differ or the file is missing, unsynced data needs full
-//! recovery. The file needs no fsync, because a power loss changes the boot id anyway. Apache Kafka ignores
-//! it.
+//! If the boot and mount are unchanged, only the process crashed: the page cache holds every write in order, and only
+//! each file's last write can be partial. If they differ or this file is missing, unsynced data needs full recovery.
+//! This file needs no fsync, because a power loss changes the boot id anyway. Apache Kafka ignores the file.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -17,7 +16,7 @@ use crate::error::{Error, IoContext};
 /// The file's name in a log directory.
 pub(crate) const FILE_NAME: &str = ".ottla_incarnation";
 
-/// The limit on stored incarnation ids. They accumulate while the controller quorum is unavailable.
+/// The limit on stored incarnation ids, which accumulate while the controller quorum is unavailable.
 const IDS_MAX: usize = 1000;
 
 /// The broker processes that last wrote to a log directory, with no data loss since.
@@ -25,8 +24,9 @@ const IDS_MAX: usize = 1000;
 pub struct Incarnation {
     /// The last broker epoch that the controller's response confirmed.
     pub epoch: Option<BrokerEpoch>,
-    /// The incarnation ids used in registrations since, newest first. If the controller has one of them, its
-    /// epoch for the broker is current: the process died before it received the response.
+    /// The incarnation ids used in registrations since `epoch` was confirmed, newest first. If the controller has one
+    /// of these ids, the controller's epoch for the broker is current: the process died before it received the
+    /// response.
     pub ids: Vec<Uuid>,
 }
 
@@ -39,7 +39,7 @@ impl Incarnation {
     }
 }
 
-/// Reads the file. Returns `None` if it is missing, or if the boot or mount has changed.
+/// Reads the file. Returns `None` if the file is missing, or if the boot or mount has changed.
 ///
 /// # Errors
 /// An I/O operation failed.
@@ -47,6 +47,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Incarnation>, E
     let path = dir.join(FILE_NAME);
     let Some(found) = read_file(disk, &path).context("read", &path)? else { return Ok(None) };
     let now = disk.incarnation(dir).context("stat", dir)?;
+
     let found = String::from_utf8_lossy(&found);
     let mut lines = found.split('\n');
     let stored = lines.next().unwrap_or_default();

@@ -7,10 +7,10 @@
 //! Most lookups hit the newest entries, and recovery rebuilds or completes the index of an unflushed segment,
 //! so entries are written in blocks. A lookup holds the lock only to search the tail, not the file.
 //!
-//! Invariant: an index's keys (offsets, or timestamps in the time index) strictly increase through the file
-//! and then the tail, so that lookups can use binary search. Callers of `append` and `replace` must keep this
-//! order. It is not asserted, because a corrupt file can break it. `a_healthy_directory_has_no_finding`
-//! checks it for the files only.
+//! Invariant: an index's keys (offsets, or timestamps in the time index) strictly increase through the file and then
+//! the tail, so that lookups can use binary search. Callers of `append` and `replace` must keep this order. The order
+//! is not asserted, because a corrupt file can break it. `a_healthy_directory_has_no_finding` checks the order in the
+//! files only.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -62,14 +62,16 @@ pub(crate) struct Index<E> {
 struct IndexState<E> {
     /// The number of entries in the file; `None` until they are first counted.
     in_file: Option<usize>,
-    /// The file exists.
+    /// Whether the file exists.
     exists: bool,
-    /// The file was created since the last flush, so its directory needs an fsync.
+    /// Whether the file was created since the last flush, so that its directory needs an fsync.
     is_new: bool,
-    /// The entries are followed by zeros, which Kafka preallocated.
+    /// Whether the entries are followed by zeros, which Kafka preallocated.
     padded: bool,
-    /// The file belongs to an empty segment and was never read. It is truncated before the first write.
+    /// Whether the file belongs to an empty segment and was never read. Such a file is truncated before the first
+    /// write.
     is_unread: bool,
+    /// The entries that are not yet written to the file.
     tail: Vec<E>,
     /// The newest entry, if it is known.
     last: Option<E>,
@@ -90,7 +92,7 @@ impl<E> IndexState<E> {
 }
 
 impl<E: Entry> Index<E> {
-    /// Returns the index of a new segment. Its file is created by the first write.
+    /// Returns the index of a new segment. The index file is created by the first write.
     pub(crate) fn empty() -> Self {
         Self { file: LazyFile::default(), state: Mutex::new(IndexState::new(Some(0))) }
     }
@@ -162,10 +164,12 @@ impl<E: Entry> Index<E> {
             }
             state.in_file.unwrap_or(0)
         };
+
         if count == 0 {
             return Ok(None);
         }
         let file = self.open(location, base, OpenMode::Read)?;
+
         // Entries below `low` are at or below the key; entries from `high` on are above it.
         let (mut low, mut high) = (0, count);
         let mut floor = None;
@@ -180,6 +184,7 @@ impl<E: Entry> Index<E> {
                 _ => high = middle,
             }
         }
+
         let mut block = [0; BLOCK_ENTRIES * ENTRY_SIZE_MAX];
         let length = read_full(&*file, &mut block[..(high - low) * E::SIZE], (low * E::SIZE) as u64)?;
         let entries = block[..length].chunks_exact(E::SIZE).map(|bytes| E::decode(base, bytes));
@@ -191,7 +196,7 @@ impl<E: Entry> Index<E> {
         let state = self.lock_loaded(location, base)?;
         let mut bytes = vec![0; state.in_file.unwrap_or(0) * E::SIZE];
         if !bytes.is_empty() {
-            // Not the cached handle, which would hide that the file was removed.
+            // The file is opened anew, because the cached handle would hide that the file was removed.
             let file = location.disk().open(&location.path(E::KIND, base), OpenMode::Read)?;
             read_full(&*file, &mut bytes, 0)?;
         }
@@ -202,7 +207,10 @@ impl<E: Entry> Index<E> {
     /// Atomically and durably replaces all entries.
     pub(crate) fn replace(&self, location: &LogLocation, base: Offset, entries: &[E]) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(entries.len() * E::SIZE);
-        entries.iter().for_each(|entry| entry.encode(base, &mut bytes));
+        for entry in entries {
+            entry.encode(base, &mut bytes);
+        }
+
         let mut state = self.state.lock();
         replace_file(location.disk(), &location.path(E::KIND, base), &bytes)?;
         self.file.release();
@@ -222,7 +230,7 @@ impl<E: Entry> Index<E> {
         Ok((state.in_file.unwrap_or(0) + state.tail.len()) * E::SIZE)
     }
 
-    /// Keeps only entries for which `keep` holds; it must hold for a prefix.
+    /// Keeps only the entries for which `keep` holds. Those entries must be a prefix of the index.
     pub(crate) fn truncate(
         &self,
         location: &LogLocation,
@@ -232,31 +240,34 @@ impl<E: Entry> Index<E> {
         let mut state = self.lock_loaded(location, base)?;
         let kept = state.tail.partition_point(&keep);
         state.tail.truncate(kept);
-        if state.tail.is_empty() {
-            let mut count = state.in_file.unwrap_or(0);
-            if count > 0 {
-                let file = self.open(location, base, OpenMode::Create)?;
-                let (mut low, mut high) = (0, count);
-                while low < high {
-                    let middle = low + (high - low) / 2;
-                    match read_entry::<E>(&*file, base, middle)? {
-                        Some(entry) if keep(&entry) => low = middle + 1,
-                        _ => high = middle,
-                    }
-                }
-                count = low;
-                file.set_len((count * E::SIZE) as u64)?;
-                state.last = match count {
-                    0 => None,
-                    _ => read_entry(&*file, base, count - 1)?,
-                };
-            } else {
-                state.last = None;
-            }
-            state.in_file = Some(count);
-        } else {
+        if !state.tail.is_empty() {
             state.last = state.tail.last().copied();
+            return Ok(());
         }
+
+        // No entry of the tail remains, so the cut may lie inside the file.
+        let mut count = state.in_file.unwrap_or(0);
+        if count > 0 {
+            let file = self.open(location, base, OpenMode::Create)?;
+            let (mut low, mut high) = (0, count);
+            while low < high {
+                let middle = low + (high - low) / 2;
+                match read_entry::<E>(&*file, base, middle)? {
+                    Some(entry) if keep(&entry) => low = middle + 1,
+                    _ => high = middle,
+                }
+            }
+
+            count = low;
+            file.set_len((count * E::SIZE) as u64)?;
+            state.last = match count {
+                0 => None,
+                _ => read_entry(&*file, base, count - 1)?,
+            };
+        } else {
+            state.last = None;
+        }
+        state.in_file = Some(count);
         Ok(())
     }
 
@@ -270,8 +281,8 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// Truncates the unread file of an empty segment. Kafka preallocates it, and does not trim it when
-    /// killed.
+    /// Truncates the unread index file of an empty segment. Kafka preallocates that file, and does not trim it when
+    /// Kafka is killed.
     pub(crate) fn truncate_unread(&self, location: &LogLocation, base: Offset) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.is_unread && location.disk().metadata(&location.path(E::KIND, base))?.length > 0 {
@@ -301,6 +312,7 @@ impl<E: Entry> Index<E> {
             }
             Err(error) => return Err(error),
         };
+
         if !length.is_multiple_of(E::SIZE as u64) {
             return Ok(false);
         }
@@ -313,6 +325,7 @@ impl<E: Entry> Index<E> {
             // A single entry cannot be out of order.
             return Ok(true);
         }
+
         let mut state = self.state.lock();
         self.count(&mut state, location, base, Some(length))?;
         let (Some(last), Some(count)) = (state.last, state.in_file) else { return Ok(true) };
@@ -343,7 +356,8 @@ impl<E: Entry> Index<E> {
         Ok(state)
     }
 
-    /// Counts the file's entries unless that is done. `length` is the file's length, if the caller knows it.
+    /// Counts the file's entries, unless they are already counted. `length` is the file's length, if the caller knows
+    /// it.
     fn count(
         &self,
         state: &mut IndexState<E>,
@@ -372,15 +386,24 @@ impl<E: Entry> Index<E> {
         if state.exists && !state.padded && state.tail.is_empty() {
             return Ok(());
         }
+
         let in_file = state.in_file.unwrap_or(0);
         let file = self.open(location, base, OpenMode::Create)?;
-        state.is_new |= !std::mem::replace(&mut state.exists, true);
-        if std::mem::take(&mut state.padded) | std::mem::take(&mut state.is_unread) {
+        state.is_new |= !state.exists;
+        state.exists = true;
+
+        let has_stale_bytes = state.padded || state.is_unread;
+        state.padded = false;
+        state.is_unread = false;
+        if has_stale_bytes {
             file.set_len((in_file * E::SIZE) as u64)?;
         }
+
         if !state.tail.is_empty() {
             let mut bytes = Vec::with_capacity(state.tail.len() * E::SIZE);
-            state.tail.iter().for_each(|entry| entry.encode(base, &mut bytes));
+            for entry in &state.tail {
+                entry.encode(base, &mut bytes);
+            }
             file.write_at(&mut [IoSlice::new(&bytes)], (in_file * E::SIZE) as u64)?;
             state.in_file = Some(in_file + state.tail.len());
             state.tail = Vec::new();
@@ -389,28 +412,34 @@ impl<E: Entry> Index<E> {
     }
 }
 
-/// Returns a file's entry count, its last entry, and whether padding follows. Kafka preallocates the active
-/// segment's index and trims it on close, so its crash leaves trailing zeros. Only the first real entry can
-/// be all zeros, and ignoring that one is harmless.
+/// Returns a file's entry count, its last entry, and whether padding follows. Kafka preallocates the active segment's
+/// index and trims it on close, so a crash of Kafka leaves trailing zeros. Only the first real entry can be all zeros,
+/// and ignoring that entry is harmless.
 fn entries_of<E: Entry>(file: &dyn File, base: Offset, length: u64) -> io::Result<(usize, Option<E>, bool)> {
-    let whole = usize::try_from(length).unwrap_or(usize::MAX) / E::SIZE;
+    let slots = usize::try_from(length).unwrap_or(usize::MAX) / E::SIZE;
     let entry = |at: usize| -> io::Result<Option<E>> {
         let mut bytes = [0; ENTRY_SIZE_MAX];
         let filled = read_full(file, &mut bytes[..E::SIZE], (at * E::SIZE) as u64)?;
         let is_padding = filled < E::SIZE || bytes.iter().all(|byte| *byte == 0);
         Ok((!is_padding).then(|| E::decode(base, &bytes[..E::SIZE])))
     };
-    let Some(at_end) = whole.checked_sub(1) else { return Ok((0, None, false)) };
+
+    let Some(at_end) = slots.checked_sub(1) else { return Ok((0, None, false)) };
     if let Some(last) = entry(at_end)? {
-        return Ok((whole, Some(last), false));
+        return Ok((slots, Some(last), false));
     }
+
+    // The last slot is padding, so search for the first slot of the padding.
     let (mut low, mut high) = (0, at_end);
     let mut last = None;
     while low < high {
         let middle = low + (high - low) / 2;
         match entry(middle)? {
             None => high = middle,
-            found => (low, last) = (middle + 1, found),
+            found => {
+                low = middle + 1;
+                last = found;
+            }
         }
     }
     Ok((low, last, true))

@@ -6,12 +6,13 @@
 //! entry   log end, closed bytes, high watermark (big-endian i64), "topic-partition"; 288 bytes;
 //!         unused if the name is empty
 //! ```
-//! An entry is updated in place before an append is acknowledged, through a memory mapping where there is one. A
-//! crash can then leave some of its numbers old, which is harmless: each is a lower bound by itself.
+//! An entry is updated in place before an append is acknowledged, through a memory mapping where one is available. A
+//! crash can then leave some of an entry's numbers old, which is harmless, because each number is a lower bound on its
+//! own.
 //!
-//! The file is synced only at a clean shutdown. It
-//! proves something only when the logs themselves are trusted: after a clean shutdown, or when only the
-//! process died. The epoch shows whether a program that does not maintain this file has run since.
+//! The file is fsynced only at a clean shutdown. So the inventory proves something only when the logs themselves are
+//! trusted: after a clean shutdown, or when only the process died. The broker epoch in the header shows whether a
+//! program that does not maintain this file has run since.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -26,24 +27,26 @@ use crate::error::{Error, IoContext};
 use crate::file_names::{TopicPartition, with_suffix};
 
 pub(crate) const FILE_NAME: &str = ".ottla_inventory";
-/// Replicas that must re-fetch, and from which offset, in the format of [`crate::checkpoint`].
+/// The file that lists the replicas that must re-fetch, and from which offset, in the format of [`crate::checkpoint`].
 pub const INCOMPLETE_FILE_NAME: &str = ".ottla_incomplete";
 const VERSION: &str = "1";
-/// A multiple of 32, so that an entry's numbers never span two pages.
+/// The size of the header and of each entry. This is a multiple of 32, so that an entry's numbers never span two
+/// pages.
 const ENTRY_BYTES: usize = 288;
+/// The size of the three numbers at the start of an entry.
 const NUMBERS_BYTES: usize = 24;
-/// The entries that are mapped. Later ones are updated by a write.
+/// The number of entries that are memory-mapped. Later entries are updated by a write.
 const MAPPED_ENTRIES: usize = 1 << 16;
 
 /// A lower bound of what a log holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Extent {
-    /// One past its last record.
+    /// The log end offset.
     pub log_end: Offset,
-    /// The size of its closed segments.
+    /// The total size of the log's closed segments.
     pub closed_bytes: u64,
-    /// Its high watermark.
+    /// The log's high watermark.
     pub high_watermark: Offset,
 }
 
@@ -51,13 +54,13 @@ pub struct Extent {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Recorded {
-    /// The last broker epoch of that process.
+    /// The last broker epoch of the previous process.
     pub epoch: BrokerEpoch,
-    /// The [`Disk::identity`] of the lock that it held; empty if unknown.
+    /// The [`Disk::identity`] of the lock file that the previous process held; empty if unknown.
     pub lock: String,
-    /// The file was put back from a backup, so it may be as stale as the logs.
+    /// Whether the file was put back from a backup, so that it may be as stale as the logs.
     pub is_restored: bool,
-    /// Its logs.
+    /// What each log held.
     pub logs: BTreeMap<TopicPartition, Extent>,
 }
 
@@ -68,7 +71,7 @@ pub struct Inventory {
     entries: Mutex<BTreeMap<TopicPartition, Arc<Entry>>>,
 }
 
-/// One log's place in the inventory. It is reused only after the last handle is dropped.
+/// One log's slot in the inventory. The slot is reused only after the last handle is dropped.
 pub struct Entry {
     writer: Arc<Writer>,
     index: usize,
@@ -82,6 +85,7 @@ struct Writer {
 }
 
 struct Slots {
+    /// The number of slots in the file, including the header.
     count: usize,
     free: Vec<usize>,
 }
@@ -115,6 +119,7 @@ impl Recorded {
     fn decode(bytes: &[u8]) -> Option<Self> {
         let ([header, entries @ ..], []) = bytes.as_chunks::<ENTRY_BYTES>() else { return None };
         let [VERSION, epoch, lock] = text(header)?.lines().collect::<Vec<_>>()[..] else { return None };
+
         let mut logs = BTreeMap::new();
         for entry in entries.iter().filter(|entry| entry[NUMBERS_BYTES] != 0) {
             let number = |index: usize| i64::from_be_bytes(entry.as_chunks().0[index]);
@@ -140,15 +145,19 @@ impl Inventory {
         let path = dir.join(FILE_NAME);
         let temporary = with_suffix(&path, ".tmp");
         let file = disk.open(&temporary, OpenMode::Truncate).context("create", &temporary)?;
+
         let slots = Mutex::new(Slots { count: 1 + logs.len(), free: Vec::new() });
         let mapping = file.map(MAPPED_ENTRIES * ENTRY_BYTES);
         let writer = Arc::new(Writer { file, mapping, path, slots });
+
         let mut bytes = encode_header(epoch, &lock);
         bytes.extend(logs.iter().flat_map(|(name, extent)| encode_entry(name, *extent)));
         writer.write(0, &bytes)?;
         disk.rename(&temporary, &writer.path).context("rename", &temporary)?;
-        // The last change must be a write: see `Disk::is_restored`.
+        // The header is written again, because a file whose last change is not a write looks restored from a backup
+        // (see `Disk::is_restored`).
         writer.write(0, &bytes[..ENTRY_BYTES])?;
+
         let entries = (1..).map(|index| Arc::new(Entry { writer: writer.clone(), index }));
         let entries = Mutex::new(logs.into_keys().zip(entries).collect());
         Ok(Self { writer, lock, entries })
@@ -162,7 +171,7 @@ impl Inventory {
         self.writer.write(0, &encode_header(epoch, &self.lock))
     }
 
-    /// Returns a log's entry, adding an empty one if it has none.
+    /// Returns a log's entry, and first adds an empty entry if the log has none.
     ///
     /// # Errors
     /// An I/O operation failed.
@@ -171,12 +180,14 @@ impl Inventory {
         if let Some(entry) = entries.get(name) {
             return Ok(entry.clone());
         }
+
         let index = {
             let mut slots = self.writer.slots.lock();
             let index = slots.free.pop().unwrap_or(slots.count);
             slots.count = slots.count.max(index + 1);
             index
         };
+
         let entry = Arc::new(Entry { writer: self.writer.clone(), index });
         self.writer.write(index, &encode_entry(name, Extent::EMPTY))?;
         entries.insert(name.clone(), entry.clone());
@@ -246,6 +257,7 @@ fn padded(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
+/// Returns the text before the zero padding.
 fn text(padded: &[u8]) -> Option<&str> {
     std::str::from_utf8(padded.split(|byte| *byte == 0).next()?).ok()
 }

@@ -1,18 +1,19 @@
 //! A log directory's journal: one fsync makes the appends of all its durable logs safe.
 //!
-//! A log writes each batch to its segment as usual, and copies it here. After a crash, [`recover`] writes those copies to
-//! the segments again, before the logs are opened.
+//! A log writes each batch to its segment as usual, and also copies the batch to the journal. After a crash,
+//! [`recover`] writes those copies to the segments again, before the logs are opened.
 //!
-//! Two files of a fixed size take turns. Each turn is a generation.
+//! The journal alternates between two files of a fixed size. Each period of appending to one file is a generation.
 //!
 //! ```text
 //!  current file   append ─► pending frames ─► commit: write, fsync
 //!  spare file     Free ── the current file is full ──► TrimDue ──► Trimming: fsync its segments, erase it ──► Free
 //! ```
-//! The journal refuses an append that it has no room for, and that log then fsyncs its own segment.
+//! The journal refuses an append for which it has no room, and that log then fsyncs its own segment.
 //!
 //! Invariants, checked by `tests/journal.rs` and by the simulator's mode `journal`:
-//! - A file is erased only after the segments of its entries are fsynced, and it is reused only after the erasure is.
+//! - A file is erased only after the segments of its entries are fsynced, and is reused only after the erasure is
+//!   fsynced.
 //! - An entry stays valid only while its segment is active and merely grows: see [`Member::withdraw`].
 //! - After any failed write or fsync, nothing is committed or erased.
 
@@ -39,22 +40,24 @@ use crate::error::{Error, IoContext};
 /// The size of each of the two files, on a volume with enough space.
 pub const FILE_BYTES: u64 = 64 << 20;
 pub(crate) const FILE_NAMES: [&str; 2] = [".ottla_journal_0", ".ottla_journal_1"];
-/// Its name is that of a deleted partition, and its file is named like a deleted segment. So every broker that ignores
-/// the journal removes that file when it opens the logs. It exists only while both files of the journal do.
+/// The directory of the witness file, which shows that no other broker has opened the logs since the journal was
+/// created. The directory is named like a deleted partition, and the file like a deleted segment. So every broker that
+/// ignores the journal removes the file when it opens the logs. The witness exists only while both files of the
+/// journal do.
 pub(crate) const WITNESS_DIR: &str = "__ottla_journal_keep_this-0.00000000000000000000000000000000-delete";
 const WITNESS_FILE: &str = "witness.deleted";
 /// Bounds the memory of the entries that wait for a commit.
 const PENDING_BYTES_MAX: usize = 4 << 20;
 
-/// The journal of one log directory. Any thread may use it.
+/// The journal of one log directory. Any thread may use the journal.
 pub struct Journal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     files: [Arc<dyn File>; 2],
     file_bytes: u64,
-    /// Never held during I/O, because shards take it.
+    /// This lock is never held during I/O, because shards take it for each append.
     state: Mutex<State>,
-    /// Held during a commit.
+    /// This lock is held during a commit, so that commits run one at a time.
     committing: Mutex<()>,
     /// The last durable [`Ticket`].
     committed: AtomicU64,
@@ -62,14 +65,15 @@ pub struct Journal {
     has_failed: AtomicBool,
 }
 
-/// The number of an entry, from 1.
+/// The sequence number of a journal entry, counted from 1.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ticket(u64);
 
 struct State {
     generation: u64,
-    /// The end of the current file's frames, including pending ones.
+    /// The end of the current file's frames, including pending frames.
     position: u64,
+    /// The frames that the next commit writes.
     pending: Vec<Frame>,
     last_ticket: Ticket,
     /// The segments with entries in this generation, by id.
@@ -79,12 +83,15 @@ struct State {
 
 /// The state of the file that is not appended to.
 enum Spare {
+    /// The file is erased, and can take the next generation.
     Free,
+    /// The file is full, and these segments must be fsynced before the file is erased.
     TrimDue(Vec<Unsynced>),
+    /// A [`TrimJob`] for the file exists.
     Trimming,
 }
 
-/// A segment from its first entry until it is withdrawn.
+/// A segment that has journal entries, from its first entry until its withdrawal.
 struct JournaledSegment {
     id: u64,
     path: PathBuf,
@@ -94,12 +101,13 @@ struct JournaledSegment {
     synced_end: AtomicI64,
 }
 
+/// A segment whose records up to `end` may be durable only in the journal.
 struct Unsynced {
     segment: Arc<JournaledSegment>,
     end: Offset,
 }
 
-/// The fsyncs that free the spare file. It may run on any thread.
+/// The fsyncs that free the spare file. The job may run on any thread.
 #[must_use = "the journal stays full until this has run"]
 pub struct TrimJob {
     journal: Arc<Journal>,
@@ -108,7 +116,7 @@ pub struct TrimJob {
 }
 
 impl Journal {
-    /// Creates an empty journal in `dir`, after [`recover`]. Returns `None` if the volume has no space for it.
+    /// Creates an empty journal in `dir`, after [`recover`]. Returns `None` if the volume has too little space.
     ///
     /// `random` makes the generations unpredictable, so that old records in a reused file cannot pass for a frame.
     ///
@@ -121,17 +129,20 @@ impl Journal {
         random: u64,
     ) -> Result<Option<Arc<Self>>, Error> {
         assert!(!exists(&**disk, dir)?, "the previous journal must be recovered first");
+
         let usable_bytes = disk.space(dir).map_or(u64::MAX, |space| space.usable_bytes);
         let file_bytes = file_bytes_max.min(usable_bytes / 32);
         if file_bytes < file_bytes_max / 64 {
             return Ok(None);
         }
+
         let [first, second] = FILE_NAMES.map(|name| create_file(&**disk, &dir.join(name), file_bytes));
         let files = [first?, second?];
         disk.sync_dir(dir).context("sync", dir)?;
         create_witness(&**disk, dir)?;
+
         let state = State {
-            // The top bit is clear, so that it never wraps.
+            // The top bit is cleared, so that the generation never wraps.
             generation: random >> 1,
             position: 0,
             pending: Vec::new(),
@@ -161,7 +172,8 @@ impl Journal {
         Some(TrimJob { journal: self.clone(), generation: state.generation - 1, segments })
     }
 
-    /// Copies batches that end at the offset `end`, and were written at `position`. Returns `None` if there is no room.
+    /// Copies batches that end at the offset `end`, and were written at `position` of the segment. Returns `None` if
+    /// the journal has no room.
     fn append<'a>(
         &self,
         segment: &Arc<JournaledSegment>,
@@ -171,16 +183,20 @@ impl Journal {
     ) -> Option<Ticket> {
         let length = parts.clone().map(<[u8]>::len).sum();
         let entry_bytes = format::batches_entry_bytes(&segment.target, length);
+
         let mut state = self.state.lock();
         if !state.make_room(entry_bytes, self.file_bytes) {
             return None;
         }
-        state.unsynced.entry(segment.id).or_insert_with(|| Unsynced { segment: segment.clone(), end }).end =
-            end;
+
+        let unsynced =
+            state.unsynced.entry(segment.id).or_insert_with(|| Unsynced { segment: segment.clone(), end });
+        unsynced.end = end;
         Some(state.add(|frame| frame.add_batches(segment.id, &segment.target, position, length, parts)))
     }
 
-    /// Fsyncs a segment, and then durably voids its entries. The file may grow by that entry.
+    /// Fsyncs a segment, and then durably voids the segment's entries. A withdrawal is never refused, so it may grow
+    /// the journal file beyond its size.
     fn withdraw(&self, segment: &JournaledSegment) -> Result<(), Error> {
         self.sync_segment(segment)?;
         let mut state = self.state.lock();
@@ -190,16 +206,19 @@ impl Journal {
         self.commit(ticket)
     }
 
-    /// Makes all entries up to `ticket` durable, along with any later ones.
+    /// Makes all entries up to `ticket` durable, along with any later entries.
     fn commit(&self, ticket: Ticket) -> Result<(), Error> {
         let is_committed = || self.committed.load(Ordering::Acquire) >= ticket.0;
         if is_committed() {
             return Ok(());
         }
+
+        // The commit that held the lock before may have covered this ticket.
         let _committing = self.committing.lock();
         if is_committed() {
             return Ok(());
         }
+
         let mut state = self.state.lock();
         let frames = std::mem::take(&mut state.pending);
         let last_ticket = state.last_ticket;
@@ -226,14 +245,14 @@ impl Journal {
 
     fn sync_segment(&self, segment: &JournaledSegment) -> Result<(), Error> {
         match self.disk.open(&segment.path, OpenMode::Write).and_then(|file| file.sync_data()) {
-            // It was withdrawn, and thereby fsynced, before it was deleted or moved.
+            // The segment was withdrawn, and thereby fsynced, before it was deleted or moved.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result.inspect_err(|_| self.fail()).context("sync", &segment.path),
         }
     }
 
-    /// Keeps all entries for the next start. The kernel may have dropped the pages of a failed fsync, and another
-    /// fsync would hide that.
+    /// Marks the journal as failed, which keeps all its entries for the next start. The kernel may have dropped the
+    /// pages of a failed fsync, and another fsync would hide that loss.
     fn fail(&self) {
         self.has_failed.store(true, Ordering::Release);
     }
@@ -254,6 +273,8 @@ impl State {
         if self.position + needed <= file_bytes {
             return true;
         }
+
+        // The current file is full, so the next generation starts in the spare file, if that is free.
         if !matches!(self.spare, Spare::Free) {
             return false;
         }
@@ -277,19 +298,21 @@ impl State {
 }
 
 impl TrimJob {
-    /// Fsyncs the segments of the spare file's entries, and erases it.
+    /// Fsyncs the segments that have entries in the spare file, and then erases that file.
     ///
     /// # Errors
     /// An I/O operation failed: the journal has failed for good.
     pub fn run(self) -> Result<(), Error> {
         let journal = &self.journal;
-        // A pending frame must not reach the file after its erasure.
+        // Commit first, because a pending frame must not reach the file after its erasure.
         let last_ticket = journal.state.lock().last_ticket;
         journal.commit(last_ticket)?;
+
         for unsynced in &self.segments {
             journal.sync_segment(&unsynced.segment)?;
         }
         journal.write_durably(self.generation, 0, &[0; FRAME_HEADER_BYTES])?;
+
         for unsynced in &self.segments {
             unsynced.segment.synced_end.store(unsynced.end.0, Ordering::Release);
         }
@@ -310,7 +333,7 @@ fn create_witness(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
 
 fn create_file(disk: &dyn Disk, path: &Path, bytes: u64) -> Result<Arc<dyn File>, Error> {
     let file = disk.open(path, OpenMode::Truncate).context("create", path)?;
-    // Some file systems cannot do this, and the file then grows with its first generation.
+    // Some file systems cannot allocate, and the file then grows during its first generation.
     if let Err(error) = file.allocate(bytes) {
         tracing::debug!(path = %path.display(), %error, "cannot allocate the journal");
     }

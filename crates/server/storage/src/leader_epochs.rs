@@ -30,7 +30,7 @@ pub struct LeaderEpochCache {
 pub struct EpochStart {
     /// The epoch.
     pub epoch: LeaderEpoch,
-    /// Its first offset.
+    /// The epoch's first offset.
     pub start: Offset,
 }
 
@@ -70,7 +70,9 @@ impl LeaderEpochCache {
         let count: usize = lines.next().filter(|version| *version == "0").and(lines.next())?.parse().ok()?;
         let entries: Vec<EpochStart> = lines.map(parse_entry).collect::<Option<_>>()?;
         let mut epochs = Self::default();
-        entries.iter().for_each(|entry| _ = epochs.assign(entry.epoch, entry.start));
+        for entry in &entries {
+            epochs.assign(entry.epoch, entry.start);
+        }
         (entries.len() == count).then_some(epochs)
     }
 
@@ -95,6 +97,7 @@ impl LeaderEpochCache {
         {
             return false;
         }
+
         let kept = self.entries.partition_point(|entry| entry.epoch < epoch && entry.start < start);
         self.entries.truncate(kept);
         assert!(
@@ -105,8 +108,8 @@ impl LeaderEpochCache {
         true
     }
 
-    /// Answers OffsetForLeaderEpoch: returns the largest epoch at or below `epoch` and its end offset, which
-    /// is `log_end` for the latest. Returns `None` if `epoch` is undefined or above the latest.
+    /// Answers OffsetForLeaderEpoch: returns the largest epoch at or below `epoch` and that epoch's end offset, which
+    /// is `log_end` for the latest epoch. Returns `None` if `epoch` is undefined or above the latest epoch.
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
         if epoch == LeaderEpoch::NONE {
             return None;
@@ -114,6 +117,7 @@ impl LeaderEpochCache {
         if self.latest() == Some(epoch) {
             return Some((epoch, log_end));
         }
+
         let higher = self.entries.partition_point(|entry| entry.epoch <= epoch);
         // The end offset of an epoch above the latest is unknown.
         let end = self.entries.get(higher)?.start;
@@ -139,8 +143,8 @@ impl LeaderEpochCache {
         self.entries.len() != before
     }
 
-    /// Removes the epochs that end at or before `start`, and moves the start of the epoch that spans it up to
-    /// `start`. Returns whether the cache changed.
+    /// Removes the epochs that end at or before `start`, and moves the start of the epoch that contains `start` up to
+    /// that offset. Returns whether the cache changed.
     pub fn truncate_from_start(&mut self, start: Offset) -> bool {
         let begun = self.entries.partition_point(|entry| entry.start <= start);
         if begun == 0 || (begun == 1 && self.entries[0].start == start) {

@@ -1,9 +1,18 @@
 //! Logs on disk in Kafka's own formats: segments, indexes, checkpoints, producer state and recovery.
 //!
-//! The code is synchronous and runs on a [`disk::Disk`]. One thread owns each [`log::Log`]; any thread may
-//! use its [`read::LogReader`]. The crate reads no clock, uses no randomness and starts no threads, and only
-//! `disk::os` calls the operating system. File contents are untrusted input: they may cause an error, but
-//! must not cause a panic.
+//! The code is synchronous and runs on a [`disk::Disk`]. One thread owns each [`log::Log`]; any thread may use the
+//! log's [`read::LogReader`]. The crate reads no clock, uses no randomness and starts no threads, and only `disk::os`
+//! calls the operating system. File contents are untrusted input: they may cause an error, but must not cause a panic.
+//!
+//! Read the modules in this order:
+//!
+//! 1. [`log`] is one partition's log and its invariants. `segment`, `index` and [`file_names`] are its files.
+//! 2. [`append`], `roll`, [`flush`] and [`read`] are the path of a record from the producer to the consumer.
+//! 3. [`producers`] and [`leader_epochs`] are the state that is derived from the batches.
+//! 4. `truncate`, `retention` and [`compaction`] remove records, and [`remote`] moves them to object storage.
+//! 5. [`log_dir`] opens and closes all logs of a directory, and `recover` rebuilds a log after a crash.
+//! 6. [`journal`] lets many logs share one fsync, and [`disk`] is the file system with its test doubles.
+//! 7. [`verify`], [`scrub`], [`repair`] and [`quarantine`] find and handle damaged data.
 
 pub mod append;
 pub mod ballast;

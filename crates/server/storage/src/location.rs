@@ -22,20 +22,20 @@ pub(crate) const LOG_DROPPED: u64 = u64::MAX;
 pub(crate) struct LogLocation {
     disk: Arc<dyn Disk>,
     dir: Mutex<Arc<Path>>,
-    /// A sync job has failed, whether or not the log has received its result.
+    /// Whether a sync job has failed, even if the log has not yet received that job's result.
     pub(crate) has_failed_sync: AtomicBool,
+    /// The version of the last write of the leader epoch checkpoint, or [`LOG_DROPPED`].
     written_epochs: Mutex<u64>,
     journal: OnceLock<Box<Member>>,
 }
 
 impl LogLocation {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Arc<Self> {
-        let (has_failed_sync, written_epochs) = Default::default();
         Arc::new(Self {
             disk,
             dir: Mutex::new(dir.into()),
-            has_failed_sync,
-            written_epochs,
+            has_failed_sync: AtomicBool::default(),
+            written_epochs: Mutex::default(),
             journal: OnceLock::new(),
         })
     }
@@ -44,7 +44,8 @@ impl LogLocation {
         self.journal.get().map(Box::as_ref)
     }
 
-    /// Links the log to a journal, unless it has one or its directory no longer has the partition's name.
+    /// Links the log to a journal, unless the log already has a journal or its directory no longer has the partition's
+    /// name.
     pub(crate) fn join_journal(&self, partition: &TopicPartition, member: impl FnOnce() -> Member) {
         let dir = self.dir.lock();
         if dir.ends_with(partition.dir_name()) {
@@ -52,19 +53,20 @@ impl LogLocation {
         }
     }
 
-    /// Locks the leader epoch checkpoint, and returns the number of its last write.
+    /// Locks the leader epoch checkpoint, and returns the version of its last write.
     pub(crate) fn written_epochs(&self) -> MutexGuard<'_, u64> {
         loop {
             match self.written_epochs.try_lock() {
                 Some(written) => return written,
-                // The holder is waiting for fsyncs, and a network thread must first hand over its connections.
+                // The lock's holder is waiting for fsyncs. `back_off` lets a network thread hand over its connections
+                // before it waits.
                 None => self.disk.back_off(),
             }
         }
     }
 
     /// Keeps the directory from being renamed, and its log from being dropped, while a job writes a file. Returns
-    /// `None` if the log is gone, because another one may have the directory by now.
+    /// `None` if the log is already dropped, because another log may have the directory by now.
     pub(crate) fn hold_directory(&self) -> Option<MutexGuard<'_, u64>> {
         Some(self.written_epochs()).filter(|written| **written != LOG_DROPPED)
     }
@@ -83,12 +85,14 @@ impl LogLocation {
 
     /// Renames the directory durably. Concurrent path lookups block until the rename is complete.
     pub(crate) fn rename(&self, to: &Path) -> Result<(), Error> {
-        // A write that has looked up the old path would go to the next directory of that name.
+        // Wait for jobs that write files. A job that has looked up the old path would otherwise write into the next
+        // directory of that name.
         let _epochs = self.written_epochs();
         let mut dir = self.dir.lock();
         if let Some(member) = self.journal() {
             member.retire()?;
         }
+
         self.disk.rename(&dir, to).context("rename", &dir)?;
         *dir = to.into();
         sync_parent(&*self.disk, to)
@@ -109,12 +113,13 @@ impl LogLocation {
 pub(crate) struct LazyFile(Arc<Mutex<Slot>>);
 
 impl LazyFile {
-    /// A file under a temporary name. The cache does not evict it.
+    /// Wraps an open file that has a temporary name. The cache does not evict such a file, which could not be
+    /// reopened.
     pub(crate) fn of(file: Arc<dyn File>) -> Self {
         Self(Arc::new(Mutex::new(Slot { file: Some(file), used: true, ..Slot::default() })))
     }
 
-    /// Protects the file from eviction once it is open.
+    /// Protects the file from eviction once the file is open.
     pub(crate) fn pin(&self) {
         self.0.lock().is_pinned = true;
     }
@@ -133,6 +138,7 @@ impl LazyFile {
         if let Some(file) = &slot.file {
             return Ok(file.clone());
         }
+
         let file = location.disk().open(&location.path(kind, base), mode)?;
         slot.file = Some(file.clone());
         if let Some(cache) = location.disk().file_cache()

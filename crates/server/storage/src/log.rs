@@ -52,16 +52,16 @@ use crate::view::{Ends, View};
 /// The inputs to a log's recovery, from its log directory's checkpoints and markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// The shutdown was clean: indexes and snapshots are trusted, and segments are not scanned.
+    /// Whether the shutdown was clean. If so, indexes and snapshots are trusted, and segments are not scanned.
     pub clean: bool,
-    /// The page cache has survived since the log was last opened: at most the process crashed. Every write is
-    /// present in order, and only each file's last write can be partial.
+    /// Whether the page cache has survived since the log was last opened, so that at most the process crashed. Every
+    /// write is then present in order, and only each file's last write can be partial.
     pub kept: bool,
-    /// The recovery point: everything below was fsynced.
+    /// The recovery point: everything below this offset was fsynced.
     pub recovery_point: Offset,
     /// The checkpointed log start offset.
     pub log_start: Offset,
-    /// The checkpointed high watermark. It is clamped to the recovered log.
+    /// The checkpointed high watermark, which loading clamps to the recovered log.
     pub high_watermark: Offset,
     /// The cleaner's first dirty offset; `None` if the log was never compacted.
     pub first_dirty: Option<Offset>,
@@ -76,7 +76,7 @@ pub struct LogSpec {
     pub dir: PathBuf,
     /// The topic and partition.
     pub topic_partition: TopicPartition,
-    /// The topic id; `None` accepts the one in `partition.metadata`.
+    /// The topic id; `None` accepts the id in `partition.metadata`.
     pub topic_id: Option<TopicId>,
     /// The log's configuration.
     pub config: Arc<LogConfig>,
@@ -103,13 +103,14 @@ pub struct Log {
     pub(crate) durability: Durability,
     /// Offsets of the producer snapshots on disk, oldest first.
     pub(crate) snapshots: Vec<Offset>,
+    /// The files of deleted segments, which stay until `file.delete.delay.ms` has passed.
     pub(crate) deleted: Vec<PendingDeletion>,
     pub(crate) offline: bool,
     /// The cleaner's first dirty offset; `None` if the log was never compacted.
     pub(crate) first_dirty: Option<Offset>,
     /// The compaction in progress.
     pub(crate) cleaning: CleanerHandle,
-    /// The checkpointed log start offset and its leader epochs, if it is below the first segment. They apply
+    /// The checkpointed log start offset and its leader epochs, if that offset is below the first segment. Both apply
     /// only if the log turns out to be tiered.
     pub(crate) remote_prefix: Option<(Offset, LeaderEpochCache)>,
     /// The offset in the `tiered-log-start` file; zero if there is none.
@@ -120,6 +121,7 @@ pub struct Log {
     pub(crate) requested_log_start: Offset,
     /// The [`crate::log_start_job::LogStartJob`] in flight.
     pub(crate) log_start_write: Option<Arc<LogStartWrite>>,
+    /// The number of bytes appended since the log was opened.
     pub(crate) appended_bytes: u64,
 }
 
@@ -127,23 +129,23 @@ pub struct Log {
 pub(crate) struct ActiveSegment {
     pub(crate) segment: Arc<Segment>,
     pub(crate) bytes_since_index_entry: u64,
-    /// The largest timestamp, and the last offset of the first batch that has it.
+    /// The largest timestamp, and the last offset of the first batch that has this timestamp.
     pub(crate) max_timestamp: (i64, Offset),
     /// The timestamp of the first batch, from which the segment's age counts.
     pub(crate) first_timestamp: Option<i64>,
     /// The time from which the age counts if the first batch has no timestamp.
     pub(crate) created: WallTime,
-    /// The size of the larger index in bytes.
+    /// The size in bytes of the offset index or the time index, whichever is larger.
     pub(crate) index_bytes: usize,
     /// The segment's size at the last periodic producer snapshot.
     pub(crate) snapshot_at: u64,
-    /// The number of batches written since then.
+    /// The number of batches written since the last periodic producer snapshot.
     pub(crate) batches_since_snapshot: u64,
     /// The position up to which write-back was requested.
     pub(crate) written_back: u64,
     /// The position up to which the file has preallocated blocks.
     pub(crate) preallocated_end: u64,
-    /// [`Log::appended_bytes`] when the blocks beyond its end were last freed.
+    /// The value of [`Log::appended_bytes`] when the blocks beyond the segment's end were last freed.
     pub(crate) appended_bytes_at_release: u64,
 }
 
@@ -225,13 +227,14 @@ impl Log {
         self.next_offset
     }
 
-    /// Returns the offset for `recovery-point-offset-checkpoint`. After a crash, the segments before the one
-    /// that contains it are trusted, including their indexes.
+    /// Returns the offset for `recovery-point-offset-checkpoint`. After a crash, the segments before the one that
+    /// contains this offset are trusted, including their indexes.
     pub fn recovery_point(&self) -> Offset {
         let closed = self.durability.closed.first().map_or(Offset(i64::MAX), |segment| segment.base());
         let point = self.recovery_point.min(closed);
-        // The active segment's records may be fsynced, but its indexes are not. Keep the recovery point
-        // inside it, so that it is still recovered if a crash follows the next roll.
+
+        // The active segment's records may be fsynced, but its indexes are not. Keep the recovery point inside the
+        // active segment, so that this segment is still recovered if a crash follows the next roll.
         if point > self.active.segment.base() && !self.durability.is_closed {
             point.min(Offset(self.ends.log_end.0 - 1))
         } else {
@@ -244,8 +247,8 @@ impl Log {
         self.offline
     }
 
-    /// Takes the log offline after its log directory failed: rejects further writes, cancels compaction and
-    /// closes its files. The caller must stop the reads, which would reopen them.
+    /// Takes the log offline after its log directory failed: rejects further writes, cancels compaction and closes the
+    /// files. The caller must stop all reads, which would reopen the files.
     pub fn take_offline(&mut self) {
         self.offline = true;
         self.cleaning.cancel();
@@ -284,6 +287,7 @@ impl Log {
         self.cleaning.cancel();
         // A failed write may have left a partial batch, which needs recovery.
         self.check_online()?;
+
         self.write_staged(now)?;
         self.withdraw_from_journal()?;
         self.write_trimmed_epochs()?;
@@ -291,13 +295,17 @@ impl Log {
         self.release_preallocation();
         self.finish_segment_indexes()?;
         self.take_producer_snapshot()?;
+
+        // One job fsyncs all that the steps above have written.
         if let Some(job) = self.closing_sync_job()? {
             self.synced(job.run(), now)?;
         }
-        // The result of a job that was in flight never arrives, and a second fsync hides its failure.
+        // The result of a job that was in flight never arrives, and the second fsync above would hide that job's
+        // failure.
         if self.location.has_failed_sync.load(Ordering::Acquire) {
             return Err(Error::Offline(self.location.dir().to_path_buf()));
         }
+
         self.remove_deleted_files_now()?;
         self.durability.is_closed = true;
         self.publish();
@@ -325,6 +333,7 @@ impl Log {
             segments.last().is_some_and(|last| Arc::ptr_eq(last, &self.active.segment)),
             "the segment list must end with the active segment"
         );
+
         self.ends.last_stable = self.producers.last_stable(self.ends.high_watermark);
         let mut view = self.reader.view();
         view.ends = self.ends;
@@ -355,7 +364,7 @@ impl Log {
 pub struct Checkpoint {
     /// The partition.
     pub topic_partition: TopicPartition,
-    /// The recovery point: everything below was fsynced.
+    /// The recovery point: everything below this offset was fsynced.
     pub recovery_point: Offset,
     /// The log start offset, if the log is tiered or starts above its first segment's base offset.
     pub log_start: Option<Offset>,
@@ -395,6 +404,7 @@ impl LogParts {
             tiering: None,
         };
         let reader = LogReader::new(self.location.clone(), view, self.epochs);
+
         let mut log = Log {
             epoch_checkpoint: EpochCheckpoint::new(self.location.clone(), self.epochs_changed),
             location: self.location,
@@ -422,6 +432,7 @@ impl LogParts {
             log_start_write: None,
             appended_bytes: 0,
         };
+
         log.set_high_watermark(self.ends.high_watermark);
         log
     }

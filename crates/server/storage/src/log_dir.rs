@@ -9,13 +9,13 @@
 //! stop               after closing every log: remove the journal ─► write the checkpoints ─► write the marker
 //! ```
 //! Invariant: the clean shutdown marker is durably removed before any current replica's log is opened, which
-//! `open_log` asserts. `stop` writes it again, and the caller must first close all those logs, because
-//! closing fsyncs a log and its producer state. A startup that finds the marker can therefore skip their
-//! recovery. `every_crash_state_opens_with_all_that_was_durable` checks that this order is crash-safe. An
-//! offline `repair` also removes the marker, and restores it when it completes.
+//! `open_log` asserts. `stop` writes the marker again, and the caller must first close all those logs, because closing
+//! fsyncs a log and its producer state. A startup that finds the marker can therefore skip the recovery of those logs.
+//! `every_crash_state_opens_with_all_that_was_durable` checks that this order is crash-safe. An offline `repair` also
+//! removes the marker, and restores the marker once the repair is complete.
 //!
-//! The marker does not cover future replicas or the metadata log. Whenever the node reopens one of those, it
-//! recovers it in full.
+//! The marker does not cover future replicas or the metadata log. Whenever the node reopens such a log, the log is
+//! recovered in full.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -51,15 +51,16 @@ pub struct LogDir {
     path: PathBuf,
     _lock: Box<dyn Lock>,
     meta: Option<MetaProperties>,
+    /// The clean shutdown marker that was found at startup.
     clean: Option<CleanShutdown>,
-    /// Set if the page cache has survived since all logs were last opened.
+    /// The previous broker's registration, if the page cache has survived since all logs were last opened.
     kept: Option<Incarnation>,
     is_marker_removed: bool,
     recovery_points: Offsets,
     log_starts: Offsets,
     high_watermarks: Offsets,
     first_dirty: Offsets,
-    /// The cleaner checkpoint has had entries since the directory was opened.
+    /// Whether the cleaner checkpoint has had entries since the directory was opened.
     has_written_first_dirty: AtomicBool,
 }
 
@@ -72,7 +73,7 @@ pub struct PartitionDir {
     pub path: PathBuf,
     /// The directory's kind.
     pub kind: DirKind,
-    /// Whether it is a symbolic link, which may point to another volume.
+    /// Whether the directory is a symbolic link, which may point to another volume.
     pub is_link: bool,
 }
 
@@ -89,6 +90,7 @@ impl LogDir {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(Error::Locked(path)),
             Err(error) => return Err(error).context("lock", &path.join(LOCK_FILE)),
         };
+
         let read = |name: &str| read_or_reset(&*disk, &path.join(name));
         Ok(Self {
             meta: MetaProperties::read(&*disk, &path)?,
@@ -159,7 +161,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// Records that all logs are recovered. If only this process crashes, the next can skip full recovery.
+    /// Records that all logs are recovered. If only this process crashes, the next process can skip full recovery.
     ///
     /// # Errors
     /// An I/O operation failed.
@@ -178,7 +180,7 @@ impl LogDir {
         incarnation::write(&*self.disk, &self.path, broker)
     }
 
-    /// Returns the previous broker's registration if none of its writes was lost: it shut down cleanly, or
+    /// Returns the previous broker's registration if none of that broker's writes was lost: it shut down cleanly, or
     /// only its process crashed.
     pub fn previous_broker(&self) -> Option<Incarnation> {
         // A broker that shut down before it registered has no epoch, but its predecessors may have one.
@@ -202,6 +204,7 @@ impl LogDir {
             if !entry.is_dir || is_known {
                 continue;
             }
+
             let path = self.path.join(&entry.name);
             match TopicPartition::parse_dir(&entry.name) {
                 Some((topic_partition, kind)) => {
@@ -240,21 +243,27 @@ impl LogDir {
         }
     }
 
-    /// For each partition in the checkpoints, the offset that its log must reach unless files were lost.
+    /// Returns, for each partition in the checkpoints, the offset that its log must reach unless files were lost.
     pub fn checkpointed_ends(&self) -> Offsets {
         let mut ends = self.recovery_points.clone();
-        // A power loss may take committed records that were not synced.
+
+        // The high watermark counts only if no write was lost, because a power loss may take committed records that
+        // were not fsynced.
         if self.clean.is_some() || self.kept.is_some() {
-            ends.iter_mut().for_each(|(name, end)| *end = self.recovery(name).high_watermark.max(*end));
+            for (partition, end) in &mut ends {
+                *end = self.recovery(partition).high_watermark.max(*end);
+            }
         }
+
         for partition in self.quarantined_since_checkpoint() {
             ends.entry(partition).and_modify(|end| *end = Offset::ZERO);
         }
         ends
     }
 
-    /// Returns the partitions whose committed records were truncated after the last checkpoint. Their logs end below it,
-    /// although nothing is lost. If the directory cannot be read, they count as shortened.
+    /// Returns the partitions whose committed records were quarantined after the last checkpoint. Those logs end below
+    /// their checkpointed offsets, although nothing is lost. If the directory cannot be read, no partition is
+    /// returned, so that such logs count as shortened.
     fn quarantined_since_checkpoint(&self) -> Vec<TopicPartition> {
         let Ok(checkpoint) = self.disk.metadata(&self.path.join(checkpoint::RECOVERY_POINTS)) else {
             return Vec::new();
@@ -288,9 +297,10 @@ impl LogDir {
             topic_id,
             config,
         };
+
+        // Linked directories may be on another mount, and startup opens only current replicas. Neither a linked nor
+        // a non-current log is thus sure to have been recovered since the last reboot.
         let mut recovery = self.recovery(&partition.topic_partition);
-        // Linked directories may be on another mount, and startup does not open the other kinds. Either may
-        // not have been recovered since the last reboot.
         recovery.kept &= !partition.is_link && partition.kind == DirKind::Current;
         Log::open(spec, recovery, now)
     }
@@ -298,7 +308,7 @@ impl LogDir {
     /// Replaces all checkpoint files. `logs` must cover every log in the directory.
     ///
     /// # Errors
-    /// An I/O operation failed; each file is the old or the new one.
+    /// An I/O operation failed; each file has either its old or its new content.
     pub fn write_checkpoints(&self, logs: &[Checkpoint]) -> Result<(), Error> {
         self.write_checkpoint(checkpoint::LOG_STARTS, logs, |log| log.log_start)?;
         self.write_checkpoint(checkpoint::RECOVERY_POINTS, logs, |log| Some(log.recovery_point))?;
@@ -306,10 +316,10 @@ impl LogDir {
         self.write_first_dirty(logs)
     }
 
-    /// Replaces only the cleaner checkpoint. It is not created until a log is compacted.
+    /// Replaces only the cleaner checkpoint. That file is not created until a log is compacted.
     ///
     /// # Errors
-    /// An I/O operation failed; the file is the old or the new one.
+    /// An I/O operation failed; the file has either its old or its new content.
     pub fn write_first_dirty(&self, logs: &[Checkpoint]) -> Result<(), Error> {
         let has_entries = logs.iter().any(|log| log.first_dirty.is_some());
         let had_entries = self.has_written_first_dirty.fetch_or(has_entries, Ordering::Relaxed);
@@ -352,8 +362,8 @@ impl LogDir {
 
 /// Creates a directory and its ancestors durably.
 ///
-/// A formatted directory is already durable. For any other, an earlier attempt may have failed before its
-/// fsyncs, so all ancestors are fsynced, including existing ones.
+/// A formatted directory is already durable. For any other directory, an earlier attempt may have failed before its
+/// fsyncs, so all ancestors are fsynced, including those that already exist.
 ///
 /// # Errors
 /// An I/O operation failed.
@@ -364,9 +374,10 @@ pub fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
         Err(error) => return Err(error).context("stat", &meta),
     }
+
     disk.create_dir_all(path).context("create", path)?;
     for parent in path.ancestors().skip(1) {
-        // A relative path of one part is in the working directory.
+        // The empty parent of a relative path is the working directory.
         let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
         match disk.sync_dir(parent) {
             // This process cannot have created an entry in an unreadable or read-only directory.
@@ -382,7 +393,7 @@ fn is_unwritable(error: &io::Error) -> bool {
     matches!(error.kind(), PermissionDenied | InvalidInput | ReadOnlyFilesystem)
 }
 
-/// Reads a checkpoint, treating a corrupt one as empty. Without recovery points, logs are recovered in full.
+/// Reads a checkpoint, and treats a corrupt file as empty. Without recovery points, logs are recovered in full.
 fn read_or_reset(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
     match checkpoint::read_offsets(disk, path) {
         Err(Error::Corrupt { reason, .. }) => {

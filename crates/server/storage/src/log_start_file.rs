@@ -1,6 +1,6 @@
 //! The two files in a partition directory that keep its log start offset between checkpoints.
 //!
-//! Each has one line with the offset twice, so that a flipped bit cannot delete records.
+//! Each file has one line that holds the offset twice, so that a flipped bit cannot delete records.
 
 use std::path::Path;
 
@@ -21,17 +21,19 @@ impl OffsetFile {
     ///
     /// `log-start-offset-checkpoint` is written only periodically, so a crash would bring deleted records back.
     ///
-    /// Invariant: [`Log::advance_log_start`] fsyncs the new log start offset to this file before readers see it.
-    /// A truncation below the file's offset lowers it before the log accepts new records there, or recovery would
-    /// delete them. `an_acknowledged_deletion_survives_a_crash` tests both across a restart, but not the fsync.
+    /// Invariant: [`Log::advance_log_start`] fsyncs the new log start offset to this file before readers see the
+    /// offset. A truncation below the file's offset lowers that offset before the log accepts new records there, or
+    /// recovery would delete those records. `an_acknowledged_deletion_survives_a_crash` tests both across a restart,
+    /// but not the fsync.
     ///
-    /// Only a [`crate::log_start_job`] and [`Log::restore_log_start`] also raise the offset, and the metadata log
-    /// has no such file. It can be missing or below the log start offset, for example after retention or a full
-    /// truncation. It is above it if `advance_log_start` fails after the write. Loading applies it only after an
-    /// unclean shutdown, ignores a corrupt one, and lowers it to the loaded log start offset.
+    /// Apart from that, only a [`crate::log_start_job`] and [`Log::restore_log_start`] raise the offset, and the
+    /// metadata log has no such file. The file can be missing or below the log start offset, for example after
+    /// retention or a full truncation. The file is above the log start offset if `advance_log_start` fails after the
+    /// write. Loading applies the file only after an unclean shutdown, ignores a corrupt file, and lowers the file to
+    /// the loaded log start offset.
     pub(crate) const DELETED: Self = Self { name: "log-start-offset" };
 
-    /// Persists a tiered log's log start offset. If it is corrupt, the checkpointed one applies.
+    /// Persists a tiered log's log start offset. If this file is corrupt, the checkpointed offset applies.
     ///
     /// An untiered log never reopens with a log start offset below its first segment, but a tiered log does. The
     /// periodic `log-start-offset-checkpoint` may predate the deletion of records that were never uploaded. With
@@ -49,7 +51,7 @@ impl OffsetFile {
     /// not, and neither does enabling or disabling tiering, so the file can be stale or missing after those.
     pub(crate) const TIERED: Self = Self { name: "tiered-log-start" };
 
-    /// Reads the file in the partition directory `dir`. Returns zero if it is missing or corrupt.
+    /// Reads the file in the partition directory `dir`. Returns zero if the file is missing or corrupt.
     pub(crate) fn read(self, disk: &dyn Disk, dir: &Path) -> Result<Offset, Error> {
         let path = dir.join(self.name);
         let bytes = read_file(disk, &path).context("read", &path)?.unwrap_or_default();
@@ -78,7 +80,8 @@ impl Log {
     pub(crate) fn limit_deletion(&mut self, offset: Offset) -> Result<(), Error> {
         self.end_log_start_job();
         self.requested_log_start = Offset::ZERO;
-        // The file is above the log start offset if a job has written it, and its result was not applied.
+
+        // The file is above the log start offset if a job has written the file, and that job's result was not applied.
         if offset < self.deleted_below {
             self.record_deletion(offset.min(self.ends.log_start))
         } else {

@@ -3,8 +3,8 @@
 //! ```text
 //!  request_log_start ─► log_start_job ─► LogStartJob::run, on another thread ─► log_start_written
 //! ```
-//! The files of [`crate::log_start_file`] cost two fsyncs each. A follower's log start offset moves whenever its
-//! leader's retention does, and producers with `acks=all` would wait for those.
+//! The files of [`crate::log_start_file`] cost two fsyncs each. A follower's log start offset moves whenever retention
+//! runs on its leader, and without a job, producers with `acks=all` would wait for those fsyncs.
 //!
 //! Invariants:
 //! - Readers see the new offset only after the job has made it durable, as with [`Log::advance_log_start`].
@@ -21,7 +21,7 @@ use crate::location::LogLocation;
 use crate::log::Log;
 use crate::log_start_file::OffsetFile;
 
-/// The durable write of a new log start offset. It may run on any thread.
+/// The durable write of a new log start offset. The job may run on any thread.
 #[must_use = "the log creates no other job until this one has run"]
 pub struct LogStartJob {
     location: Arc<LogLocation>,
@@ -63,6 +63,7 @@ impl LogStartJob {
         if *progress == Progress::Cancelled {
             return Ok(());
         }
+
         let dir = self.location.dir();
         OffsetFile::DELETED.write(self.location.disk(), &dir, self.write.offset)?;
         if self.write.is_tiered {
@@ -86,20 +87,21 @@ impl Log {
         self.requested_log_start > self.ends.log_start
     }
 
-    /// Returns the job for the requested log start offset; `None` if that is reached, or a job is in flight.
+    /// Returns the job for the requested log start offset; `None` if that offset is reached, or a job is in flight.
     #[inline]
     pub fn log_start_job(&mut self) -> Option<LogStartJob> {
         let offset = self.requested_log_start.min(self.ends.high_watermark);
         if offset <= self.ends.log_start || self.log_start_write.is_some() || self.offline {
             return None;
         }
+
         let is_tiered = self.reader.tiering().is_some();
         let write = Arc::new(LogStartWrite { offset, is_tiered, progress: Mutex::new(Progress::Queued) });
         self.log_start_write = Some(write.clone());
         Some(LogStartJob { location: self.location.clone(), write })
     }
 
-    /// Publishes the offset that a job has written. It changes no file.
+    /// Publishes the offset that a job has written. No file is changed.
     ///
     /// # Errors
     /// The job's write failed.
@@ -108,16 +110,19 @@ impl Log {
         if !self.log_start_write.as_ref().is_some_and(|current| Arc::ptr_eq(current, &write)) {
             return Ok(());
         }
+
         self.end_log_start_job();
         result.map_err(|error| *error)?;
-        // Otherwise the next job tries again.
+
+        // If tiering was switched or the high watermark has fallen meanwhile, the next job tries again.
         if write.is_tiered == self.reader.tiering().is_some() && write.offset <= self.ends.high_watermark {
             self.move_log_start(write.offset)?;
         }
         Ok(())
     }
 
-    /// Cancels the job in flight, or waits for it if it has begun. The log then knows what its files contain.
+    /// Cancels the job in flight, or waits for the job if it has begun to write. The log then knows what its files
+    /// contain.
     pub(crate) fn end_log_start_job(&mut self) {
         let Some(write) = self.log_start_write.take() else { return };
         let progress = std::mem::replace(&mut *write.progress.lock(), Progress::Cancelled);

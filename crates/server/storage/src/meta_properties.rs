@@ -24,7 +24,7 @@ pub const FILE_NAME: &str = "meta.properties";
 /// The content of `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
-    /// 0 or 1.
+    /// The format version, 0 or 1.
     pub version: i32,
     /// The cluster; may be absent in version 0.
     pub cluster_id: Option<String>,
@@ -45,7 +45,8 @@ impl MetaProperties {
         }
     }
 
-    /// Reads the file of a log directory; `None` if there is none: the directory is not formatted.
+    /// Reads the file of a log directory. Returns `None` if the file is missing, which means that the directory is not
+    /// formatted.
     ///
     /// # Errors
     /// An I/O operation failed, or the file is corrupt.
@@ -77,6 +78,7 @@ impl MetaProperties {
                 .filter(|version| [0, 1].contains(version))
                 .ok_or_else(|| format!("Unknown meta.properties version number {version}"))?,
         };
+
         let node_key = if version == 0 { "broker.id" } else { "node.id" };
         let node_id = match get(node_key) {
             None => None,
@@ -86,6 +88,7 @@ impl MetaProperties {
                 Some(NodeId(number?))
             }
         };
+
         let directory_id = match get("directory.id") {
             None => None,
             Some(id) => {
@@ -93,6 +96,7 @@ impl MetaProperties {
                 Some(DirectoryId(id?))
             }
         };
+
         let cluster_id = get("cluster.id").cloned();
         if version == 1 && node_id.is_none() {
             return Err("Failed to find node.id".into());
@@ -129,6 +133,7 @@ pub(crate) fn parse_properties(text: &str) -> BTreeMap<String, String> {
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
         }
+        // An odd number of trailing backslashes continues the line.
         while (line.len() - line.trim_end_matches('\\').len()) % 2 == 1 {
             line.pop();
             line.push_str(lines.next().unwrap_or_default().trim_start());
@@ -139,6 +144,7 @@ pub(crate) fn parse_properties(text: &str) -> BTreeMap<String, String> {
     pairs
 }
 
+/// Splits a logical line into its key and value, and removes the escapes from both.
 fn split_pair(line: &str) -> (String, String) {
     let mut key = String::new();
     let mut characters = line.chars();
@@ -157,6 +163,7 @@ fn split_pair(line: &str) -> (String, String) {
             plain => key.push(plain),
         }
     }
+
     let mut value = String::new();
     let mut characters = rest.trim_start().chars();
     while let Some(character) = characters.next() {

@@ -31,10 +31,12 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<TopicId>, Error> {
             _ => Err(Error::corrupt(path, 0, format!("expected '{name}: …', found '{line}'"))),
         }
     };
+
     let version = value("version")?;
     if version != "0" {
         return Err(Error::corrupt(path, 0, format!("unknown version {version}")));
     }
+
     let id = value("topic_id")?;
     match id.parse() {
         Ok(id) if TopicId(id) != TopicId::ZERO => Ok(Some(TopicId(id))),

@@ -1,5 +1,5 @@
-//! The lifecycle of producer snapshots. They are written at each roll, at shutdown and periodically within a
-//! large segment, to bound the replay at startup, and are deleted with their segments.
+//! The lifecycle of producer snapshots. A snapshot is written at each roll, at shutdown, and periodically within a
+//! large segment to bound the replay at startup. Snapshots are deleted with their segments.
 
 use std::io::IoSlice;
 
@@ -10,15 +10,14 @@ use crate::error::{Error, IoContext};
 use crate::file_names::FileKind;
 use crate::log::Log;
 
-/// A periodic snapshot is due after both this many bytes and [`SNAPSHOT_INTERVAL_BATCHES`] batches, which
-/// bounds the header scan after a process crash. Large batches are cheap to scan, and creating a file can
-/// stall appends on a busy disk, so both are required. The last two snapshots are kept; recovery loads the
-/// latest valid one.
+/// A periodic snapshot is due after both this many bytes and [`SNAPSHOT_INTERVAL_BATCHES`] batches, which bounds the
+/// header scan after a process crash. Both are required, because large batches are cheap to scan, and creating a file
+/// can stall appends on a busy disk. The last two snapshots are kept; recovery loads the latest valid snapshot.
 const SNAPSHOT_INTERVAL_BYTES: u64 = 16 << 20;
 const SNAPSHOT_INTERVAL_BATCHES: u64 = 4096;
 
 impl Log {
-    /// Writes a producer snapshot at the log end offset, unless one exists.
+    /// Writes a producer snapshot at the log end offset, unless that snapshot exists.
     ///
     /// # Errors
     /// An I/O operation failed.
@@ -26,32 +25,40 @@ impl Log {
         self.take_producer_snapshot_at(self.next_offset)
     }
 
-    /// Returns whether a snapshot is due once the active segment has grown by this much more.
+    /// Returns whether a snapshot is due once the active segment has grown by another `bytes` and `batches`.
     pub(crate) fn is_periodic_snapshot_due(&self, bytes: u64, batches: u64) -> bool {
         self.active.batches_since_snapshot + batches >= SNAPSHOT_INTERVAL_BATCHES
             && self.active.segment.size() + bytes >= self.active.snapshot_at + SNAPSHOT_INTERVAL_BYTES
     }
 
-    /// Writes a producer snapshot if the active segment has grown enough since the last.
+    /// Writes a producer snapshot if the active segment has grown enough since the last snapshot.
     pub(crate) fn maybe_take_periodic_snapshot(&mut self) -> Result<(), Error> {
         if !self.is_periodic_snapshot_due(0, 0) {
             return Ok(());
         }
+
         self.active.snapshot_at = self.active.segment.size();
         self.active.batches_since_snapshot = 0;
-        let (base, before) = (self.active.segment.base(), self.snapshots.last().copied());
+
+        // Of the snapshots inside the active segment, only the new snapshot and the previous one are kept.
+        let base = self.active.segment.base();
+        let previous = self.snapshots.last().copied();
         self.take_producer_snapshot_at(self.next_offset)?;
-        self.remove_snapshots(|snapshot| snapshot > base && Some(snapshot) < before)
+        self.remove_snapshots(|snapshot| snapshot > base && Some(snapshot) < previous)
     }
 
+    /// Writes the current producer state as the snapshot at offset `end`, unless that snapshot exists or the log is
+    /// new.
     pub(crate) fn take_producer_snapshot_at(&mut self, end: Offset) -> Result<(), Error> {
         if self.snapshots.last() >= Some(&end) || (end == Offset::ZERO && self.producers.is_empty()) {
             return Ok(());
         }
-        // No fsync here: a torn snapshot fails its CRC, and recovery replays from the previous one.
+
+        // No fsync is needed here: a torn snapshot fails its CRC, and recovery replays from the previous snapshot.
         let path = self.location.path(FileKind::ProducerSnapshot, end);
         let file = self.location.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
         file.write_at(&mut [IoSlice::new(&self.producers.to_snapshot())], 0).context("write", &path)?;
+
         self.producers.advance(end);
         self.snapshots.push(end);
         self.durability.snapshots.push(end);

@@ -3,16 +3,16 @@
 //! ```text
 //! producer 4711, epoch 3    last five batches: [20..29] [30..34] [35..35] [36..49] [50..59]   next: 60
 //! ```
-//! A client's batch with the epoch and sequence range of one of the last five is a duplicate: it gets its
-//! original offsets and is not appended. Any other client batch of a known producer must have the next
-//! sequence number, or 0 with a higher producer epoch. Followers do not check sequence numbers.
+//! A client's batch with the epoch and sequence range of one of the last five batches is a duplicate: it gets its
+//! original offsets and is not appended. Any other client batch of a known producer must have the next sequence
+//! number, or 0 with a higher producer epoch. Followers do not check sequence numbers.
 //!
-//! Invariant: a batch is applied to the state when it is staged, that is, when it gets its offsets and before
-//! it is written. The next batch is therefore checked against it even if both go into the same write. `end`
-//! (Kafka's `mapEndOffset`) is the offset after the last batch applied.
-//! `duplicates_get_their_original_offsets` tests that a staged batch counts for the sequence check.
+//! Invariant: a batch is applied to the state when it is staged, that is, when it gets its offsets and before it is
+//! written. The next batch is therefore checked against the staged batch even if both go into the same write. `end`
+//! (Kafka's `mapEndOffset`) is the offset after the last batch applied. `duplicates_get_their_original_offsets` tests
+//! that a staged batch counts for the sequence check.
 //!
-//! Idle producers without an open transaction expire from the state. After a restart or a truncation, it can
+//! Idle producers without an open transaction expire from the state. After a restart or a truncation, the state can
 //! also be incomplete:
 //! - A snapshot has only each producer's last batch. A retry of one of the four before it is detected by
 //!   scanning the local log, up to 1,000,000 offsets back. Beyond that, it fails with
@@ -24,8 +24,8 @@
 //! - A full truncation discards the state. [`Log::start_after_remote`](crate::log::Log::start_after_remote)
 //!   replaces it with the snapshot that it is given.
 //!
-//! `buffered_index_entries_are_rebuilt` and `periodic_snapshots_bound_the_replay` compare the recovered state
-//! with the live one. They do not cover transactions.
+//! `buffered_index_entries_are_rebuilt` and `periodic_snapshots_bound_the_replay` compare the recovered state with the
+//! live state. Those tests do not cover transactions.
 
 use std::collections::BTreeMap;
 
@@ -47,10 +47,10 @@ pub mod snapshot;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProducerStateManager {
     entries: BTreeMap<ProducerId, ProducerEntry>,
-    /// First offsets of transactions that are open.
+    /// The first offset of each open transaction, with its producer.
     ongoing: BTreeMap<Offset, ProducerId>,
-    /// The first offset and marker offset of each completed transaction whose marker is not yet below the
-    /// high watermark. These still hold back the last stable offset.
+    /// The first offset and marker offset of each completed transaction whose marker is not yet below the high
+    /// watermark. These transactions still hold back the last stable offset.
     unreplicated: BTreeMap<Offset, Offset>,
     /// The offset after the last batch applied (Kafka's `mapEndOffset`).
     end: Offset,
@@ -63,17 +63,17 @@ pub struct ProducerBatch {
     pub producer_id: ProducerId,
     /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The sequence of its first record.
+    /// The sequence number of the batch's first record.
     pub base_sequence: Sequence,
-    /// The sequence of its last record.
+    /// The sequence number of the batch's last record.
     pub last_sequence: Sequence,
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// The offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: Offset,
-    /// Its greatest timestamp.
+    /// The batch's max timestamp.
     pub timestamp: i64,
-    /// Whether it belongs to a transaction.
+    /// Whether the batch belongs to a transaction.
     pub transactional: bool,
 }
 
@@ -88,9 +88,9 @@ pub struct Marker {
     pub coordinator_epoch: i32,
     /// The marker's own offset.
     pub offset: Offset,
-    /// When it was written.
+    /// When the marker was written, in ms.
     pub timestamp: i64,
-    /// Committed or aborted.
+    /// Whether the marker commits the transaction, rather than aborting it.
     pub committed: bool,
 }
 
@@ -99,7 +99,7 @@ pub struct Marker {
 pub struct CompletedTransaction {
     /// The transaction's range, in the form of a transaction index entry.
     pub transaction: AbortedTransaction,
-    /// Whether it was committed.
+    /// Whether the transaction was committed.
     pub committed: bool,
 }
 
@@ -120,7 +120,7 @@ pub struct ProducerRefusal {
 }
 
 impl ProducerBatch {
-    /// Extracts the fields from a batch header. Returns `None` if it has no producer id.
+    /// Extracts the fields from a batch header. Returns `None` if the batch has no producer id.
     pub fn of(batch: &Batch<'_>) -> Option<Self> {
         batch.has_producer_id().then(|| Self {
             producer_id: batch.producer_id(),

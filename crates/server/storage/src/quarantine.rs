@@ -3,7 +3,7 @@
 //! ```text
 //! orders-3.00000000dead0000<time in ms><offset>-stray/00000000000000000042.log
 //! ```
-//! The folder holds ordinary segment files. Its name is that of a stray partition, which every Kafka version
+//! The folder holds ordinary segment files. The folder is named like a stray partition, which every Kafka version
 //! leaves alone.
 
 use std::io::{self, IoSlice};
@@ -22,7 +22,7 @@ use crate::segment::Segment;
 
 /// The upper half of the unique part of a quarantine folder's name.
 const TAG: u128 = 0xdead_0000;
-/// The lower half has the time in ms, followed by this many bits of the offset.
+/// The lower half of a folder's unique part is the time in ms, followed by this many bits of the offset.
 const OFFSET_BITS: u32 = u16::BITS;
 const COPY_BYTES: u64 = 1 << 20;
 
@@ -30,16 +30,16 @@ const COPY_BYTES: u64 = 1 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StrayDir {
-    /// Its path.
+    /// The folder's path.
     pub path: PathBuf,
-    /// The size of its files.
+    /// The total size of the folder's files.
     pub size_bytes: u64,
     /// For a quarantine folder, a number that grows with the time of its creation.
     pub quarantined_at: Option<u64>,
 }
 
 impl StrayDir {
-    /// Returns whether it is a quarantine folder that was created at `time` or later.
+    /// Returns whether this is a quarantine folder that was created at `time` or later.
     pub(crate) fn is_quarantined_since(&self, time: WallTime) -> bool {
         self.quarantined_at.is_some_and(|at| (at >> OFFSET_BITS) as i64 >= time.0)
     }
@@ -59,20 +59,23 @@ impl Log {
     pub fn quarantine_and_truncate(&mut self, offset: Offset, now: Now) -> Result<PathBuf, Error> {
         self.check_online()?;
         self.write_staged(now)?;
-        let is_whole = offset <= self.segments()[0].base();
-        let dir = self.quarantine(offset, is_whole, now).map_err(|error| self.fail(error))?;
-        match is_whole {
-            true => self.truncate_all(offset, now)?,
-            false => self.truncate_to(offset, now)?,
+        let is_whole_log = offset <= self.segments()[0].base();
+        let dir = self.quarantine(offset, is_whole_log, now).map_err(|error| self.fail(error))?;
+
+        if is_whole_log {
+            self.truncate_all(offset, now)?;
+        } else {
+            self.truncate_to(offset, now)?;
         }
         Ok(dir)
     }
 
-    fn quarantine(&mut self, offset: Offset, is_whole: bool, now: Now) -> Result<PathBuf, Error> {
+    /// Moves or copies the records from `offset` on into a new quarantine folder, and returns that folder.
+    fn quarantine(&mut self, offset: Offset, is_whole_log: bool, now: Now) -> Result<PathBuf, Error> {
         self.withdraw_from_journal()?;
         let segments = self.segments();
         let (kept, later) =
-            segments.split_at(segments.partition_point(|one| !is_whole && one.base() <= offset));
+            segments.split_at(segments.partition_point(|segment| !is_whole_log && segment.base() <= offset));
         let tail = match kept.last() {
             Some(last) => Some((&**last, last.truncation_point(offset)?)),
             None => None,
@@ -82,7 +85,8 @@ impl Log {
     }
 }
 
-/// Copies a segment's `tail` from a position and offset on, and moves the `later` segments.
+/// Creates a quarantine folder and returns its path. `tail` is a segment with the position and offset from which its
+/// bytes are copied. The segments with the base offsets `later` are moved as a whole.
 pub(crate) fn move_to_quarantine(
     location: &LogLocation,
     name: &TopicPartition,
@@ -93,17 +97,20 @@ pub(crate) fn move_to_quarantine(
     let disk = location.disk();
     let offset = tail.map_or(Offset::ZERO, |(_, (_, offset))| offset);
     let dir = create_folder(disk, &location.dir(), name, offset, now.wall)?;
+
     if let Some((segment, (position, offset))) =
         tail.filter(|(segment, (position, _))| *position < segment.size())
     {
         let path = FileKind::Log.path(&dir, offset);
         copy_tail(disk, segment, position, &path).context("write", &path)?;
     }
-    // Newest first, so that a crash leaves a log without a hole.
+
+    // The segments are moved newest first, so that a crash leaves a log without a hole.
     for base in later.iter().rev() {
         let path = location.path(FileKind::Log, *base);
         disk.rename(&path, &FileKind::Log.path(&dir, *base)).context("rename", &path)?;
     }
+
     disk.sync_dir(&dir).context("sync", &dir)?;
     Ok(dir)
 }
@@ -116,7 +123,7 @@ pub(crate) fn create_folder(
     offset: Offset,
     time: WallTime,
 ) -> Result<PathBuf, Error> {
-    // A follower may truncate twice in one millisecond, at different offsets.
+    // The name includes bits of the offset, because a follower may truncate twice in one millisecond.
     let unique =
         Uuid::from_u128(TAG << 64 | u128::from((time.0 as u64) << OFFSET_BITS | u64::from(offset.0 as u16)));
     let dir = log.with_file_name(name.renamed_dir(DirKind::Stray, unique));
@@ -145,7 +152,7 @@ pub fn list(disk: &dyn Disk, log_dir: &Path) -> Result<Vec<StrayDir>, Error> {
         let (_, unique) = entry.name.strip_suffix("-stray")?.rsplit_once('.')?;
         let unique = u128::from_str_radix(unique, 16).ok()?;
         let path = log_dir.join(&entry.name);
-        // An operator may remove these at any time.
+        // An operator may remove a stray folder at any time, so errors are ignored.
         let files = disk.list(&path).ok()?;
         let size_bytes = files
             .iter()
@@ -168,7 +175,7 @@ pub fn remove_oldest(disk: &dyn Disk, log_dir: &Path) -> Result<(), Error> {
     remove_dir_with_files(disk, &oldest.path)
 }
 
-/// Deletes the oldest quarantine folders while all of them exceed `max_bytes`. The newest always stays.
+/// Deletes the oldest quarantine folders while their total size exceeds `max_bytes`. The newest folder always stays.
 ///
 /// # Errors
 /// A folder cannot be listed or removed.
@@ -178,6 +185,7 @@ pub fn enforce_limit(disk: &dyn Disk, log_dir: &Path, max_bytes: u64) -> Result<
     dirs.sort_by_key(|dir| dir.quarantined_at);
     let mut total: u64 = dirs.iter().map(|dir| dir.size_bytes).sum();
     dirs.pop();
+
     for dir in dirs {
         if total <= max_bytes {
             break;

@@ -1,9 +1,9 @@
 //! Reading a log from any thread.
 //!
-//! A read returns a range of a segment file without copying it. Near the log end offset, the range comes from
-//! the in-memory view. Older reads search the offset index and read a few headers, and one in
-//! [`CRC_SAMPLE_INTERVAL`] of them verifies its first batch's CRC, so that the broker reports on-disk
-//! corruption itself. Only [`LogReader::read_cached`] returns batches without touching the file.
+//! A read returns a range of a segment file without copying the bytes. Near the log end offset, the range comes from
+//! the in-memory view. Older reads search the offset index and read a few headers. One in [`CRC_SAMPLE_INTERVAL`] of
+//! those older reads verifies its first batch's CRC, so that the broker itself reports on-disk corruption. Only
+//! [`LogReader::read_cached`] returns batches without touching the file.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -32,7 +32,7 @@ pub use crate::index::AbortedTransaction;
 /// One in this many reads that begin before the recent batches verifies a CRC.
 const CRC_SAMPLE_INTERVAL: u32 = 64;
 
-/// The thread-safe read side of a log. A read holds the view's lock only to copy it, never during I/O.
+/// The thread-safe read side of a log. A read holds the view's lock only to copy from the view, never during I/O.
 pub struct LogReader {
     location: Mutex<Arc<LogLocation>>,
     view: Mutex<View>,
@@ -47,12 +47,12 @@ pub struct LogReader {
 /// The result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadAt {
-    /// The batches from the one that contains the fetch offset; the last may be partial. `None` if there are
-    /// none.
+    /// The batches, starting with the batch that contains the fetch offset. The last batch may be partial. `None` if
+    /// there are no batches.
     pub records: Option<Piece>,
-    /// Nothing was returned because the first batch alone is larger than `max_bytes`.
+    /// Whether nothing was returned because the first batch alone is larger than `max_bytes`.
     pub first_batch_incomplete: bool,
-    /// The records come from a segment that further readable ones follow, so waiting would not enlarge this
+    /// Whether further readable segments follow the segment of these records, so that waiting would not enlarge this
     /// read.
     pub next_segment_follows: bool,
     /// The log's offsets at the time of the read.
@@ -79,9 +79,10 @@ pub enum ReadError {
 struct ReadPlan {
     ends: Ends,
     segments: Arc<[Arc<Segment>]>,
+    /// The index of the segment that contains the fetch offset.
     index: usize,
     active_size: u64,
-    /// The start and end positions of the first batch, if it is among the recent batches.
+    /// The start and end positions of the first batch, if that batch is among the recent batches.
     first: Option<(u64, u64)>,
     /// The position in the active segment at which the read must end, if known.
     limit: Option<u64>,
@@ -91,11 +92,10 @@ struct ReadPlan {
 
 impl LogReader {
     pub(crate) fn new(location: Arc<LogLocation>, view: View, epochs: LeaderEpochCache) -> Arc<Self> {
-        let (view, epochs) = (Mutex::new(view), Mutex::new(epochs));
         Arc::new(Self {
             location: Mutex::new(location),
-            view,
-            epochs,
+            view: Mutex::new(view),
+            epochs: Mutex::new(epochs),
             uncached_reads: AtomicU32::new(0),
             cache: OnceLock::new(),
             is_caching: AtomicBool::new(false),
@@ -134,7 +134,7 @@ impl LogReader {
         }
     }
 
-    /// Reads up to `max_bytes`, from the batch that contains `from` to the last that ends below `up_to`. With
+    /// Reads up to `max_bytes`, from the batch that contains `from` to the last batch that ends below `up_to`. With
     /// `min_one_batch`, the first batch is returned even if it is larger. Only the last batch may be partial.
     ///
     /// # Errors
@@ -148,8 +148,8 @@ impl LogReader {
     ) -> Result<ReadAt, ReadError> {
         let mut retried = false;
         loop {
-            let start = self.start(from, up_to)?;
-            match start.read(from, up_to.min(start.ends.log_end), max_bytes, min_one_batch) {
+            let plan = self.plan_read(from, up_to)?;
+            match plan.read(from, up_to.min(plan.ends.log_end), max_bytes, min_one_batch) {
                 Ok(found) => return Ok(found),
                 // The segment was deleted after the view was copied; retry with a fresh view.
                 Err(error) if !retried && error.is_gone() => retried = true,
@@ -166,6 +166,7 @@ impl LogReader {
         if from < view.ends.local_log_start {
             return None;
         }
+
         let (range, keys) = view.recent.range(from, up_to, view.active_size)?;
         if range.end - range.start > max_bytes.min(RUN_BYTES_MAX) as u64 {
             return None;
@@ -215,7 +216,7 @@ impl LogReader {
         (0..view.segments.len()).map(|index| view.size_of(index)).sum()
     }
 
-    /// Returns the total size of the local segments except the active one.
+    /// Returns the total size of the local segments except the active segment.
     pub fn closed_bytes(&self) -> u64 {
         self.view().segments.iter().rev().skip(1).map(|segment| segment.size()).sum()
     }
@@ -247,12 +248,14 @@ impl LogReader {
         self.epochs.lock()
     }
 
-    fn start(&self, from: Offset, up_to: Offset) -> Result<ReadPlan, ReadError> {
+    /// Checks the fetch offset, and copies from the view what the read needs.
+    fn plan_read(&self, from: Offset, up_to: Offset) -> Result<ReadPlan, ReadError> {
         let view = self.view();
         let ends = view.ends;
         if from < ends.local_log_start || from > ends.log_end {
             return Err(ReadError::OffsetOutOfRange { offset: from, ends });
         }
+
         // Most partitions of a consumer's fetch have nothing new, and need no positions.
         let is_empty = from >= up_to;
         let first = if is_empty { None } else { view.recent.find(from, view.active_size) };
@@ -261,6 +264,7 @@ impl LogReader {
         } else {
             view.recent.find(up_to, view.active_size).map(|(position, _)| position)
         };
+
         Ok(ReadPlan {
             ends,
             segments: view.segments.clone(),
@@ -276,7 +280,13 @@ impl LogReader {
 }
 
 impl ReadPlan {
-    fn read(&self, from: Offset, up_to: Offset, max_bytes: usize, min_one: bool) -> Result<ReadAt, Error> {
+    fn read(
+        &self,
+        from: Offset,
+        up_to: Offset,
+        max_bytes: usize,
+        min_one_batch: bool,
+    ) -> Result<ReadAt, Error> {
         let nothing = ReadAt {
             records: None,
             first_batch_incomplete: false,
@@ -286,7 +296,8 @@ impl ReadPlan {
         if from >= up_to {
             return Ok(nothing);
         }
-        // Compaction may have removed the rest of a segment; then continue in the next one.
+
+        // Compaction may have removed the rest of a segment, and the read then continues in the next segment.
         for index in self.index..self.segments.len() {
             let segment = &self.segments[index];
             let is_active = index + 1 == self.segments.len();
@@ -301,8 +312,9 @@ impl ReadPlan {
             if self.sampled {
                 segment.step(segment.scan(first.0, first.1)?.next_verified())?;
             }
+
             let end = self.end_in(index, size, up_to)?;
-            return Ok(match range(first, end, max_bytes, min_one) {
+            return Ok(match range(first, end, max_bytes, min_one_batch) {
                 ReadRange::Empty => nothing,
                 ReadRange::TooSmall => ReadAt { first_batch_incomplete: true, ..nothing },
                 ReadRange::Bytes(length) => {
@@ -316,7 +328,7 @@ impl ReadPlan {
         Ok(nothing)
     }
 
-    /// Returns the position of the segment's first batch that contains or follows `up_to`, or else its size.
+    /// Returns the position of the segment's first batch that contains or follows `up_to`, or else the segment's size.
     fn end_in(&self, index: usize, size: u64, up_to: Offset) -> Result<u64, Error> {
         match self.segments.get(index + 1) {
             Some(next) if next.base() <= up_to => return Ok(size),
@@ -327,6 +339,7 @@ impl ReadPlan {
     }
 }
 
+/// How much of a segment a read returns.
 enum ReadRange {
     /// Nothing may be read yet.
     Empty,
@@ -335,7 +348,9 @@ enum ReadRange {
     Bytes(usize),
 }
 
-fn range(first: (u64, u64), end: u64, max_bytes: usize, min_one: bool) -> ReadRange {
+/// Decides how many bytes to read. `first` is the start and end position of the first batch, and `end` is the position
+/// that the read must not pass.
+fn range(first: (u64, u64), end: u64, max_bytes: usize, min_one_batch: bool) -> ReadRange {
     let (position, first_end) = first;
     let Some(available) = end.checked_sub(position).filter(|available| *available > 0) else {
         return ReadRange::Empty;
@@ -343,7 +358,7 @@ fn range(first: (u64, u64), end: u64, max_bytes: usize, min_one: bool) -> ReadRa
     let available = usize::try_from(available).unwrap_or(usize::MAX);
     let first_size = usize::try_from(first_end - position).unwrap_or(usize::MAX);
     if max_bytes < first_size {
-        return if min_one { ReadRange::Bytes(first_size.min(available)) } else { ReadRange::TooSmall };
+        return if min_one_batch { ReadRange::Bytes(first_size.min(available)) } else { ReadRange::TooSmall };
     }
     ReadRange::Bytes(available.min(max_bytes))
 }
@@ -370,6 +385,7 @@ impl View {
         {
             return position;
         }
+
         // Interpolate, assuming records of equal size.
         let base = self.segments[index].base();
         let end = next.map_or(self.ends.log_end, |next| next.base());

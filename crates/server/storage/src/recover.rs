@@ -11,9 +11,9 @@
 //! 4  derived state    truncate leader epochs and snapshots to the log end offset; add the epochs that the
 //!                     checkpoint lacks; load the latest producer snapshot and replay the batches after it
 //! ```
-//! The caller says which case applies ([`Recovery`]). It treats a process crash as a power loss unless it
-//! knows that the log's page cache has survived. If the loaded log ends below its log start offset, all its
-//! segments are deleted.
+//! The caller says which case applies ([`Recovery`]), and must treat a process crash as a power loss unless it knows
+//! that the log's page cache has survived. If the loaded log ends below its log start offset, all its segments are
+//! deleted.
 //!
 //! Invariants:
 //! - After a power loss, the segment that contains the recovery point and all later ones are recovered in
@@ -22,12 +22,12 @@
 //! - Full recovery leaves a segment with only complete batches that have valid CRCs and increasing offsets
 //!   (`a_torn_tail_is_truncated_at_every_byte`, `a_damaged_segment_ends_the_log`).
 //!
-//! After an unclean shutdown, an offset gap between a fully recovered segment and the next one also ends the
-//! log, because that segment may have lost its last batches (`a_hole_between_segments_ends_the_log`).
-//! Compaction leaves such gaps too, so the rule skips a log that has a cleaner checkpoint entry or is opened
-//! with `cleanup.policy=compact`. At startup the broker does not know the topic configs yet, so only the
-//! entry counts. A follower or a future replica may have none, so it rolls at its log end offset, and a gap
-//! in what it copies falls inside a segment unless it exceeds 2^31 offsets
+//! After an unclean shutdown, an offset gap between a fully recovered segment and the next segment also ends the log,
+//! because the recovered segment may have lost its last batches (`a_hole_between_segments_ends_the_log`). Compaction
+//! leaves such gaps too, so the rule skips a log that has a cleaner checkpoint entry or is opened with
+//! `cleanup.policy=compact`. At startup the broker does not know the topic configs yet, so only the checkpoint entry
+//! counts. A follower or a future replica may have no such entry. So that replica rolls at its log end offset, and a
+//! gap in what it copies falls inside a segment unless the gap exceeds 2^31 offsets
 //! (`a_copy_of_a_compacted_log_survives_recovery`).
 //!
 //! Other segments are not scanned in full, so corruption in them can go unnoticed. Loading falls back to full
@@ -79,6 +79,7 @@ impl Log {
                 return Err(Error::Refused { path: spec.dir, reason: "the log already exists".into() });
             }
         }
+
         spec.disk.create_dir_all(&spec.dir).context("create", &spec.dir)?;
         let mut log = Self::load(spec, Vec::new(), Recovery::NEW, now)?;
         log.durability.is_new = true;
@@ -94,7 +95,7 @@ impl Log {
         Self::load(spec, names, recovery, now)
     }
 
-    /// Persists the topic id in `partition.metadata`, unless the log already has one.
+    /// Persists the topic id in `partition.metadata`, unless the log already has a topic id.
     ///
     /// # Errors
     /// An I/O operation failed: the log is permanently offline.
@@ -112,6 +113,7 @@ impl Log {
         let location = LogLocation::new(spec.disk.clone(), spec.dir.clone());
         let has_topic_id = names.iter().any(|name| name == partition_metadata::FILE_NAME);
         spec.topic_id = check_topic_id(&spec, has_topic_id)?;
+
         let has_epochs = names.iter().any(|name| name == leader_epochs::FILE_NAME);
         let has_log_start = names.iter().any(|name| name == OffsetFile::TIERED.name);
         let deleted_below = if names.iter().any(|name| name == OffsetFile::DELETED.name) {
@@ -119,10 +121,13 @@ impl Log {
         } else {
             Offset::ZERO
         };
-        // After a clean shutdown the checkpoint is exact, even if a version without that file has run since.
+
+        // After a clean shutdown the checkpoint is exact, even if a release that does not write `log-start-offset`
+        // has run since.
         if !recovery.clean {
             recovery.log_start = recovery.log_start.max(deleted_below);
         }
+
         let found = temporary_files::clear(&location, names)?;
         let mut loading = LogLoader {
             location,
@@ -138,6 +143,7 @@ impl Log {
             producers: None,
             durability: Durability::default(),
         };
+
         if has_epochs {
             loading.read_epochs()?;
         }
@@ -167,13 +173,13 @@ struct LogLoader {
     epochs_changed: bool,
     /// The start offset of the first epoch that was added after those of the checkpoint.
     trailing_epochs_from: Option<Offset>,
-    /// The producer state at the end of the previous segment, if that was recovered.
+    /// The producer state at the end of the previous segment, if that segment was recovered.
     producers: Option<ProducerStateManager>,
     durability: Durability,
 }
 
 impl LogLoader {
-    /// Reads the leader epoch checkpoint. A corrupt one forces full recovery, which rebuilds it.
+    /// Reads the leader epoch checkpoint. A corrupt checkpoint forces full recovery, which rebuilds the epochs.
     fn read_epochs(&mut self) -> Result<(), Error> {
         let path = self.location.dir().join(leader_epochs::FILE_NAME);
         match LeaderEpochCache::read(self.location.disk(), &path) {
@@ -189,37 +195,45 @@ impl LogLoader {
         Ok(())
     }
 
+    /// Loads the segments in order, recovering those that need it. The log ends at the first segment that has lost
+    /// or corrupt batches.
     fn load_segments(&mut self, found: &[FoundSegment]) -> Result<(), Error> {
-        let first_unflushed = match self.recovery.clean {
-            true => found.len(),
+        let first_unflushed = if self.recovery.clean {
+            found.len()
+        } else {
             // Recovery starts at the segment that contains the recovery point.
-            false => found
-                .partition_point(|segment| segment.base <= self.recovery.recovery_point)
-                .saturating_sub(1),
+            found.partition_point(|segment| segment.base <= self.recovery.recovery_point).saturating_sub(1)
         };
+
         for (index, FoundSegment { base, size, allocated_bytes, kinds }) in found.iter().enumerate() {
             let (base, size) = (*base, *size);
             if size > i32::MAX as u64 {
                 let path = self.location.path(FileKind::Log, base);
                 return Err(Error::corrupt(&path, size, "larger than any segment can be (2147483647 bytes)"));
             }
+
             let segment = Arc::new(Segment::existing(self.location.clone(), base, size, kinds));
             if index >= first_unflushed {
                 segment.release_blocks_after_crash(*allocated_bytes)?;
             }
+
+            // A segment below the recovery point is trusted if its indexes are sane.
             let limit = found.get(index + 1).map(|next| next.base);
             if index < first_unflushed && segment.indexes_are_sane(false)? {
                 self.segments.push(segment);
-                // Skipping this segment makes the recovered producer state stale; it is replayed at the end.
+                // Skipping this segment makes the recovered producer state stale, so that state is replayed at the
+                // end.
                 self.producers = None;
                 continue;
             }
+
             let is_trusted =
                 self.recovery.kept && self.recover_after_process_crash(&segment, limit.is_none())?;
             if is_trusted {
                 self.segments.push(segment);
                 continue;
             }
+
             if index < first_unflushed {
                 tracing::warn!(log = %self.location.dir().display(), %base, "rebuilding invalid indexes");
             }
@@ -239,8 +253,8 @@ impl LogLoader {
         Ok(())
     }
 
-    /// Recovers a segment after a process crash: trusts its batches, and repairs only the last segment's
-    /// tail. Returns false if it is inconsistent and needs full recovery.
+    /// Recovers a segment after a process crash: trusts its batches, and repairs only the last segment's tail. Returns
+    /// false if the segment is inconsistent and needs full recovery.
     fn recover_after_process_crash(&mut self, segment: &Arc<Segment>, is_last: bool) -> Result<bool, Error> {
         let is_sane = segment.indexes_are_sane(is_last)?;
         if !is_sane || (is_last && !recover_tail(&self.config, segment, self.now)?) {
@@ -253,8 +267,8 @@ impl LogLoader {
         Ok(true)
     }
 
-    /// Returns whether offsets are missing before the next segment: a crash kept that file but lost this
-    /// one's tail at a batch boundary. A compacted log has such gaps normally, so they prove nothing there.
+    /// Returns whether offsets are missing before the next segment: a crash kept the next segment's file, but lost
+    /// this segment's tail at a batch boundary. A compacted log has such gaps normally, so they prove nothing there.
     fn has_lost_tail(&self, recovered: &RecoveredSegment, limit: Option<Offset>) -> bool {
         !self.recovery.clean
             && !self.config.cleanup_policy.compact
@@ -262,6 +276,8 @@ impl LogLoader {
             && limit.is_some_and(|limit| recovered.end < limit)
     }
 
+    /// Recovers one segment in full, continuing the producer state and the leader epochs of the segments before it.
+    /// `limit` is the next segment's base offset.
     fn recover(&mut self, segment: &Arc<Segment>, limit: Option<Offset>) -> Result<RecoveredSegment, Error> {
         let mut producers = match self.producers.take() {
             Some(producers) => producers,
@@ -275,22 +291,27 @@ impl LogLoader {
                 self.now,
             )?,
         };
+
         self.add_trailing_epochs(segment.base())?;
         let recovered =
             recover_segment(&self.config, segment, limit, &mut producers, &mut self.epochs, self.now)?;
         self.epochs_changed |= recovered.epochs_changed;
+
+        // A batch with a corrupt base offset was already applied, so the recovery is repeated and ends before that
+        // batch.
         if let Some(offset) = recovered.corrupt_offset {
             self.epochs_changed |= self.epochs.truncate_from_end(offset);
             return self.recover(segment, Some(offset));
         }
+
         self.producers = Some(producers);
         self.durability.closed.push(segment.clone());
         self.durability.dir_changed = true;
         Ok(recovered)
     }
 
-    /// Quarantines the data from a corrupt batch on, unless a power loss has torn a tail that is uncommitted or has
-    /// no whole batch.
+    /// Quarantines the data from a corrupt batch on, together with the `later` segments. Nothing is kept if a power
+    /// loss has torn a tail that is uncommitted or holds no complete batch.
     fn quarantine_committed(
         &self,
         segment: &Segment,
@@ -301,6 +322,7 @@ impl LogLoader {
         if is_torn_tail || (recovered.valid_bytes == segment.size() && later.is_empty()) {
             return Ok(());
         }
+
         let is_unsynced =
             !self.recovery.kept && !self.recovery.clean && recovered.end >= self.recovery.recovery_point;
         if is_unsynced
@@ -310,6 +332,7 @@ impl LogLoader {
         {
             return Ok(());
         }
+
         let tail = (segment, (recovered.valid_bytes, recovered.end));
         let dir = quarantine::move_to_quarantine(&self.location, &self.name, Some(tail), later, self.now)?;
         tracing::error!(partition = %self.name, offset = %recovered.end, quarantine = %dir.display(), "truncating at a corrupt batch");
@@ -332,6 +355,7 @@ impl LogLoader {
         if dropped { self.sync_dir() } else { Ok(()) }
     }
 
+    /// Derives the log's offsets, leader epochs and producer state from the loaded segments, and builds the log.
     fn finish(mut self, spec: LogSpec) -> Result<Log, Error> {
         let mut log_end = self.recovery.log_start;
         let mut active = None;
@@ -340,6 +364,7 @@ impl LogLoader {
             active = Some(resumed);
             log_end = end;
         }
+
         let first_base = self.segments.first().map_or(self.recovery.log_start, |first| first.base());
         let mut log_start = self.recovery.log_start.max(first_base);
         if log_start > log_end {
@@ -347,17 +372,12 @@ impl LogLoader {
                 log = %self.location.dir().display(), %log_start, %log_end,
                 "log end offset is below the log start offset; truncating fully"
             );
-            let bases: Vec<_> = self.segments.drain(..).map(|segment| segment.base()).collect();
-            self.drop_segments(bases.into_iter())?;
-            self.drop_snapshots(Offset::NONE)?;
-            self.epochs_changed = true;
-            self.epochs.clear();
-            self.durability = Durability::default();
-            self.producers = None;
+            self.discard_everything()?;
             active = None;
             log_start = self.recovery.log_start;
             log_end = log_start;
         }
+
         let active = match active {
             Some(active) => active,
             None => {
@@ -369,20 +389,25 @@ impl LogLoader {
         };
         // The active segment is fsynced separately.
         self.durability.closed.retain(|segment| segment.base() != active.segment.base());
-        // Rebuild before truncating: the only entry may start at the log end offset.
+
+        // The leading epochs are rebuilt before the cache is truncated, because the cache's only entry may start at
+        // the log end offset.
         self.rebuild_leading_epochs(log_start)?;
         self.epochs_changed |= self.epochs.truncate_from_end(log_end);
         self.add_trailing_epochs(log_end)?;
         self.epochs_changed |= self.epochs.truncate_from_start(self.recovery.log_start);
+
         self.drop_snapshots(log_end)?;
         let mut producers = self.producers(log_start, log_end)?;
-        // `log_start` may be only the local start of a tiered log.
+        // The checkpointed offset is passed, because for a tiered log `log_start` may be only the local start.
         producers.remove_deleted_transactions(self.recovery.log_start);
+
         // After a process crash, a sync job writes the trailing epochs, as it would have without the crash.
         let unflushed_from = active.segment.base().max(self.recovery.recovery_point);
         let is_deferred =
             self.recovery.kept && !self.epochs_changed && self.trailing_epochs_from >= Some(unflushed_from);
         self.epochs_changed |= self.trailing_epochs_from.is_some();
+
         let mut log = self.assemble(spec, active, producers, log_start, log_end);
         if is_deferred {
             log.schedule_epoch_write()?;
@@ -392,8 +417,21 @@ impl LogLoader {
         Ok(log)
     }
 
-    /// Restores the append state of the active segment. If it was corrupted after a clean shutdown, recovers
-    /// it first.
+    /// Deletes all segments and producer snapshots, and forgets the state that was derived from them.
+    fn discard_everything(&mut self) -> Result<(), Error> {
+        let bases: Vec<_> = self.segments.drain(..).map(|segment| segment.base()).collect();
+        self.drop_segments(bases.into_iter())?;
+        self.drop_snapshots(Offset::NONE)?;
+
+        self.epochs_changed = true;
+        self.epochs.clear();
+        self.durability = Durability::default();
+        self.producers = None;
+        Ok(())
+    }
+
+    /// Restores the append state of the active segment, and returns it with the log end offset. If the segment was
+    /// corrupted after a clean shutdown, the segment is recovered first.
     fn resume(&mut self, last: &Arc<Segment>) -> Result<(ActiveSegment, Offset), Error> {
         match resume(last, self.now) {
             Err(error @ Error::Corrupt { .. }) if self.producers.is_none() => {
@@ -409,6 +447,7 @@ impl LogLoader {
         }
     }
 
+    /// Returns the producer state at `log_end`: the state that recovery has built, or else a snapshot plus a replay.
     fn producers(&mut self, log_start: Offset, log_end: Offset) -> Result<ProducerStateManager, Error> {
         if !self.recovery.clean {
             self.drop_unwritten_snapshot()?;
@@ -421,6 +460,7 @@ impl LogLoader {
             // A clean shutdown writes a snapshot, so without one there were no producers.
             return Ok(ProducerStateManager::starting_at(log_end));
         }
+
         let last = self.segments.last().expect("a log has a segment").clone();
         let mut aborted = Vec::new();
         let range = log_start..log_end;
@@ -433,13 +473,15 @@ impl LogLoader {
             &mut aborted,
             self.now,
         )?;
+
+        // The crash may have come between writing an abort marker and writing its transaction index entry.
         if !self.recovery.clean {
             last.complete_aborted(&aborted)?;
         }
         Ok(producers)
     }
 
-    /// Deletes the latest snapshot if it is empty: the process died between creating and writing it.
+    /// Deletes the latest snapshot if the file is empty, because the process died between creating and writing it.
     fn drop_unwritten_snapshot(&mut self) -> Result<(), Error> {
         let Some(newest) = self.snapshots.last().copied() else { return Ok(()) };
         let path = self.location.path(FileKind::ProducerSnapshot, newest);
@@ -463,8 +505,7 @@ impl LogLoader {
         self.sync_dir()
     }
 
-    /// Fsyncs the directory. Otherwise another crash could restore removed files after newly appended
-    /// records.
+    /// Fsyncs the directory. Without this, another crash could restore removed files after newly appended records.
     fn sync_dir(&self) -> Result<(), Error> {
         let dir = self.location.dir();
         self.location.disk().sync_dir(&dir).context("sync", &dir)
@@ -485,6 +526,7 @@ impl LogLoader {
     ) -> Log {
         // A broker opens all its logs at startup, but uses few of them at a time.
         self.segments.iter().for_each(|segment| segment.release());
+
         let durable_end =
             if self.recovery.clean { log_end } else { self.recovery.recovery_point.min(log_end) };
         self.durability.unflushed_since = (durable_end < log_end).then_some(self.now.mono);

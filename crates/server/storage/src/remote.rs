@@ -11,7 +11,7 @@
 //!   `an_abort_is_found_in_a_later_segment_of_either_tier` checks that an open transaction holds them back.
 //! - Local retention (`local.retention.*`) deletes a segment only if its records from the log start offset on
 //!   are in remote segments of this log's leader epoch lineage.
-//!   `records_and_timestamps_are_found_in_both_tiers` checks that it waits for the upload;
+//!   `records_and_timestamps_are_found_in_both_tiers` checks that retention waits for the upload;
 //!   `records_that_an_unclean_election_removed_are_not_read` checks the lineage only for reads.
 //!
 //! Total retention (`retention.*`) and DeleteRecords do not wait for uploads. They advance the log start

@@ -23,10 +23,10 @@
 //!   corruption, unless it needs the operator's input (`an_interrupted_repair_can_be_resumed`). Starting the
 //!   broker does not always fix that, because recovery trusts the segments below the recovery point.
 //!
-//! With the marker gone, some corruption passes as crash residue, such as a CRC failure in the log's last
-//! batch, unless that is below the recovery point (`a_resumed_repair_still_finds_a_corrupt_last_batch`). If
-//! the second repair recovers that log for another fault, it truncates the batch, with a backup. Otherwise
-//! log recovery at startup truncates it, and quarantines it unless it takes it for a torn write.
+//! With the marker gone, some corruption passes as crash residue, such as a CRC failure in the log's last batch,
+//! unless that batch is below the recovery point (`a_resumed_repair_still_finds_a_corrupt_last_batch`). If the second
+//! repair recovers that log for another fault, the repair truncates the batch, with a backup. Otherwise log recovery
+//! at startup truncates the batch, and also quarantines it unless the damage looks like a torn write.
 
 mod identity;
 mod run;
@@ -62,7 +62,7 @@ pub struct Known {
 /// The repair action for a finding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// None: recovery at the next startup handles it.
+    /// No action, because recovery at the next startup handles the finding.
     Wait,
     /// The repair needs the operator's input, which the text describes.
     Ask(String),
@@ -87,13 +87,13 @@ pub enum Remedy {
         epoch: LeaderEpoch,
     },
     /// Delete the file and rebuild it from the batches.
-    MakeAnew,
+    Rebuild,
     /// Run log recovery.
     Recover,
     /// Rewrite `partition.metadata`.
     WriteTopicId(TopicId),
     /// Move the file or directory to the backup directory.
-    SetAside,
+    MoveToBackup,
 }
 
 /// The repair plan for a log directory.
@@ -112,10 +112,10 @@ impl fmt::Display for Remedy {
             Self::Checkpoint => f.write_str("rewrite it without the invalid entries"),
             Self::Cut { end, .. } => write!(f, "truncate the log to offset {end} and remove later segments"),
             Self::SetEpoch { epoch, .. } => write!(f, "set its leader epoch to {epoch}"),
-            Self::MakeAnew => f.write_str("rebuild it from the batches"),
+            Self::Rebuild => f.write_str("rebuild it from the batches"),
             Self::Recover => f.write_str("create an empty log"),
             Self::WriteTopicId(id) => write!(f, "write the topic id {id}"),
-            Self::SetAside => f.write_str("move it to the backup directory"),
+            Self::MoveToBackup => f.write_str("move it to the backup directory"),
         }
     }
 }
@@ -144,7 +144,11 @@ impl Plan {
     }
 
     fn faults_of(&self, path: &Path) -> Vec<&Fault> {
-        self.steps.iter().filter(|(it, _)| it.path == path).map(|(finding, _)| &finding.fault).collect()
+        self.steps
+            .iter()
+            .filter(|(finding, _)| finding.path == path)
+            .map(|(finding, _)| &finding.fault)
+            .collect()
     }
 
     /// Returns the number of findings that need the operator's input.
@@ -153,6 +157,7 @@ impl Plan {
     }
 }
 
+/// Chooses the remedy for a finding that the next startup would not handle.
 fn remedy(
     disk: &dyn Disk,
     dir: &Path,
@@ -165,11 +170,11 @@ fn remedy(
         Fault::Leftover | Fault::ForeignFile => Remedy::Wait,
         Fault::Identity => identity::restored(disk, dir, known)?,
         Fault::Checkpoint | Fault::CheckpointEntry(_) => Remedy::Checkpoint,
-        Fault::ForeignDir => Remedy::SetAside,
+        Fault::ForeignDir => Remedy::MoveToBackup,
         Fault::NoSegment => Remedy::Recover,
         Fault::Batch { base, end } => Remedy::Cut { base: *base, position, end: *end },
         Fault::BatchEpoch { epoch } => Remedy::SetEpoch { position, epoch: *epoch },
-        Fault::Derived => Remedy::MakeAnew,
+        Fault::Derived => Remedy::Rebuild,
         Fault::TopicId => match partition_of(finding.path.parent().unwrap_or(dir)) {
             Some(partition) => match id_of(&partition, report, known) {
                 Some(id) => Remedy::WriteTopicId(id),
@@ -181,7 +186,7 @@ fn remedy(
         },
         Fault::OtherTopic { found } => match partition_of(&finding.path) {
             Some(partition) => match known.topic_ids.get(&partition.topic) {
-                Some(id) if id != found => Remedy::SetAside,
+                Some(id) if id != found => Remedy::MoveToBackup,
                 Some(_) => Remedy::Ask("the topic's other partitions have the wrong topic id".into()),
                 None => {
                     Remedy::Ask(format!("the topic id of {} is unknown; pass --topic-id", partition.topic))
@@ -199,6 +204,7 @@ fn partition_of(dir: &Path) -> Option<TopicPartition> {
     TopicPartition::parse_dir(name).map(|(partition, _)| partition)
 }
 
+/// Returns a partition's topic id: the id that the operator supplied, or else the id in the topic's other partitions.
 fn id_of(partition: &TopicPartition, report: &Report, known: &Known) -> Option<TopicId> {
     let found = || report.topic_ids.get(&partition.topic);
     known.topic_ids.get(&partition.topic).or_else(found).copied()
@@ -217,7 +223,7 @@ fn bases(disk: &dyn Disk, dir: &Path) -> std::io::Result<Vec<Offset>> {
     Ok(bases)
 }
 
-/// Returns the default backup directory. It is a sibling of `dir`, because a log directory may contain only
+/// Returns the default backup directory. That is a sibling of `dir`, because a log directory may contain only
 /// partition directories.
 pub fn default_kept(dir: &Path, now_ms: i64) -> PathBuf {
     crate::file_names::with_suffix(dir, &format!(".repaired-{now_ms}"))

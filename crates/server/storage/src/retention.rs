@@ -1,14 +1,14 @@
 //! Retention: deleting segments by time, by size and below the log start offset.
 //!
 //! A segment is removed from the readers' view, then renamed with `.deleted`, and unlinked after
-//! `file.delete.delay.ms`, so that in-flight reads can finish. It is unlinked earlier if the log is closed or
+//! `file.delete.delay.ms`, so that in-flight reads can finish. The segment is unlinked earlier if the log is closed or
 //! reopened, or its log directory is full.
 //!
-//! Invariant: retention deletes a segment only if all its records are below the high watermark. It does not
-//! wait for the last stable offset. `delete_segments` asserts the bound, and for a tiered log
-//! `delete_local_segments` does in debug builds.
+//! Invariant: retention deletes a segment only if all its records are below the high watermark. Retention does not
+//! wait for the last stable offset. `delete_segments` asserts the bound, and for a tiered log `delete_local_segments`
+//! does so in debug builds.
 //!
-//! Segments are deleted oldest first. If the active segment has expired too, the log is rolled first, so it
+//! Segments are deleted oldest first. If the active segment has expired too, the log is rolled first, so that the log
 //! always has a segment.
 
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 /// A `.deleted` file that is scheduled for removal.
 pub(crate) struct PendingDeletion {
     due: MonoTime,
-    /// Not a path, because the directory of a future replica is renamed while its files wait.
+    /// The file's name. This is not a path, because the directory of a future replica is renamed while its files wait.
     file_name: String,
 }
 
@@ -40,6 +40,7 @@ impl Log {
     pub fn delete_old_segments(&mut self, now: Now) -> Result<usize, Error> {
         self.check_online()?;
         self.write_staged(now)?;
+
         let count = self.count_expired_segments(now)?;
         if self.reader.tiering().is_some() {
             return self.delete_local_segments(count, now).map(|()| count).map_err(|error| self.fail(error));
@@ -51,7 +52,7 @@ impl Log {
         Ok(count)
     }
 
-    /// Returns the number of segments that [`Log::delete_old_segments`] would delete. It changes no file.
+    /// Returns the number of segments that [`Log::delete_old_segments`] would delete, without changing any file.
     ///
     /// # Errors
     /// An I/O operation failed.
@@ -61,11 +62,13 @@ impl Log {
         if self.reader.tiering().is_some() || !self.config.cleanup_policy.delete {
             return Ok(count);
         }
-        // Each rule selects a prefix of the segments. The size rule excludes those below the log start offset.
+
+        // Each rule selects a prefix of the segments. The size rule ignores the segments below the log start offset.
         Ok(count.max(self.count_beyond_size(count)).max(self.count_beyond_age(now)?))
     }
 
-    /// Returns the config for which [`Log::delete_old_segments`] would delete the most, with its value.
+    /// Returns the retention config that makes [`Log::delete_old_segments`] delete the most segments, as `name=value`
+    /// for a message.
     ///
     /// # Errors
     /// An I/O operation failed.
@@ -74,13 +77,14 @@ impl Log {
         if expired < self.count_beyond_size(self.count_below_log_start()) {
             return Ok(format!("retention.bytes={}", self.config.retention_bytes));
         }
+
         let is_from_1970 = expired > 0 && self.largest_timestamp(&self.segments()[expired - 1])? < YEAR_MS;
         let hint =
             if is_from_1970 { ", and their timestamps are in 1970, as if they were seconds" } else { "" };
         Ok(format!("retention.ms={}{hint}", self.config.retention_ms))
     }
 
-    /// Deletes the segments that only a full disk must give up: see [`Log::count_segments_to_give_up`].
+    /// Deletes the segments that a log gives up only when the disk is full; see [`Log::count_segments_to_give_up`].
     ///
     /// # Errors
     /// An I/O operation failed: the log is permanently offline.
@@ -91,6 +95,7 @@ impl Log {
         if count == 0 {
             return Ok(());
         }
+
         let from = self.ends.log_start;
         self.delete_segments(count, now).map_err(|error| self.fail(error))?;
         if from < self.ends.log_start {
@@ -99,17 +104,20 @@ impl Log {
         Ok(())
     }
 
-    /// Returns how many segments go on a full disk, which may include the active one. Those are the segments without a
-    /// record after the log start offset, and as many as keep the log above twice its `retention.bytes`. A log whose
-    /// limit holds a whole segment never gets that large.
+    /// Returns how many of the oldest segments are deleted on a full disk, which may include the active segment. If
+    /// the log start offset has reached the log end offset, these are all segments. Otherwise segments are deleted as
+    /// long as the log is above twice its `retention.bytes`. A log whose limit holds a whole segment never gets that
+    /// large.
     pub fn count_segments_to_give_up(&self) -> usize {
         if self.reader.tiering().is_some() {
             return 0;
         }
+
         let segments = self.segments();
         let limit =
             u64::try_from(self.config.retention_bytes).ok().filter(|_| self.config.cleanup_policy.delete);
         let is_all_deleted = self.ends.log_start >= self.ends.log_end;
+
         let mut remaining: u64 = segments.iter().map(|segment| segment.size()).sum();
         let mut count = 0;
         for (index, segment) in segments.iter().enumerate() {
@@ -137,7 +145,8 @@ impl Log {
                 end: self.ends.high_watermark.0,
             });
         }
-        // The metadata log's snapshots determine its start.
+
+        // The metadata log needs no such record, because its snapshots determine its start.
         if offset > self.ends.log_start && *self.topic_partition.topic != *METADATA_TOPIC {
             self.record_deletion(offset)?;
         }
@@ -172,6 +181,7 @@ impl Log {
         self.remove_deleted_files(always)
     }
 
+    /// Returns the number of oldest segments that lie entirely below the log start offset.
     fn count_below_log_start(&self) -> usize {
         let segments = self.segments();
         let next_bases = segments.iter().skip(1).map(|next| next.base());
@@ -180,10 +190,13 @@ impl Log {
             .count()
     }
 
+    /// Returns the number of oldest segments that `retention.bytes` deletes. The first `expired` segments are deleted
+    /// anyway, so they are included in the result but not in the log's size.
     fn count_beyond_size(&self, expired: usize) -> usize {
         if self.config.retention_bytes < 0 {
             return 0;
         }
+
         let segments = self.segments();
         let total: u64 = segments[expired..].iter().map(|segment| segment.size()).sum();
         let mut excess = total.saturating_sub(self.config.retention_bytes as u64);
@@ -198,6 +211,7 @@ impl Log {
         count
     }
 
+    /// Returns the number of oldest segments that `retention.ms` deletes.
     fn count_beyond_age(&self, now: Now) -> Result<usize, Error> {
         if self.config.retention_ms < 0 {
             return Ok(0);
@@ -236,10 +250,12 @@ impl Log {
         }
     }
 
+    /// Deletes the oldest `count` segments. Readers stop seeing the segments before their files are renamed.
     fn delete_segments(&mut self, count: usize, now: Now) -> Result<(), Error> {
         if count == self.segments().len() {
             self.roll_at(self.next_offset, now)?;
         }
+
         let segments = self.segments();
         let (expired, kept) = segments.split_at(count);
         assert!(kept[0].base() <= self.ends.high_watermark, "retention must not delete uncommitted records");
@@ -251,6 +267,7 @@ impl Log {
         self.remove_snapshots_before(kept[0].base())
     }
 
+    /// Raises the log start offset in memory and publishes it. Only for a tiered log is the offset also stored.
     pub(crate) fn move_log_start(&mut self, offset: Offset) -> Result<(), Error> {
         if offset <= self.ends.log_start {
             return Ok(());
@@ -258,6 +275,7 @@ impl Log {
         if self.reader.tiering().is_some() {
             self.store_log_start(offset)?;
         }
+
         self.ends.log_start = offset;
         self.ends.local_log_start = self.ends.local_log_start.max(offset);
         self.producers.truncate_from_start(offset);
@@ -281,8 +299,9 @@ impl Log {
         segment: &Segment,
         now: Now,
     ) -> Result<(), Error> {
-        // Recovery could not find the segment's epochs any more.
+        // The epochs are written first, because recovery could not find them in a deleted segment.
         self.write_due_epochs()?;
+
         let due = now.mono.plus_ms(self.config.file_delete_delay_ms);
         let path = self.location.path(kind, segment.base());
         let file_name = kind.name(segment.base()) + suffix::DELETED;

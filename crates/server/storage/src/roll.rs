@@ -13,8 +13,8 @@ use crate::log::{ActiveSegment, Log};
 use crate::segment::Segment;
 
 impl ActiveSegment {
-    /// Tracks a batch written at `position`, and adds index entries if more than `index_interval` bytes
-    /// precede it since the last ones.
+    /// Tracks a batch written at `position`, and adds index entries for it if more than `index_interval` bytes were
+    /// written since the last entries.
     pub(crate) fn track_batch(
         &mut self,
         timestamp: i64,
@@ -29,6 +29,7 @@ impl ActiveSegment {
         if timestamp > self.max_timestamp.0 {
             self.max_timestamp = (timestamp, last_offset);
         }
+
         if self.bytes_since_index_entry > u64::from(index_interval) {
             let (timestamp, offset) = self.max_timestamp;
             self.segment.index_time(timestamp, offset)?;
@@ -72,14 +73,19 @@ impl Log {
         if used == 0 {
             return last_offset.0 - self.active.segment.base().0 > i64::from(i32::MAX);
         }
+
         let age_limit = self.config.segment_ms_max().saturating_sub(jitter_ms(
             &self.config,
             &self.topic_partition,
             self.active.segment.base(),
         ));
-        used + size as u64 > u64::from(self.config.segment_bytes)
-            || self.active.age_ms(now, timestamp) > age_limit
-            || self.active.index_bytes + 12 > self.config.segment_index_bytes as usize
+        let is_full = used + size as u64 > u64::from(self.config.segment_bytes);
+        let is_old = self.active.age_ms(now, timestamp) > age_limit;
+        // A time index entry, the larger of the two kinds, has 12 bytes.
+        let is_index_full = self.active.index_bytes + 12 > self.config.segment_index_bytes as usize;
+        is_full
+            || is_old
+            || is_index_full
             || last_offset.0 - self.active.segment.base().0 > i64::from(i32::MAX)
     }
 
@@ -92,26 +98,32 @@ impl Log {
     fn try_roll_at(&mut self, base: Offset, now: Now) -> Result<(), Error> {
         assert!(self.staged.is_empty(), "staged batches must be written before a roll");
         assert!(base >= self.ends.log_end, "a new segment must not overlap the log");
+
         self.withdraw_from_journal()?;
-        // After a crash, Apache Kafka first recovers the segments that have no index file, like a new one. It
-        // would take that segment's first batch for the start of an epoch that the checkpoint lacks.
+        // The epochs must be in the checkpoint before the roll. After a crash, Apache Kafka first recovers the
+        // segments that have no index file, such as a new segment. Kafka would then mistake that segment's first
+        // batch for the start of an epoch that the checkpoint lacks.
         self.write_due_epochs()?;
+
         self.release_preallocation();
         self.finish_segment_indexes()?;
         self.take_producer_snapshot_at(base)?;
+        // The snapshot at the new base offset supersedes the periodic snapshots inside the closed segment.
         let closed_base = self.active.segment.base();
         self.remove_snapshots(|snapshot| snapshot > closed_base && snapshot < base)?;
+
         let closed = self.active.segment.clone();
         let segment = Arc::new(Segment::create(self.location.clone(), base)?);
         self.durability.dir_changed = true;
         let mut segments = self.segments().to_vec();
         if closed.size() == 0 {
-            // An empty segment rolls only if the batch's relative offset would overflow; delete it.
+            // An empty segment rolls only if the batch's relative offset would overflow, and is then deleted.
             segments.pop();
             self.remove_segment_files(&closed)?;
         } else {
             self.durability.closed.push(closed);
         }
+
         segments.push(segment.clone());
         self.active = ActiveSegment::new(segment, now.wall);
         self.publish_segments(segments);
@@ -135,6 +147,8 @@ fn jitter_ms(config: &LogConfig, log: &TopicPartition, base: Offset) -> i64 {
     if limit <= 0 {
         return 0;
     }
+
+    // The hash is FNV-1a.
     let name = log.topic.bytes().chain(log.partition.0.to_be_bytes()).chain(base.0.to_be_bytes());
     let mixed = name.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

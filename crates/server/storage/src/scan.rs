@@ -21,11 +21,11 @@ const BATCH_CHUNK: usize = 512 * 1024;
 /// A batch's position and header fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchInfo {
-    /// The position of its first byte in the file.
+    /// The position of the batch's first byte in the file.
     pub(crate) position: u64,
-    /// Its size in bytes, including the header.
+    /// The batch's size in bytes, including the header.
     pub(crate) size: usize,
-    /// For magic 0 and 1 this is the last offset, the only one that a wrapper stores.
+    /// The batch's base offset. For magic 0 and 1 this is the last offset, because a wrapper stores no other offset.
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
     pub(crate) max_timestamp: i64,
@@ -81,10 +81,10 @@ fn legacy_timestamp(bytes: &[u8], magic: i8) -> i64 {
 /// The invalid batch at which a scan stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BadBatch {
-    /// Its position in the file.
+    /// The batch's position in the file.
     pub(crate) position: u64,
     pub(crate) reason: String,
-    /// The data ends inside the batch, as after an interrupted write.
+    /// Whether the data ends inside the batch, as after an interrupted write.
     pub(crate) is_torn: bool,
 }
 
@@ -140,20 +140,23 @@ impl Scan {
         self.header(self.header_chunk)
     }
 
-    /// Returns what producer state replay needs of the next batch: its header, or all of a control batch.
-    /// Does not verify the CRC.
+    /// Returns what producer state replay needs of the next batch: the header of a data batch, or the whole of a
+    /// control batch. Does not verify the CRC.
     pub(crate) fn next_for_replay(&mut self) -> io::Result<Step<(BatchInfo, &[u8])>> {
         let batch = match self.header(self.header_chunk)? {
             Step::End => return Ok(Step::End),
             Step::Bad(bad) => return Ok(Step::Bad(bad)),
             Step::Batch(batch) => batch,
         };
+
+        // `header` has advanced past the batch, so go back to read the batch's bytes.
         let head = BATCH_HEADER_SIZE.min(batch.size);
         self.position = batch.position;
         let is_control = Batch::parse_header(self.bytes(head, self.header_chunk)?)
-            .is_ok_and(|it| it.attributes().is_control());
+            .is_ok_and(|header| header.attributes().is_control());
         let needed = if is_control { batch.size } else { head };
         self.bytes(needed, self.header_chunk)?;
+
         self.position = batch.end();
         let start = (batch.position - self.buffer_at) as usize;
         let end = self.filled.min(start + needed);
@@ -162,34 +165,34 @@ impl Scan {
 
     /// Returns the next batch with all its bytes, after verifying its CRC.
     pub(crate) fn next_verified(&mut self) -> io::Result<Step<(BatchInfo, &[u8])>> {
-        let at = self.position;
-        match self.header(self.batch_chunk)? {
-            Step::End => Ok(Step::End),
-            Step::Bad(bad) => Ok(Step::Bad(bad)),
-            Step::Batch(batch) => {
-                self.position = at;
-                let bytes = self.bytes(batch.size, self.batch_chunk)?;
-                let (valid, short) =
-                    (bytes.len() == batch.size && is_crc_valid(bytes, batch.magic), bytes.len());
-                if !valid {
-                    let reason = if short < batch.size {
-                        "the batch is truncated"
-                    } else {
-                        "its checksum does not match"
-                    };
-                    return Ok(Step::Bad(BadBatch {
-                        position: at,
-                        reason: format!("batch at offset {}: {reason}", batch.base_offset),
-                        is_torn: short < batch.size,
-                    }));
-                }
-                self.position = batch.end();
-                let start = (at - self.buffer_at) as usize;
-                Ok(Step::Batch((batch, &self.buffer[start..start + batch.size])))
-            }
+        let start_position = self.position;
+        let batch = match self.header(self.batch_chunk)? {
+            Step::End => return Ok(Step::End),
+            Step::Bad(bad) => return Ok(Step::Bad(bad)),
+            Step::Batch(batch) => batch,
+        };
+
+        // `header` has advanced past the batch, so go back to read the batch's bytes.
+        self.position = start_position;
+        let bytes = self.bytes(batch.size, self.batch_chunk)?;
+        let (is_valid, available) =
+            (bytes.len() == batch.size && is_crc_valid(bytes, batch.magic), bytes.len());
+        if !is_valid {
+            let is_torn = available < batch.size;
+            let reason = if is_torn { "the batch is truncated" } else { "its checksum does not match" };
+            return Ok(Step::Bad(BadBatch {
+                position: start_position,
+                reason: format!("batch at offset {}: {reason}", batch.base_offset),
+                is_torn,
+            }));
         }
+
+        self.position = batch.end();
+        let start = (start_position - self.buffer_at) as usize;
+        Ok(Step::Batch((batch, &self.buffer[start..start + batch.size])))
     }
 
+    /// Parses the next header, and advances past its batch if the header is valid. `chunk` is the read size.
     fn header(&mut self, chunk: usize) -> io::Result<Step<BatchInfo>> {
         if self.position >= self.end {
             return Ok(Step::End);
@@ -199,6 +202,7 @@ impl Scan {
         Ok(self.step(found))
     }
 
+    /// Checks a parsed header against the scan's end, and advances past its batch if the header is valid.
     fn step(&mut self, found: Result<BatchInfo, BatchError>) -> Step<BatchInfo> {
         let bad = |is_torn, reason| Step::Bad(BadBatch { position: self.position, reason, is_torn });
         match found {
@@ -226,11 +230,13 @@ impl Scan {
     fn bytes(&mut self, needed: usize, chunk: usize) -> io::Result<&[u8]> {
         let buffer_end = self.buffer_at + self.filled as u64;
         if self.position < self.buffer_at || self.position + needed as u64 > buffer_end {
+            // A sequential scan keeps the buffer's unread bytes, and reads more each time. A jump starts afresh.
             let is_sequential = (self.buffer_at..=buffer_end).contains(&self.position) && self.filled > 0;
             let kept = if is_sequential { (buffer_end - self.position) as usize } else { 0 };
             self.header_chunk =
                 if is_sequential { (2 * self.header_chunk).min(HEADER_CHUNK_MAX) } else { HEADER_CHUNK };
             self.buffer.copy_within(self.filled - kept..self.filled, 0);
+
             let length = needed.max(chunk).min(self.left());
             if self.buffer.len() < length {
                 self.buffer.resize(length, 0);
@@ -239,6 +245,7 @@ impl Scan {
             self.filled = kept + read;
             self.buffer_at = self.position;
         }
+
         let start = (self.position - self.buffer_at) as usize;
         Ok(&self.buffer[start..self.filled.min(start + needed)])
     }

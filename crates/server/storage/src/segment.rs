@@ -64,7 +64,7 @@ impl Segment {
         })
     }
 
-    /// Returns an existing segment of `size` bytes, without opening it. `kinds` lists its index files.
+    /// Returns an existing segment of `size` bytes, without opening any file. `kinds` lists the segment's index files.
     pub(crate) fn existing(location: Arc<LogLocation>, base: Offset, size: u64, kinds: &[FileKind]) -> Self {
         let has = |kind| kinds.contains(&kind);
         let (offsets, times) = match size {
@@ -123,17 +123,17 @@ impl Segment {
         self.scan_from(floor, end)
     }
 
-    /// A range of the file. It is copied when descriptors are short: one response may span thousands of
-    /// segments.
+    /// Returns a range of the `.log` file. When descriptors are short, the bytes are copied instead, because one
+    /// response may span thousands of segments and would keep all their files open.
     pub(crate) fn range(&self, position: u64, length: usize) -> Result<Piece, Error> {
         let range = FileRange { file: self.opened()?, position, length };
-        match self.location.is_short_of_descriptors() {
-            true => range.read().map(Piece::Memory).map_err(|source| match source.kind() {
-                io::ErrorKind::UnexpectedEof => self.corrupt(position, "the file is too short".into()),
-                _ => self.read_failed(source),
-            }),
-            false => Ok(Piece::File(range)),
+        if !self.location.is_short_of_descriptors() {
+            return Ok(Piece::File(range));
         }
+        range.read().map(Piece::Memory).map_err(|source| match source.kind() {
+            io::ErrorKind::UnexpectedEof => self.corrupt(position, "the file is too short".into()),
+            _ => self.read_failed(source),
+        })
     }
 
     /// Returns the last entry of the offset index.
@@ -156,15 +156,17 @@ impl Segment {
             // The segment has grown since the caller chose `end`.
             return self.scan(0, end);
         }
+
         let mut scan = self.scan(position.min(end), end)?;
-        let is_right = match scan.next_header().map_err(|source| self.read_failed(source))? {
+        let matches_entry = match scan.next_header().map_err(|source| self.read_failed(source))? {
             Step::Batch(batch) => batch.base_offset >= self.base && batch.last_offset <= entry.offset,
             Step::Bad(_) | Step::End => false,
         };
-        if is_right {
+        if matches_entry {
             scan.rewind(position);
             return Ok(scan);
         }
+
         tracing::warn!(segment = %self.path().display(), position, "ignoring a corrupt offset index");
         self.scan(0, end)
     }
@@ -211,13 +213,13 @@ impl Segment {
         self.on_offsets("write", |index| index.append(&self.location, self.base, entry))
     }
 
-    /// Returns whether the indexes take this many entries each without creating or truncating a file.
+    /// Returns whether each index can take `entries` more entries without a file being created or truncated.
     pub(crate) fn indexes_in_place(&self, entries: usize) -> bool {
         let are_buffered = entries <= self.offsets.tail_room().min(self.times.tail_room());
         are_buffered || (self.offsets.writes_in_place() && self.times.writes_in_place())
     }
 
-    /// Adds a time index entry if `timestamp` is greater than the last one's.
+    /// Adds a time index entry if `timestamp` is greater than that of the last entry.
     pub(crate) fn index_time(&self, timestamp: i64, offset: Offset) -> Result<(), Error> {
         self.on_times("write", |index| {
             match index.last(&self.location, self.base)? {
@@ -334,6 +336,7 @@ impl Segment {
             times.truncate(&self.location, self.base, |entry| entry.offset < end)
         })?;
         self.truncate_aborted(end)?;
+
         let file = self.opened()?;
         file.set_len(position).map_err(|source| self.failed("truncate", FileKind::Log, source))?;
         file.sync_data().map_err(|source| self.failed("sync", FileKind::Log, source))?;
@@ -354,6 +357,7 @@ impl Segment {
         self.times.release_idle();
     }
 
+    /// Runs an operation on the offset index, and adds `action` and the file's path to any error.
     fn on_offsets<T>(
         &self,
         action: &'static str,
@@ -362,6 +366,7 @@ impl Segment {
         run(&self.offsets).map_err(|source| self.failed(action, FileKind::OffsetIndex, source))
     }
 
+    /// Runs an operation on the time index, and adds `action` and the file's path to any error.
     fn on_times<T>(
         &self,
         action: &'static str,

@@ -49,7 +49,7 @@ pub(crate) const EPOCH: LeaderEpoch = LeaderEpoch(0);
 /// Returns a test's size from an environment variable, or `default`.
 #[expect(clippy::disallowed_methods, reason = "the length of a run is no setting of the node")]
 pub(crate) fn scale(variable: &str, default: u64) -> u64 {
-    std::env::var(variable).ok().and_then(|it| it.parse().ok()).unwrap_or(default)
+    std::env::var(variable).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 /// Returns the number of torn crash states per recorded change. `STORAGE_TORN=60` yields more than 10,000
@@ -160,9 +160,9 @@ pub(crate) fn records_of(bytes: &Bytes) -> Vec<(i64, String)> {
     for batch in Batches::new(bytes) {
         let Ok(batch) = batch else { break };
         assert!(batch.is_crc_valid());
-        let one = bytes.slice(position..position + batch.size());
+        let batch_bytes = bytes.slice(position..position + batch.size());
         position += batch.size();
-        for record in Records::new(&one, &mut Decompressors::new(), 1 << 20).unwrap() {
+        for record in Records::new(&batch_bytes, &mut Decompressors::new(), 1 << 20).unwrap() {
             let record = record.unwrap();
             found.push((record.offset.0, String::from_utf8(record.value.unwrap().to_vec()).unwrap()));
         }

@@ -14,17 +14,18 @@ use crate::segment::Segment;
 use std::sync::Arc;
 
 impl Log {
-    /// Truncates the log to `offset`, or to the base offset of the batch that contains it. Staged batches are
+    /// Truncates the log to `offset`, or to the base offset of the batch that contains `offset`. Staged batches are
     /// written first. At or above the log end offset, only leader epochs without records are removed.
     ///
-    /// The caller must write the checkpoints before the next append: a stale recovery point would mark the
-    /// new records below it as fsynced.
+    /// The caller must write the checkpoints before the next append, because a stale recovery point would mark the new
+    /// records below it as fsynced.
     ///
     /// # Errors
     /// An I/O operation failed: the log is permanently offline.
     pub fn truncate_to(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
         self.check_online()?;
         self.write_staged(now)?;
+
         if offset >= self.ends.log_end {
             // Remove an epoch that this replica began as leader but never appended to.
             let end = self.ends.log_end;
@@ -65,7 +66,7 @@ impl Log {
     }
 
     /// Deletes the records below `offset` again, after [`Log::begin_with`] and the append of its batches. Unlike
-    /// [`Log::advance_log_start`], it hides them from readers first, and does not wait for the fsync to do so.
+    /// [`Log::advance_log_start`], this hides the records from readers first, without waiting for the fsync.
     ///
     /// # Errors
     /// An I/O operation failed.
@@ -80,31 +81,37 @@ impl Log {
 
     fn try_truncate_to(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
         self.withdraw_from_journal()?;
+
         let mut segments = self.segments().to_vec();
         let kept = segments.partition_point(|segment| segment.base() <= offset);
         let removed = segments.split_off(kept);
         let last = segments.last().expect("the first segment begins at or before the offset").clone();
         let (position, end) = last.truncation_point(offset)?;
         self.limit_deletion(end)?;
+
         // Hide the records from readers before removing them.
         self.truncate_offsets(end);
         self.durability.on_truncate(end);
         last.set_size(position);
         self.active = ActiveSegment::new(last.clone(), now.wall);
         self.publish_segments(segments);
-        // Newest first, so that a crash leaves no gap.
+
+        // The later segments are deleted newest first, so that a crash leaves no gap.
         for segment in removed.iter().rev() {
             self.schedule_deletion(segment, now)?;
         }
         if !removed.is_empty() {
-            // The truncation below is durable at once, so a crash must not restore the later segments after
-            // it.
+            // The truncation below is durable at once, so the deletions must be durable before it. Otherwise a crash
+            // could restore the later segments behind the truncated segment.
             self.sync_dir()?;
         }
+
         last.truncate(position, end)?;
         self.active = resume(&last, now)?.0;
         self.remove_snapshots(|snapshot| snapshot > end)?;
         self.sync_dir()?;
+
+        // The producer state and the leader epochs are rebuilt for the shorter log.
         self.producers = load_producers(
             &self.location,
             &self.config,
@@ -130,8 +137,8 @@ impl Log {
         self.begin_at(offset, offset, offset, now)
     }
 
-    /// Truncates all local records. A tiered log goes back to its start, because it would forget its remote
-    /// records at any later offset.
+    /// Truncates all local records. A tiered log goes back to its log start offset, because restarting at any later
+    /// offset would make the log forget its remote records.
     pub(crate) fn truncate_all(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
         let is_tiered = self.reader.tiering().is_some();
         self.truncate_fully_and_start_at(
@@ -140,7 +147,7 @@ impl Log {
         )
     }
 
-    /// Removes all segments and snapshots. [`Log::begin_at`] follows.
+    /// Removes all segments and snapshots. The caller must then call [`Log::begin_at`].
     pub(crate) fn clear(&mut self, now: Now) -> Result<(), Error> {
         self.withdraw_from_journal()?;
         for segment in self.segments().iter().rev() {
@@ -150,6 +157,7 @@ impl Log {
         self.remove_snapshots(|_| true)
     }
 
+    /// Restarts a cleared log with one empty segment at `offset`. `log_start` is below `offset` only for a tiered log.
     pub(crate) fn begin_at(
         &mut self,
         log_start: Offset,
@@ -161,12 +169,14 @@ impl Log {
         let segment = Arc::new(Segment::create(self.location.clone(), offset)?);
         self.durability.dir_changed = true;
         self.active = ActiveSegment::new(segment.clone(), now.wall);
+
         self.truncate_offsets(offset);
         self.ends.log_start = log_start;
         self.ends.local_log_start = offset;
         self.ends.durable_end = offset;
         self.ends.high_watermark = high_watermark;
         self.recovery_point = offset;
+
         self.publish_segments(vec![segment]);
         self.sync_dir()
     }
@@ -178,6 +188,7 @@ impl Log {
         self.location.disk().sync_dir(&dir).context("sync", &dir)
     }
 
+    /// Caps all in-memory offsets at `end`, and cancels the compaction in progress.
     fn truncate_offsets(&mut self, end: Offset) {
         self.cleaning.cancel();
         self.first_dirty = self.first_dirty.map(|first| first.min(end));
@@ -190,6 +201,7 @@ impl Log {
         self.ends.local_log_start = self.ends.local_log_start.min(end);
     }
 
+    /// Applies `update`, which returns whether it changed the leader epoch cache, and persists the cache at once.
     pub(crate) fn change_epochs(
         &mut self,
         update: impl FnOnce(&mut leader_epochs::LeaderEpochCache) -> bool,
@@ -202,17 +214,21 @@ impl Log {
 }
 
 impl Segment {
-    /// The position and offset at which the segment ends when it is truncated to `offset`. The batch at
-    /// `offset` may be corrupt.
+    /// Returns the position and offset at which the segment ends when it is truncated to `offset`. This works even if
+    /// the batch at `offset` is corrupt.
     pub(crate) fn truncation_point(&self, offset: Offset) -> Result<(u64, Offset), Error> {
         let mut scan = self.scan_near(offset.plus(-1), self.size())?;
-        let (mut position, mut next) = (0, self.base());
+        let mut position = 0;
+        let mut next = self.base();
         while next < offset {
             match scan.next_header().map_err(|source| self.read_failed(source))? {
                 Step::Batch(batch) if batch.last_offset >= offset => {
                     return Ok((batch.position, offset.min(batch.base_offset)));
                 }
-                Step::Batch(batch) => (position, next) = (batch.end(), batch.next_offset()),
+                Step::Batch(batch) => {
+                    position = batch.end();
+                    next = batch.next_offset();
+                }
                 Step::Bad(bad) => return Ok((bad.position, next)),
                 Step::End => break,
             }

@@ -6,18 +6,17 @@
 //! verify::segment    every batch's CRC, offsets and records
 //! verify::indexes    the index entries, compared with the batches during the same scan
 //! ```
-//! Invariant: an invalid batch is reported as a harmless torn write only if the log directory has no clean
-//! shutdown marker, and the batch is in the active segment and not below the checkpointed recovery point. Any
-//! other is reported as corruption. `crash_residue_is_not_corruption` tests torn writes, and
+//! Invariant: an invalid batch is reported as a harmless torn write only if the log directory has no clean shutdown
+//! marker, and the batch is in the active segment and not below the checkpointed recovery point. Any other invalid
+//! batch is reported as corruption. `crash_residue_is_not_corruption` tests torn writes, and
 //! `every_planted_corruption_is_found` tests a directory that has the marker.
 //!
-//! Those conditions are necessary, not sufficient. The batch must also look like the end of an interrupted
-//! append: incomplete or failing its CRC at the end of the file, or only zeros. `severity_of` has the rule.
+//! Those conditions are necessary, not sufficient. The batch must also look like the end of an interrupted append:
+//! incomplete or failing its CRC at the end of the file, or only zeros. `severity_of` has the rule.
 //!
-//! It can err both ways. After a crash, real corruption that makes the last batch fail its CRC passes as a
-//! torn write, if the batch meets those conditions. So does an earlier such batch whose corrupt length field
-//! reaches the end of the file. Unflushed data that a power loss damaged in any other way is reported as
-//! corruption.
+//! The rule can err both ways. After a crash, real corruption that makes the last batch fail its CRC passes as a torn
+//! write, if the batch meets those conditions. So does an earlier batch that meets them, if its corrupt length field
+//! reaches the end of the file. Unflushed data that a power loss damaged in any other way is reported as corruption.
 //!
 //! A segment's scan stops at the first batch with an invalid length, header, CRC or offset, so later invalid
 //! batches in that segment are not reported.
@@ -67,7 +66,8 @@ pub enum Fault {
     ForeignFile,
     /// A file or directory that is stray, scheduled for deletion, or left by an interrupted operation.
     Leftover,
-    /// A partition's directory holds no segment. With a position: a segment is missing before this one.
+    /// A partition's directory holds no segment. If the finding has a position, a segment is missing before the
+    /// segment that the finding names.
     NoSegment,
     /// A batch is unreadable, corrupt or out of order. The preceding batches are valid.
     Batch {
@@ -81,8 +81,7 @@ pub enum Fault {
         /// The correct leader epoch.
         epoch: LeaderEpoch,
     },
-    /// An index, producer snapshot or leader epoch checkpoint is invalid. These can be rebuilt from the
-    /// batches.
+    /// An index, producer snapshot or leader epoch checkpoint is invalid. These files can be rebuilt from the batches.
     Derived,
     /// `partition.metadata` is missing or corrupt.
     TopicId,
@@ -111,7 +110,8 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Returns whether a segment is missing between two others. Only a broker can fetch it again, so no repair covers it.
+    /// Returns whether a segment is missing between two other segments. Only a broker can fetch that segment again, so
+    /// no repair covers this finding.
     pub fn is_gap(&self) -> bool {
         self.fault == Fault::NoSegment && self.position.is_some()
     }

@@ -1,7 +1,8 @@
 //! The state that a log publishes to its readers: offsets, segments and the positions of recent batches.
 //!
-//! The owner updates it in one short critical section after each write, and a reader copies from it in one. A
-//! caught-up consumer finds its position in `recent`, without reading an index or a batch header.
+//! The log's owner updates the view in one short critical section after each write, and a reader copies from the view
+//! in one short critical section too. A caught-up consumer finds its position in `recent`, without reading an index or
+//! a batch header.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -24,7 +25,7 @@ const RECENT_MAX: usize = 64;
 pub struct Ends {
     /// The log start offset.
     pub log_start: Offset,
-    /// The local log start offset. It is above `log_start` if older segments are only in remote storage.
+    /// The local log start offset, which is above `log_start` if older segments are only in remote storage.
     pub local_log_start: Offset,
     /// The log end offset: one past the last written record.
     pub log_end: Offset,
@@ -36,7 +37,7 @@ pub struct Ends {
     pub last_stable: Offset,
 }
 
-/// The published state. The last segment is the active one, and `active_size` the part of it that may be
+/// The published state. The last segment is the active segment, and `active_size` is how many of its bytes may be
 /// read.
 pub(crate) struct View {
     pub(crate) ends: Ends,
@@ -61,7 +62,7 @@ struct RecentBatch {
     base: Offset,
     next: Offset,
     position: u64,
-    /// The write that has its bytes in the [`crate::batch_cache`].
+    /// The key of the write that holds this batch's bytes in the [`crate::batch_cache`].
     key: CacheKey,
 }
 
@@ -85,8 +86,9 @@ impl RecentBatches {
         Some((self.0[at].position, self.position_of(at + 1, active_size)))
     }
 
-    /// Returns the file range from the batch that contains `from` to the last that ends below `up_to`, with the
-    /// cache keys from its first batch on. `None` if the range is empty or begins before these batches.
+    /// Returns the file range from the batch that contains `from` to the last batch that ends below `up_to`, with the
+    /// cache keys from the range's first batch on. Returns `None` if the range is empty or begins before the recent
+    /// batches.
     pub(crate) fn range(
         &self,
         from: Offset,
@@ -99,7 +101,8 @@ impl RecentBatches {
         (count > 0).then(|| (range, self.0.range(first..).map(|batch| batch.key)))
     }
 
-    /// Searches from the end, where readers usually are.
+    /// Returns the index of the first batch that contains or follows `offset`. The search runs from the end, where
+    /// readers usually are.
     fn index_of(&self, offset: Offset) -> Option<usize> {
         let at = self.0.iter().rposition(|batch| batch.base <= offset)?;
         let at = if self.0[at].next <= offset { at + 1 } else { at };

@@ -12,9 +12,9 @@ use crate::log::Log;
 
 /// The write-back granularity. The partial last chunk is excluded, because a write to a page under write-back
 /// blocks.
-const PIECE: u64 = 1 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
 
-/// A range of a segment to write back. It may run on any thread, or be dropped.
+/// A range of a segment to write back. The write-back may run on any thread, or be dropped.
 pub struct WriteBack {
     file: Arc<dyn File>,
     range: Range<u64>,
@@ -36,8 +36,9 @@ impl WriteBack {
 impl Log {
     /// Returns the active segment's chunks that were completed since the last call; `None` if there are none.
     pub fn write_back(&mut self) -> Option<WriteBack> {
-        let (begin, size) = (self.active.written_back, self.active.segment.size());
-        let end = size - size % PIECE;
+        let begin = self.active.written_back;
+        let size = self.active.segment.size();
+        let end = size - size % CHUNK_BYTES;
         if end <= begin || self.offline {
             return None;
         }

@@ -1,7 +1,7 @@
-//! Tells whether an append only writes to files that exist.
+//! Tells whether an append is "in place", which means that it only writes to files that already exist.
 //!
-//! Other appends roll the segment, create an index or a snapshot, or sync the leader epochs. Those calls can wait for the
-//! disk, so an owner that serves other logs too makes them on another thread.
+//! Any other append rolls the segment, creates an index or a snapshot, or syncs the leader epochs. Those calls can
+//! wait for the disk, so an owner that also serves other logs makes them on another thread.
 //!
 //! Invariant: after batches are staged in place, [`Log::write_staged`] creates, syncs, renames and removes no file
 //! (`an_append_in_place_changes_no_file`).
@@ -21,7 +21,8 @@ pub(super) struct Growth {
 }
 
 impl Log {
-    /// Returns whether [`Log::begin_with`], [`Log::stage_replicated`] and the write would only append `batches`.
+    /// Returns whether passing `batches` to [`Log::begin_with`] and [`Log::stage_replicated`], and then writing them,
+    /// would be an append in place.
     pub fn replicates_in_place(&self, now: Now, batches: &[u8]) -> bool {
         let mut growth = self.staged_growth();
         let mut position = 0;
@@ -38,6 +39,7 @@ impl Log {
         true
     }
 
+    /// Returns the growth from the batches that are already staged.
     pub(super) fn staged_growth(&self) -> Growth {
         Growth {
             bytes: self.staged.bytes,
@@ -46,7 +48,7 @@ impl Log {
         }
     }
 
-    /// Adds `batch` to `growth`, and returns whether writing them all is still an append in place.
+    /// Adds `batch` to `growth`, and returns whether writing all batches of `growth` is still an append in place.
     pub(super) fn grows_in_place(
         &self,
         growth: &mut Growth,
@@ -57,22 +59,31 @@ impl Log {
         if self.must_roll(now, growth.bytes, batch) {
             return false;
         }
+
         growth.bytes += batch.size();
         growth.batches += 1;
+
+        // A leader epoch that goes back must be fsynced to the checkpoint before the write.
         let epoch = Some(batch.partition_leader_epoch());
-        let lowers_epoch = std::mem::replace(&mut growth.latest_epoch, epoch) > epoch;
+        let lowers_epoch = growth.latest_epoch > epoch;
+        growth.latest_epoch = epoch;
         if lowers_epoch || self.epoch_checkpoint.has_decreased() {
             return false;
         }
+
+        // A segment's first abort marker creates its transaction index.
         if is_abort && !self.active.segment.has_transaction_index() {
             return false;
         }
+
+        // The indexes must have room for as many entries as the write could add.
         let unindexed_bytes = self.active.bytes_since_index_entry + growth.bytes as u64;
         let intervals = unindexed_bytes / (u64::from(self.config.index_interval_bytes) + 1);
         let entries_max = growth.batches.min(intervals as usize);
         if entries_max > 0 && !self.active.segment.indexes_in_place(entries_max) {
             return false;
         }
+
         !self.is_periodic_snapshot_due(growth.bytes as u64, growth.batches as u64)
     }
 }

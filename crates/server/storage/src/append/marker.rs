@@ -11,7 +11,7 @@ use wire::record::Records;
 
 use crate::producers::Marker;
 
-/// The size limit for a control batch's records. Real ones are tiny, so a larger one is corrupt.
+/// The size limit for a control batch's records. Real control records are tiny, so a larger batch is corrupt.
 const RECORD_BYTES_MAX: usize = 64 * 1024;
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
@@ -20,10 +20,11 @@ const COMMIT: i16 = 1;
 /// batch or another type of control record.
 pub(crate) fn marker_of(bytes: &[u8]) -> Result<Option<Marker>, String> {
     let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
-    let whole = Bytes::copy_from_slice(&bytes[..batch.size()]);
-    let records = Records::new(&whole, &mut Decompressors::new(), RECORD_BYTES_MAX);
+    let batch_bytes = Bytes::copy_from_slice(&bytes[..batch.size()]);
+    let records = Records::new(&batch_bytes, &mut Decompressors::new(), RECORD_BYTES_MAX);
     let Some(record) = records.map_err(|error| error.to_string())?.next() else { return Ok(None) };
     let record = record.map_err(|error| error.to_string())?;
+
     let kind = record.key.as_deref().and_then(|key| key.get(2..4)).map(be_i16);
     let committed = match kind {
         None => return Err("control record without a type".into()),
@@ -31,6 +32,7 @@ pub(crate) fn marker_of(bytes: &[u8]) -> Result<Option<Marker>, String> {
         Some(COMMIT) => true,
         Some(_) => return Ok(None),
     };
+
     let epoch = record.value.as_deref().and_then(|value| value.get(2..6));
     let epoch = epoch.ok_or("transaction marker without a coordinator epoch")?;
     Ok(Some(Marker {

@@ -57,7 +57,7 @@ impl Log {
         }
     }
 
-    /// Validates a batch and stamps its header, without changing the log.
+    /// Validates a batch, stamps its header and checks it against the producer state. Nothing is staged yet.
     fn admit(
         &mut self,
         now: Now,
@@ -68,11 +68,13 @@ impl Log {
         self.check_online()?;
         let valid = validate(&self.topic_partition, &self.config, now, batch, origin)?;
         let ValidatedBatch { mut header, payload } = valid;
+
         header.stamp(self.next_offset, leader_epoch);
         let last_offset = header.view().last_offset();
         if last_offset < self.next_offset || last_offset.0 == i64::MAX {
             return Err(AppendRefusal::because(ErrorCode::UNKNOWN_SERVER_ERROR, "the offset would overflow"));
         }
+
         let producer = producer_update(&header, batch)?;
         match &producer {
             Some(ProducerUpdate::Data(batch)) => {
@@ -82,6 +84,7 @@ impl Log {
                     return Ok(self.duplicate(original));
                 }
                 if let Err(refusal) = self.producers.check(batch, origin) {
+                    // The batch may still be a retry of an older batch that the producer snapshot omitted.
                     let original =
                         if origin == Origin::Client { self.find_duplicate_in_log(batch)? } else { None };
                     return original.map(|original| self.duplicate(original)).ok_or(refusal.into());
@@ -90,8 +93,9 @@ impl Log {
             Some(ProducerUpdate::Marker(marker)) => self.producers.check_marker(marker, origin)?,
             None => {}
         }
-        // Not checked for replicated batches: the leader may have accepted one before `segment.bytes` was
-        // lowered.
+
+        // Replicated batches are exempt from this check, because the leader may have accepted a batch before
+        // `segment.bytes` was lowered.
         let size = header.view().size();
         if size > self.config.segment_bytes as usize {
             let reason = format!("batch of {size} bytes exceeds segment.bytes={}", self.config.segment_bytes);
@@ -125,6 +129,7 @@ impl Log {
     ) -> Result<Option<Appended>, AppendRefusal> {
         self.check_online()?;
         let checked_bytes = self.check_replicated(leader_epoch, &batches)?;
+
         let mut appended: Option<Appended> = None;
         let mut position = 0;
         while position < checked_bytes {
@@ -132,23 +137,24 @@ impl Log {
             let header = batch.header();
             let bytes = batches.slice(position..position + batch.size());
             position += bytes.len();
+
             let producer = producer_update(&header, &bytes)?;
             self.maybe_roll(now, &header)?;
-            let one = self.enqueue(now, header, bytes.slice(BATCH_HEADER_SIZE..), producer);
-            let first_offset = appended.map_or(one.first_offset, |all| all.first_offset);
-            appended = Some(Appended { first_offset, ..one });
+            let staged = self.enqueue(now, header, bytes.slice(BATCH_HEADER_SIZE..), producer);
+            let first_offset = appended.map_or(staged.first_offset, |earlier| earlier.first_offset);
+            appended = Some(Appended { first_offset, ..staged });
         }
         Ok(appended)
     }
 
-    /// Starts a leader epoch at the log end offset, so that followers can query it before the leader's first
+    /// Starts a leader epoch at the log end offset, so that followers can query the epoch before the leader's first
     /// append. The leader epoch checkpoint is persisted after the next write.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
         self.assign_epoch(epoch, self.next_offset);
     }
 
-    /// Validates replicated batches and returns the size of those to append. A trailing partial batch,
-    /// truncated by the fetch size limit, is ignored.
+    /// Validates replicated batches, and returns how many bytes at the start of `batches` are to be appended. A
+    /// trailing partial batch, truncated by the fetch size limit, is ignored.
     fn check_replicated(&self, leader_epoch: LeaderEpoch, batches: &Bytes) -> Result<usize, AppendRefusal> {
         let mut checked_bytes = 0;
         let mut next = self.next_offset;
@@ -163,6 +169,7 @@ impl Log {
             if batch.partition_leader_epoch() > leader_epoch {
                 break;
             }
+
             if !batch.is_crc_valid() {
                 let reason =
                     format!("checksum of the batch at offset {} does not match", batch.base_offset());
@@ -173,6 +180,7 @@ impl Log {
                 let reason = format!("batch [{base}, {last}] does not follow log end offset {next}");
                 return Err(AppendRefusal::because(ErrorCode::UNKNOWN_SERVER_ERROR, reason));
             }
+
             next = last.next();
             checked_bytes += batch.size();
         }
@@ -185,7 +193,8 @@ impl Log {
         let (base, last) = (view.base_offset(), view.last_offset());
         if self.must_roll(now, self.staged.bytes(), &view) {
             self.write_staged(now)?;
-            // A gap between segments would look like a lost tail to recovery, so it goes inside the new one.
+            // To recovery, an offset gap between two segments would look like a lost tail. So the new segment starts
+            // at the next offset and contains the gap, unless its relative offsets would then overflow.
             let fits = last.0 - self.next_offset.0 <= i64::from(i32::MAX);
             self.roll_at(if fits { self.next_offset } else { base }, now)?;
         }
@@ -205,6 +214,7 @@ impl Log {
         assert!(first_offset >= self.next_offset, "a batch must not start below the log end offset");
         self.assign_epoch(view.partition_leader_epoch(), first_offset);
         let is_log_append = view.attributes().timestamp_type() == TimestampType::LogAppendTime;
+
         match producer {
             Some(ProducerUpdate::Data(batch)) => self.producers.apply(&batch),
             Some(ProducerUpdate::Marker(marker)) => {
@@ -213,6 +223,7 @@ impl Log {
             }
             None => self.producers.advance(last_offset.next()),
         }
+
         self.staged.push(header, payload);
         self.next_offset = last_offset.next();
         Appended {
@@ -253,6 +264,6 @@ fn producer_update(header: &BatchHeader, bytes: &Bytes) -> Result<Option<Produce
     }
     let marker =
         marker_of(bytes).map_err(|reason| AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, reason))?;
-    // `bytes` still has the writer's base offset; only `header` has the assigned one.
+    // `bytes` still has the writer's base offset; only `header` has the assigned base offset.
     Ok(marker.map(|marker| ProducerUpdate::Marker(Marker { offset: view.base_offset(), ..marker })))
 }

@@ -21,8 +21,9 @@ pub(super) struct ValidatedBatch {
 }
 
 thread_local! {
-    /// Codec contexts and buffers. They keep no state between batches, so all logs of a thread share them.
+    /// Codec contexts and buffers. No state is kept between batches, so all logs of a thread share one set.
     static SCRATCH: RefCell<Scratch> = RefCell::default();
+    /// The count that [`take_codec_bytes`] returns.
     static CODEC_BYTES: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -43,16 +44,20 @@ pub(super) fn validate(
     let batch = Batch::parse(bytes)
         .map_err(|error| AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, error.to_string()))?;
     let payload = bytes.slice(BATCH_HEADER_SIZE..batch.size());
+
     if origin == Origin::Client {
         if !batch.attributes().is_compressed() {
             return validate_client_batch(log, config, now, &batch, payload);
         }
+
+        // The decompressed bytes are counted even if the batch is rejected.
         let output_bytes = || SCRATCH.with_borrow(|scratch| scratch.decompressors.output_bytes());
         let before = output_bytes();
         let validated = validate_client_batch(log, config, now, &batch, payload);
         CODEC_BYTES.set(CODEC_BYTES.get() + output_bytes() - before);
         return validated;
     }
+
     if batch.size() > config.max_message_bytes as usize {
         let reason =
             format!("batch of {} bytes exceeds the limit of {}", batch.size(), config.max_message_bytes);
@@ -62,6 +67,7 @@ pub(super) fn validate(
         let reason = "the batch has an invalid CRC or invalid offsets";
         return Err(AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, reason));
     }
+
     let mut header = batch.header();
     let is_coordinator = matches!(origin, Origin::Coordinator | Origin::EpochMarker);
     if is_coordinator && config.message_timestamp_type == TimestampType::LogAppendTime {
@@ -77,6 +83,8 @@ fn validate_client_batch(
     batch: &Batch<'_>,
     payload: Bytes,
 ) -> Result<ValidatedBatch, AppendRefusal> {
+    // Oversized records are looked for first, so that full validation never decompresses them. A wrong CRC is
+    // left for full validation to report.
     if let Some(limit) = config.max_decompressed_bytes.filter(|_| batch.attributes().is_compressed())
         && batch.is_crc_valid()
         && let Some(length) = SCRATCH.with_borrow_mut(|scratch| {
@@ -88,6 +96,7 @@ fn validate_client_batch(
         let message = format!("A record of {length} bytes exceeds max.decompressed.message.bytes={limit}");
         return Err(AppendRefusal::new(ErrorCode::INVALID_RECORD, message));
     }
+
     let rules = AppendRules {
         topic: &log.topic,
         partition: log.partition,
@@ -100,10 +109,13 @@ fn validate_client_batch(
         compacted: config.cleanup_policy.compact,
         trust_headers: false,
     };
+
     let accepted = SCRATCH.with_borrow_mut(|scratch| {
         let accepted = wire::validate::validate(batch, &rules, now.wall, scratch);
         let is_rewritten = accepted.as_ref().is_ok_and(|accepted| accepted.rewritten.is_some());
-        CODEC_BYTES.set(CODEC_BYTES.get() + if is_rewritten { batch.size() as u64 } else { 0 });
+        if is_rewritten {
+            CODEC_BYTES.set(CODEC_BYTES.get() + batch.size() as u64);
+        }
         accepted
     });
     let accepted = accepted.map_err(|refused| AppendRefusal::from(*refused))?;

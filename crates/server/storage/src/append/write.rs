@@ -23,6 +23,8 @@ impl Log {
             return Ok(());
         }
         self.check_online()?;
+
+        // The list is taken out so that `write` can borrow the log, and is put back to reuse its memory.
         let mut staged = std::mem::take(&mut self.staged);
         let written = self.write(&staged, now);
         staged.batches.clear();
@@ -32,6 +34,7 @@ impl Log {
         written.map_err(|error| self.fail(error))
     }
 
+    /// Writes and indexes the batches, and then makes them visible to readers.
     fn write(&mut self, staged: &StagedBatches, now: Now) -> Result<(), Error> {
         assert!(
             staged.batches.first().is_some_and(|first| first.base_offset >= self.ends.log_end)
@@ -39,15 +42,16 @@ impl Log {
             "staged batches must lie between the log end offset and the next offset"
         );
         self.schedule_epoch_write()?;
+
         let start = self.active.segment.size();
         let file = self.active.segment.opened()?;
         if staged.batches.len() <= STACK_BATCHES {
             let mut slices = [IoSlice::new(&[]); 2 * STACK_BATCHES];
-            fill(&mut slices, &staged.batches);
+            fill_io_slices(&mut slices, &staged.batches);
             file.write_at(&mut slices[..2 * staged.batches.len()], start)
         } else {
             let mut slices = vec![IoSlice::new(&[]); 2 * staged.batches.len()];
-            fill(&mut slices, &staged.batches);
+            fill_io_slices(&mut slices, &staged.batches);
             file.write_at(&mut slices, start)
         }
         .map_err(|source| Error::Io { action: "write", path: self.active.segment.path(), source })?;
@@ -60,7 +64,8 @@ impl Log {
         self.active.batches_since_snapshot += staged.batches.len() as u64;
         self.ends.log_end = self.next_offset;
         self.durability.unflushed_since.get_or_insert(now.mono);
-        self.copy_to_journal(start, parts(staged));
+
+        self.copy_to_journal(start, headers_and_payloads(staged));
         self.publish_written(staged, start, end);
         self.maybe_take_periodic_snapshot()
     }
@@ -81,15 +86,16 @@ impl Log {
         Ok(())
     }
 
-    /// Copies small batches to the cache, if the log has readers.
+    /// Copies small batches to the batch cache, if the log has readers. Returns the key of the cached write.
     fn cache_written(&self, staged: &StagedBatches, start: u64) -> CacheKey {
         let Some(cache) = self.reader.cache_for_writes() else { return CacheKey::NONE };
         if staged.bytes > RUN_BYTES_MAX || staged.batches.iter().any(|batch| batch.size() > BATCH_BYTES_MAX) {
             return CacheKey::NONE;
         }
-        cache.insert(start, staged.bytes, parts(staged))
+        cache.insert(start, staged.bytes, headers_and_payloads(staged))
     }
 
+    /// Shows readers the batches that were written to `start..end` of the active segment.
     fn publish_written(&mut self, staged: &StagedBatches, start: u64, end: u64) {
         self.ends.last_stable = self.producers.last_stable(self.ends.high_watermark);
         let key = self.cache_written(staged, start);
@@ -105,12 +111,12 @@ impl Log {
 }
 
 /// Returns the stamped header and the payload of each batch.
-fn parts(staged: &StagedBatches) -> impl Iterator<Item = &[u8]> + Clone {
+fn headers_and_payloads(staged: &StagedBatches) -> impl Iterator<Item = &[u8]> + Clone {
     staged.batches.iter().flat_map(|batch| [&batch.header.as_bytes()[..], &batch.payload[..]])
 }
 
 /// Fills in two slices per batch: the stamped header and the payload.
-fn fill<'a>(slices: &mut [IoSlice<'a>], batches: &'a [StagedBatch]) {
+fn fill_io_slices<'a>(slices: &mut [IoSlice<'a>], batches: &'a [StagedBatch]) {
     for ([header, payload], batch) in slices.as_chunks_mut().0.iter_mut().zip(batches) {
         *header = IoSlice::new(batch.header.as_bytes());
         *payload = IoSlice::new(&batch.payload);

@@ -24,18 +24,18 @@ mod legacy;
 
 pub(crate) use self::legacy::messages_of;
 
-/// The limit on the uncompressed size of a batch, which is held in memory as a whole. It admits what a request could
-/// carry without compression. A larger batch makes its partition uncleanable.
+/// Returns the limit on the uncompressed size of a batch, which is held in memory as a whole. The limit admits what a
+/// request could carry without compression. A larger batch makes its partition uncleanable.
 pub(crate) fn records_bytes_max(compressed: &[u8]) -> usize {
     compressed.len().saturating_mul(4).max(128 << 20)
 }
 
-/// An active producer's last batch, which must be retained so that its state can be rebuilt from the log.
+/// An active producer's last batch, which must be retained so that the producer's state can be rebuilt from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastRecord {
-    /// The last offset of its last data batch.
+    /// The last offset of the producer's last data batch.
     Data(Offset),
-    /// Its producer epoch, if it has no data batch in that epoch and only a marker records it.
+    /// The producer's epoch, if the producer has no data batch in that epoch and only a marker records the epoch.
     Marker(ProducerEpoch),
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Filter<'a> {
     pub(crate) last_records: &'a HashMap<ProducerId, LastRecord>,
     pub(crate) transactions: CleanedTransactions,
     pub(crate) now_ms: i64,
-    /// No tombstone or marker counts as expired.
+    /// Whether tombstones and markers are retained even after their delete horizon.
     pub(crate) retains_expired: bool,
     pub(crate) delete_retention_ms: i64,
     /// Whether the current segment retains tombstones of magic 0 and 1, which have no delete horizon.
@@ -76,16 +76,16 @@ pub(crate) struct Filter<'a> {
 
 /// The batch-level decision (Kafka's `BatchRetention`).
 struct BatchRetention {
-    /// All records are deleted.
+    /// Whether all records of the batch are deleted.
     discard: bool,
-    /// The header is retained even if the batch becomes empty.
+    /// Whether the header is retained even if the batch becomes empty.
     keep_header: bool,
-    /// The batch is a marker whose transaction has no data left.
+    /// Whether the batch is a marker whose transaction has no data left.
     is_discardable_marker: bool,
 }
 
 impl Filter<'_> {
-    /// Filters the batch in `bytes`. If it is rewritten, the new batch is appended to `out`.
+    /// Filters the batch in `bytes`. If the batch is rewritten, the new batch is appended to `out`.
     ///
     /// # Errors
     /// The batch is corrupt.
@@ -98,11 +98,17 @@ impl Filter<'_> {
         if magic < 2 {
             return self.filter_legacy(bytes, out);
         }
+
         let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
         let retention = self.batch_retention(&batch, bytes)?;
         if retention.discard {
-            return Ok(if retention.keep_header { empty(&batch, out) } else { FilterResult::Deleted });
+            return Ok(if retention.keep_header {
+                keep_only_header(&batch, out)
+            } else {
+                FilterResult::Deleted
+            });
         }
+
         let decompressed;
         let uncompressed = match batch.attributes().compression() {
             Ok(CompressionType::None) => batch.payload(),
@@ -116,6 +122,7 @@ impl Filter<'_> {
             }
             Err(id) => return Err(format!("unknown compression type id: {id}")),
         };
+
         let horizon = batch.delete_horizon();
         let retain_tombstones = !self.is_expired(&batch);
         let mut kept: Vec<RecordView<'_>> = Vec::new();
@@ -130,8 +137,14 @@ impl Filter<'_> {
             }
         }
         if kept.is_empty() {
-            return Ok(if retention.keep_header { empty(&batch, out) } else { FilterResult::Deleted });
+            return Ok(if retention.keep_header {
+                keep_only_header(&batch, out)
+            } else {
+                FilterResult::Deleted
+            });
         }
+
+        // The first pass that retains a tombstone or a discardable marker gives the batch its delete horizon.
         let new_horizon = (horizon.is_none() && (has_tombstones || retention.is_discardable_marker))
             .then(|| self.now_ms.saturating_add(self.delete_retention_ms));
         if new_horizon.is_none() && kept.len() == batch.record_count() as usize {
@@ -141,6 +154,7 @@ impl Filter<'_> {
         Ok(FilterResult::Rewritten)
     }
 
+    /// Returns whether the batch's tombstones or marker have passed their delete horizon.
     fn is_expired(&self, batch: &Batch<'_>) -> bool {
         !self.retains_expired && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms)
     }
@@ -156,6 +170,7 @@ impl Filter<'_> {
         has_value && self.newest.contains(offset).unwrap_or_else(is_newest)
     }
 
+    /// Decides what happens to the batch as a whole, and updates the tracked transactions.
     fn batch_retention(&mut self, batch: &Batch<'_>, bytes: &[u8]) -> Result<BatchRetention, String> {
         let is_control = batch.attributes().is_control();
         let (discard, is_discardable_marker) = if is_control {
@@ -166,6 +181,7 @@ impl Filter<'_> {
         } else {
             (self.transactions.on_data(batch), false)
         };
+
         let is_last_of_producer = batch.has_producer_id()
             && match self.last_records.get(&batch.producer_id()) {
                 Some(LastRecord::Data(offset)) => batch.last_offset() == *offset,
@@ -178,7 +194,7 @@ impl Filter<'_> {
 }
 
 /// Appends the batch's header without records to `out`, unless the batch is already in that form.
-fn empty(batch: &Batch<'_>, out: &mut Vec<u8>) -> FilterResult {
+fn keep_only_header(batch: &Batch<'_>, out: &mut Vec<u8>) -> FilterResult {
     let bytes = emptied(batch);
     if batch.record_count() == 0 && bytes[..] == batch.header().as_bytes()[..] {
         return FilterResult::Unchanged;

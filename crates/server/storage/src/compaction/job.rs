@@ -44,12 +44,12 @@ pub struct CleanMemory {
     pub map_bytes: usize,
     /// `log.cleaner.io.buffer.load.factor`.
     pub load_factor: f64,
-    /// The read and write buffers, half each: `log.cleaner.io.buffer.size` ÷ `log.cleaner.threads`. They grow
-    /// to fit a larger batch.
+    /// The size of the read and write buffers, which get half each: `log.cleaner.io.buffer.size` ÷
+    /// `log.cleaner.threads`. A buffer grows to fit a larger batch.
     pub io_bytes: usize,
 }
 
-/// Why a compaction ended early. Its `.cleaned` files are removed; segments already swapped in remain valid.
+/// Why a compaction ended early. The job's `.cleaned` files are removed; segments already swapped in remain valid.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     /// The log was truncated, closed or partly deleted, or the node is shutting down.
@@ -80,23 +80,25 @@ pub struct CleanStats {
 pub struct CleanJob {
     pub(super) location: Arc<LogLocation>,
     pub(super) config: Arc<LogConfig>,
-    /// All segments of the log. Of those from `end` on, only the transaction indexes are read.
+    /// All segments of the log. From the index `end` on, only the segments' transaction indexes are read.
     pub(super) segments: Arc<[Arc<Segment>]>,
+    /// The index of the first segment that is not cleaned.
     pub(super) end: usize,
     pub(super) plan: Cleanable,
     pub(super) last_records: HashMap<ProducerId, LastRecord>,
-    pub(super) cancelled: CancelToken,
+    pub(super) cancel_token: CancelToken,
     pub(super) now: WallTime,
     pub(super) retains_expired: bool,
 }
 
-/// A compaction whose offset map is built. It produces the cleaned segments one at a time.
+/// A compaction whose offset map is built, and which produces the cleaned segments one at a time.
 pub struct CleanRound {
     job: CleanJob,
     memory: CleanMemory,
     map: OffsetMap,
     newest: NewestOffsets,
     map_end: Offset,
+    /// The groups that remain to be cleaned, as ranges of the job's segments.
     groups: std::vec::IntoIter<Range<usize>>,
     /// Transaction state, carried from one group to the next.
     transactions: CleanedTransactions,
@@ -104,14 +106,15 @@ pub struct CleanRound {
     /// Tombstones of magic 0 and 1 are deleted from segments last modified at or before this time.
     legacy_horizon_ms: i64,
     stats: CleanStats,
-    /// The segments that were written, and that the log has not swapped in.
+    /// The number of segments that were written, and that the log has not yet swapped in.
     unswapped: Arc<AtomicUsize>,
 }
 
 /// A completed compaction, to be passed to [`crate::log::Log::cleaned`].
 pub struct CleanDone {
+    /// The new first dirty offset.
     pub(super) up_to: Offset,
-    pub(super) cancelled: CancelToken,
+    pub(super) cancel_token: CancelToken,
 }
 
 impl CleanJob {
@@ -125,36 +128,41 @@ impl CleanJob {
     /// # Errors
     /// See [`CleanError`].
     pub fn map(self, memory: CleanMemory, throttler: &mut dyn Throttler) -> Result<CleanRound, CleanError> {
-        let dirty = self.plan.first_uncleanable.0 - self.plan.first_dirty.0;
+        let dirty_offsets = self.plan.first_uncleanable.0 - self.plan.first_dirty.0;
         let mut mapping = OffsetMapBuilder {
-            map: OffsetMap::new(memory.map_bytes, memory.load_factor, dirty.max(0) as u64),
+            map: OffsetMap::new(memory.map_bytes, memory.load_factor, dirty_offsets.max(0) as u64),
             end: self.plan.first_dirty,
             transactions: CleanedTransactions::new(self.aborted(self.plan.first_dirty)?),
             decompressors: Decompressors::new(),
             digests: Vec::new(),
             bytes_read: 0,
         };
-        mapping.fill(&self, memory.io_bytes, &mut Throttle::new(throttler, &self.cancelled))?;
+        mapping.fill(&self, memory.io_bytes, &mut Throttle::new(throttler, &self.cancel_token))?;
         let OffsetMapBuilder { map, end: map_end, decompressors, bytes_read, .. } = mapping;
         if map_end <= self.plan.first_dirty {
             return Err(CleanError::NoRoom);
         }
+
+        // The map may have filled up early. Only the segments that begin below the end of its range are cleaned.
         let covered = self.segments[..self.end].partition_point(|segment| segment.base() < map_end);
-        let measures: Vec<SegmentSizes> = self.segments[..covered]
+        let sizes: Vec<SegmentSizes> = self.segments[..covered]
             .iter()
             .map(|segment| SegmentSizes::of(segment))
             .collect::<Result<_, _>>()?;
         let groups = groups(
-            &measures,
+            &sizes,
             self.config.segment_bytes.into(),
             self.config.segment_index_bytes as usize,
             self.plan.first_uncleanable,
         );
-        let clean = self.segments[..covered].partition_point(|it| it.base() < self.plan.first_dirty);
+
+        let clean =
+            self.segments[..covered].partition_point(|segment| segment.base() < self.plan.first_dirty);
         let legacy_horizon_ms = match self.segments[..clean].last() {
             Some(newest) => newest.modified()?.0.saturating_sub(self.config.delete_retention_ms),
             None => 0,
         };
+
         let stats = CleanStats {
             map_bytes_read: bytes_read,
             map_utilization: map.utilization(),
@@ -194,7 +202,8 @@ impl CleanJob {
 }
 
 impl CleanRound {
-    /// Cleans the next group of segments; returns `None` after the last. Swap the results in this order.
+    /// Cleans the next group of segments, or returns `None` after the last group. The caller must swap the results in
+    /// the order in which they are returned.
     ///
     /// # Errors
     /// See [`CleanError`].
@@ -202,24 +211,27 @@ impl CleanRound {
         &mut self,
         throttler: &mut dyn Throttler,
     ) -> Result<Option<UnsyncedSegment>, CleanError> {
-        if self.job.cancelled.get() {
+        if self.job.cancel_token.is_cancelled() {
             return Err(CleanError::Aborted);
         }
+
         let Some(group) = self.groups.next() else { return Ok(None) };
         self.unswapped.fetch_add(1, Ordering::Relaxed);
         let sources = self.job.segments[group].to_vec();
-        let mut throttle = Throttle::new(throttler, &self.job.cancelled);
+        let mut throttle = Throttle::new(throttler, &self.job.cancel_token);
         let buffer = (self.memory.io_bytes / 2).max(BUFFER_MIN);
         let interval = self.job.config.index_interval_bytes;
-        let cancelled = self.job.cancelled.clone();
+        let cancel_token = self.job.cancel_token.clone();
         let mut output = CleanedSegmentWriter::create(
             &self.job.location,
             sources.clone(),
-            cancelled,
+            cancel_token,
             self.unswapped.clone(),
             interval,
             buffer,
         )?;
+
+        // The filter takes over the transaction state and the codecs, and returns them for the next group.
         let mut filter = Filter {
             map: &self.map,
             newest: &self.newest,
@@ -235,13 +247,15 @@ impl CleanRound {
             decompressors: std::mem::take(&mut self.codecs.0),
             compressors: std::mem::take(&mut self.codecs.1),
         };
+
         for source in &sources {
             filter.retain_legacy_tombstones =
                 self.job.retains_expired || source.modified()?.0 > self.legacy_horizon_ms;
-            let written = copy(source, &mut filter, &mut output, buffer, &mut throttle)?;
+            let written = copy_retained_batches(source, &mut filter, &mut output, buffer, &mut throttle)?;
             self.stats.bytes_read += source.size();
             self.stats.bytes_written += written;
         }
+
         let retained = std::mem::take(&mut filter.retained_aborts);
         self.transactions = filter.transactions;
         self.codecs = (filter.decompressors, filter.compressors);
@@ -261,7 +275,7 @@ impl CleanRound {
         assert_eq!(self.unswapped.load(Ordering::Acquire), 0, "the directory is fsynced after the last swap");
         let dir = self.job.location.dir();
         self.job.location.disk().sync_dir(&dir).context("sync", &dir)?;
-        Ok(CleanDone { up_to: self.map_end, cancelled: self.job.cancelled })
+        Ok(CleanDone { up_to: self.map_end, cancel_token: self.job.cancel_token })
     }
 
     /// Returns the statistics so far.
@@ -271,7 +285,7 @@ impl CleanRound {
 }
 
 /// Copies a segment's retained batches to `output`. Returns the number of bytes written.
-fn copy(
+fn copy_retained_batches(
     source: &Segment,
     filter: &mut Filter<'_>,
     output: &mut CleanedSegmentWriter,
@@ -280,27 +294,29 @@ fn copy(
 ) -> Result<u64, CleanError> {
     let mut written = 0;
     let mut scan = source.scan(0, source.size()).map_err(abort_if_deleted)?.with_read_size(buffer);
-    while let Some((at, bytes)) = source.step(scan.next_verified())? {
-        let corrupt = |reason| source.corrupt(at.position, reason);
+    while let Some((scanned, bytes)) = source.step(scan.next_verified())? {
+        let corrupt = |reason| source.corrupt(scanned.position, reason);
         let out = output.buffer();
         let start = out.len();
-        let (max_timestamp, last_offset) = match filter.filter_batch(bytes, at.magic, out).map_err(corrupt)? {
-            FilterResult::Deleted => (at.max_timestamp, at.last_offset),
-            FilterResult::Unchanged => {
-                out.extend_from_slice(bytes);
-                (at.max_timestamp, at.last_offset)
-            }
-            FilterResult::Rewritten => {
-                let batch = Batch::parse(&out[start..]).expect("it was built just now");
-                (batch.max_timestamp(), batch.last_offset())
-            }
-        };
+        let (max_timestamp, last_offset) =
+            match filter.filter_batch(bytes, scanned.magic, out).map_err(corrupt)? {
+                FilterResult::Deleted => (scanned.max_timestamp, scanned.last_offset),
+                FilterResult::Unchanged => {
+                    out.extend_from_slice(bytes);
+                    (scanned.max_timestamp, scanned.last_offset)
+                }
+                FilterResult::Rewritten => {
+                    let batch = Batch::parse(&out[start..]).expect("it was built just now");
+                    (batch.max_timestamp(), batch.last_offset())
+                }
+            };
+
         let size = out.len() - start;
         if size > 0 {
             output.commit_batch(size, max_timestamp, last_offset)?;
         }
         written += size as u64;
-        throttle.step(at.size + size)?;
+        throttle.step(scanned.size + size)?;
     }
     Ok(written)
 }
@@ -318,6 +334,7 @@ struct OffsetMapBuilder {
 }
 
 impl OffsetMapBuilder {
+    /// Maps the keys from the first dirty offset on, until the job's segments end or the map is full.
     fn fill(
         &mut self,
         job: &CleanJob,
@@ -328,16 +345,16 @@ impl OffsetMapBuilder {
         let first = job.segments.partition_point(|segment| segment.base() <= start).saturating_sub(1);
         for (index, segment) in job.segments[..job.end].iter().enumerate().skip(first) {
             let size = segment.size();
-            let from = match index == first {
-                true => {
-                    segment.find(start, size).map_err(abort_if_deleted)?.map_or(size, |batch| batch.position)
-                }
-                false => 0,
+            let from = if index == first {
+                segment.find(start, size).map_err(abort_if_deleted)?.map_or(size, |batch| batch.position)
+            } else {
+                0
             };
             let scan = segment.scan(from, size).map_err(abort_if_deleted)?;
             if !self.fill_from(segment, scan.with_read_size(io_bytes.max(BUFFER_MIN)), start, throttle)? {
                 return Ok(());
             }
+
             // An earlier compaction may have removed the segment's last offsets.
             self.end = self.end.max(job.segments[index + 1].base());
         }
@@ -352,26 +369,29 @@ impl OffsetMapBuilder {
         start: Offset,
         throttle: &mut Throttle<'_>,
     ) -> Result<bool, CleanError> {
-        while let Some((at, bytes)) = segment.step(scan.next_verified())? {
-            let corrupt = |reason| segment.corrupt(at.position, reason);
-            if !self.put_batch(bytes, at.magic, start).map_err(corrupt)? {
+        while let Some((scanned, bytes)) = segment.step(scan.next_verified())? {
+            let corrupt = |reason| segment.corrupt(scanned.position, reason);
+            if !self.put_batch(bytes, scanned.magic, start).map_err(corrupt)? {
                 return Ok(false);
             }
-            self.end = self.end.max(at.next_offset());
-            self.bytes_read += at.size as u64;
-            throttle.step(at.size)?;
+            self.end = self.end.max(scanned.next_offset());
+            self.bytes_read += scanned.size as u64;
+            throttle.step(scanned.size)?;
         }
         Ok(true)
     }
 
+    /// Adds the keys of one batch, from the offset `start` on, to the map. Records of aborted transactions are left
+    /// out. Returns false if the map is full.
     fn put_batch(&mut self, bytes: &[u8], magic: i8, start: Offset) -> Result<bool, String> {
         if magic < 2 {
             let (_, messages) = messages_of(bytes, &mut self.decompressors)?;
-            let keyed = messages.iter().filter_map(|it| Some((it.key.as_deref()?, it.offset)));
+            let keyed = messages.iter().filter_map(|message| Some((message.key.as_deref()?, message.offset)));
             let dirty = keyed.filter(|(_, offset)| *offset >= start);
             let digests: Vec<_> = dirty.map(|(key, offset)| (Digest::of(key), offset)).collect();
             return Ok(self.map.put_all(&digests));
         }
+
         let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
         if batch.attributes().is_control() {
             let committed = marker_of(bytes)?.map(|marker| marker.committed);
@@ -381,6 +401,7 @@ impl OffsetMapBuilder {
         if self.transactions.on_data(&batch) || batch.record_count() == 0 {
             return Ok(true);
         }
+
         let decompressed;
         let uncompressed = match batch.attributes().compression() {
             Ok(CompressionType::None) => batch.payload(),
@@ -392,6 +413,7 @@ impl OffsetMapBuilder {
             }
             Err(id) => return Err(format!("unknown compression type id: {id}")),
         };
+
         self.digests.clear();
         for record in RecordViews::new(&batch, uncompressed).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
@@ -406,13 +428,13 @@ impl OffsetMapBuilder {
 /// Checks for throttling and cancellation every [`THROTTLE_CHECK_BYTES`] bytes.
 struct Throttle<'a> {
     throttler: &'a mut dyn Throttler,
-    cancelled: &'a CancelToken,
+    cancel_token: &'a CancelToken,
     bytes: usize,
 }
 
 impl<'a> Throttle<'a> {
-    fn new(throttler: &'a mut dyn Throttler, cancelled: &'a CancelToken) -> Self {
-        Self { throttler, cancelled, bytes: 0 }
+    fn new(throttler: &'a mut dyn Throttler, cancel_token: &'a CancelToken) -> Self {
+        Self { throttler, cancel_token, bytes: 0 }
     }
 
     fn step(&mut self, bytes: usize) -> Result<(), CleanError> {
@@ -421,7 +443,7 @@ impl<'a> Throttle<'a> {
             return Ok(());
         }
         let may_continue = self.throttler.throttle(std::mem::take(&mut self.bytes));
-        if may_continue && !self.cancelled.get() { Ok(()) } else { Err(CleanError::Aborted) }
+        if may_continue && !self.cancel_token.is_cancelled() { Ok(()) } else { Err(CleanError::Aborted) }
     }
 }
 

@@ -3,10 +3,10 @@
 //! ```text
 //! slot   | 128 bits of the key's SHA-256 | offset + 1 |     0: free
 //! ```
-//! As in Kafka, only key digests are stored. A collision would let one key's record delete another's, so this
-//! uses SHA-256 where Kafka uses MD5. The table uses open addressing and never removes entries.
+//! As in Kafka, only key digests are stored. A collision would let one key's record delete another's, so this map uses
+//! SHA-256 where Kafka uses MD5. The table uses open addressing and never removes entries.
 //!
-//! Invariant: a table that has slots keeps one free, so that every probe terminates. `limit` enforces it, and
+//! Invariant: a table that has slots keeps one slot free, so that every probe terminates. `limit` enforces this, and
 //! `put_all` asserts it on entry.
 
 use std::hint::black_box;
@@ -17,12 +17,14 @@ use sha2::{Digest as _, Sha256};
 /// The size of a slot in bytes.
 pub(crate) const SLOT_SIZE: usize = 24;
 
+/// The two words of a key's digest, and the offset plus one, which is 0 in a free slot.
 type Slot = [u64; 3];
 
 /// A hash table from key digests to offsets.
 pub(crate) struct OffsetMap {
     slots: Vec<Slot>,
     used: usize,
+    /// The number of slots that may be used.
     limit: usize,
 }
 
@@ -43,8 +45,9 @@ impl OffsetMap {
             return records.is_empty();
         }
         assert!(self.used < self.slots.len(), "a probe needs a free slot to terminate");
-        // Prefetch: these slots are rarely cached. Here the cache misses overlap; in `put` they would be
-        // serial.
+
+        // Touch each key's first slot to prefetch it. These slots are rarely in the CPU cache, and the cache
+        // misses overlap in this loop, whereas `put` would wait for them one after another.
         black_box(records.iter().fold(0, |sum, (digest, _)| sum ^ self.slots[self.first_slot(*digest)][2]));
         records.iter().all(|(digest, offset)| self.put(*digest, *offset))
     }

@@ -17,7 +17,7 @@ use crate::location::LogLocation;
 use crate::log::ActiveSegment;
 use crate::segment::Segment;
 
-/// A segment being written. Its files are removed when it is dropped.
+/// A cleaned segment that is being written. Dropping the writer removes the segment's files.
 pub(super) struct CleanedSegmentWriter {
     location: Arc<LogLocation>,
     file: Arc<dyn File>,
@@ -25,6 +25,7 @@ pub(super) struct CleanedSegmentWriter {
     result: CleanedSegment,
     index_interval_bytes: u32,
     buffer: Vec<u8>,
+    /// The size at which `buffer` is written to the file.
     buffer_bytes: usize,
     /// The segment's size, including buffered bytes.
     size: u64,
@@ -37,15 +38,15 @@ pub struct UnsyncedSegment {
     result: CleanedSegment,
 }
 
-/// A fsynced segment with the `.cleaned` suffix, which [`crate::log::Log::swap`] substitutes for its source
-/// segments. Dropping it before the swap deletes its files.
+/// A fsynced segment with the `.cleaned` suffix, which [`crate::log::Log::swap`] substitutes for its source segments.
+/// Dropping this value before the swap deletes the segment's files.
 pub struct CleanedSegment {
     pub(super) segment: Arc<Segment>,
     pub(super) sources: Vec<Arc<Segment>>,
-    pub(super) cancelled: CancelToken,
-    /// Its round's count of segments that are not swapped in.
+    pub(super) cancel_token: CancelToken,
+    /// The round's count of segments that are not yet swapped in.
     pub(super) unswapped: Arc<AtomicUsize>,
-    /// The swap has begun to rename its files, so dropping it must not delete them.
+    /// Whether the swap has begun to rename the segment's files, so that `drop` must not delete them.
     pub(super) is_swapped: bool,
 }
 
@@ -75,7 +76,7 @@ impl CleanedSegmentWriter {
     pub(super) fn create(
         location: &Arc<LogLocation>,
         sources: Vec<Arc<Segment>>,
-        cancelled: CancelToken,
+        cancel_token: CancelToken,
         unswapped: Arc<AtomicUsize>,
         index_interval_bytes: u32,
         buffer_bytes: usize,
@@ -85,7 +86,7 @@ impl CleanedSegmentWriter {
             location: location.clone(),
             file: segment.opened()?,
             active: ActiveSegment::new(segment.clone(), WallTime::default()),
-            result: CleanedSegment { segment, sources, cancelled, unswapped, is_swapped: false },
+            result: CleanedSegment { segment, sources, cancel_token, unswapped, is_swapped: false },
             index_interval_bytes,
             buffer: Vec::new(),
             buffer_bytes,
@@ -120,6 +121,7 @@ impl CleanedSegmentWriter {
         segment.index_time(timestamp, offset)?;
         segment.flush_indexes()?;
         segment.write_cleaned_aborts(aborted)?;
+
         // Keep the last source's modification time: retention and legacy tombstone expiry depend on it.
         let modified = self.result.sources.last().expect("a group has a segment").modified()?;
         self.file.set_modified(modified).context("set the modification time of", &self.path())?;

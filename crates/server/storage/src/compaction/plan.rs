@@ -26,13 +26,13 @@ pub struct Cleanable {
     pub first_uncleanable: Offset,
     /// Bytes of segments that begin below `first_dirty`.
     pub clean_bytes: u64,
-    /// Bytes of segments from there to `first_uncleanable`.
+    /// Bytes of the segments from the one that holds `first_dirty` up to `first_uncleanable`.
     pub cleanable_bytes: u64,
     /// By how much the oldest dirty record has exceeded `max.compaction.lag.ms`.
     pub delay_ms: i64,
     /// `min.cleanable.dirty.ratio`.
     pub min_ratio: f64,
-    /// The log has no entry in the cleaner checkpoint yet.
+    /// Whether the log has no entry in the cleaner checkpoint yet.
     pub is_first: bool,
 }
 
@@ -54,7 +54,7 @@ impl Cleanable {
 /// Returns the log with the highest dirty ratio among those that are due.
 pub fn dirtiest<L>(logs: impl IntoIterator<Item = (L, Cleanable)>) -> Option<(L, Cleanable)> {
     let due = logs.into_iter().filter(|(_, cleanable)| cleanable.is_due());
-    due.max_by(|(_, one), (_, other)| one.dirty_ratio().total_cmp(&other.dirty_ratio()))
+    due.max_by(|(_, left), (_, right)| left.dirty_ratio().total_cmp(&right.dirty_ratio()))
 }
 
 impl LogReader {
@@ -88,9 +88,13 @@ impl LogReader {
             }
             (view.segments.clone(), view.ends, view.config.clone(), view.first_dirty)
         };
+
         let first_dirty = first_dirty(checkpoint, ends);
         let (_, closed) = segments.split_last().expect("a log has an active segment");
         let dirty = &closed[segment_of(&segments, first_dirty).min(closed.len())..];
+
+        // Compaction stops at the active segment, at the last stable offset, and at the first segment that is younger
+        // than `min.compaction.lag.ms`.
         let active_base = segments[closed.len()].base();
         let mut limit = ends.last_stable.min(active_base);
         if config.min_compaction_lag_ms > 0
@@ -99,6 +103,7 @@ impl LogReader {
         {
             limit = limit.min(young);
         }
+
         let end = segment_of(&segments, limit.max(first_dirty));
         let begin = segment_of(&segments, first_dirty.min(segments[end].base()));
         let size = |range: &[Arc<Segment>]| range.iter().map(|segment| segment.size()).sum();
@@ -107,6 +112,7 @@ impl LogReader {
             i64::MAX => 0,
             lag => delay_ms(dirty, now.0.saturating_sub(lag.max(0)))?,
         };
+
         Ok(Some(Cleanable {
             first_dirty,
             first_uncleanable: segments[end].base(),
@@ -119,8 +125,8 @@ impl LogReader {
     }
 }
 
-/// Returns the checkpointed first dirty offset, or the log start offset if it is missing or out of range, as
-/// after a truncation.
+/// Returns the checkpointed first dirty offset. If the checkpoint is missing or out of range, as after a truncation,
+/// returns the log start offset.
 pub(super) fn first_dirty(checkpoint: Option<Offset>, ends: Ends) -> Offset {
     checkpoint.filter(|at| (ends.log_start..=ends.log_end).contains(at)).unwrap_or(ends.log_start)
 }
@@ -140,7 +146,7 @@ fn first_segment_after(dirty: &[Arc<Segment>], time: i64) -> Result<Option<Offse
     Ok(None)
 }
 
-/// Returns how far the earliest first-batch timestamp of the segments lies before `time`, or 0.
+/// Returns how many ms the oldest of the segments' first batches lies before `time`, or 0 if none does.
 fn delay_ms(dirty: &[Arc<Segment>], time: i64) -> Result<i64, Error> {
     let mut oldest = i64::MAX;
     for segment in dirty {
@@ -178,20 +184,24 @@ pub(crate) fn groups(
     let mut groups = Vec::new();
     let mut at = 0;
     while let Some(first) = segments.get(at) {
-        let (mut bytes, mut offsets, mut times) =
-            (first.bytes, first.offset_index_bytes, first.time_index_bytes);
+        let mut bytes = first.bytes;
+        let mut offset_index_bytes = first.offset_index_bytes;
+        let mut time_index_bytes = first.time_index_bytes;
         let mut next = at + 1;
         while let Some(candidate) = segments.get(next) {
             bytes += candidate.bytes;
-            offsets += candidate.offset_index_bytes;
-            times += candidate.time_index_bytes;
+            offset_index_bytes += candidate.offset_index_bytes;
+            time_index_bytes += candidate.time_index_bytes;
+
             let last_offset = segments.get(next + 1).map_or(end, |after| after.base).0 - 1;
-            let spans = candidate.bytes == 0 || last_offset - first.base.0 <= i64::from(i32::MAX);
-            if bytes > segment_bytes || offsets > index_bytes || times > index_bytes || !spans {
+            let offsets_fit = candidate.bytes == 0 || last_offset - first.base.0 <= i64::from(i32::MAX);
+            let indexes_fit = offset_index_bytes <= index_bytes && time_index_bytes <= index_bytes;
+            if bytes > segment_bytes || !indexes_fit || !offsets_fit {
                 break;
             }
             next += 1;
         }
+
         groups.push(at..next);
         at = next;
     }
@@ -214,8 +224,10 @@ mod tests {
                     time_index_bytes,
                 })
                 .collect();
-            let found: Vec<_> =
-                groups(&measures, 100, 24, Offset(end)).iter().map(|it| (it.start, it.end)).collect();
+            let found: Vec<_> = groups(&measures, 100, 24, Offset(end))
+                .iter()
+                .map(|group| (group.start, group.end))
+                .collect();
             assert_eq!(found, expect, "{segments:?}");
         };
         let far = i64::from(i32::MAX);

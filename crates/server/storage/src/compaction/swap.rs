@@ -1,4 +1,5 @@
-//! The log owner's side of a compaction: creates the job and swaps in its output. Renames, but never fsyncs.
+//! The log owner's side of a compaction: creates the job and swaps in its output. This code renames files, but never
+//! fsyncs.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -24,6 +25,7 @@ impl Log {
         if self.offline || !self.config.cleanup_policy.compact {
             return None;
         }
+
         let segments = self.segments();
         let active = segments.len() - 1;
         // The swap removes the sources from the unflushed list, which lets the recovery point pass them. So
@@ -34,16 +36,19 @@ impl Log {
         let end = segments[..active].iter().take_while(|segment| segment.base() < limit).count();
         // Exclude a segment that straddles the limit.
         let end = if segments[end].base() > limit { end.saturating_sub(1) } else { end };
+
         // The log may have been truncated since the plan was made.
         let first_dirty = first_dirty(self.first_dirty, self.ends);
         let plan = Cleanable { first_dirty, first_uncleanable: segments[end].base(), ..*plan };
         if plan.first_uncleanable <= plan.first_dirty {
             return None;
         }
-        // The caller checkpoints this before the first swap, so that recovery does not take offset gaps for
-        // data loss.
+
+        // The caller checkpoints the first dirty offset before the first swap, so that recovery does not mistake
+        // offset gaps for data loss.
         self.first_dirty = Some(first_dirty);
         self.reader.view().first_dirty = self.first_dirty;
+
         let last_records: HashMap<_, _> =
             self.producers.entries().map(|(id, entry)| (id, last_record(entry))).collect();
         Some(CleanJob {
@@ -53,14 +58,14 @@ impl Log {
             end,
             plan,
             last_records,
-            cancelled: self.cleaning.begin(),
+            cancel_token: self.cleaning.begin(),
             now: now.wall,
             retains_expired: false,
         })
     }
 
-    /// Replaces the source segments with the cleaned one. Returns false and deletes it if the job was
-    /// cancelled or a source is no longer in the log.
+    /// Replaces the source segments with the cleaned segment. Returns false, and deletes the cleaned segment, if the
+    /// job was cancelled or a source is no longer in the log.
     ///
     /// # Errors
     /// An I/O operation failed: the log is permanently offline.
@@ -78,22 +83,26 @@ impl Log {
         !self.offline && self.sources_of(cleaned).is_some()
     }
 
-    /// Returns the positions of the segments that `cleaned` replaces, unless they have changed or its job was cancelled.
+    /// Returns the indexes of the segments that `cleaned` replaces. Returns `None` if those segments have changed or
+    /// the job was cancelled.
     fn sources_of(&self, cleaned: &CleanedSegment) -> Option<Range<usize>> {
-        if cleaned.cancelled.get() || !self.cleaning.is(&cleaned.cancelled) {
+        if cleaned.cancel_token.is_cancelled() || !self.cleaning.is_current(&cleaned.cancel_token) {
             return None;
         }
         let segments = self.segments();
         let first = segments.iter().position(|segment| Arc::ptr_eq(segment, &cleaned.sources[0]))?;
         let end = first + cleaned.sources.len();
         let are_same = end < segments.len()
-            && segments[first..end].iter().zip(&cleaned.sources).all(|(one, other)| Arc::ptr_eq(one, other));
+            && segments[first..end]
+                .iter()
+                .zip(&cleaned.sources)
+                .all(|(current, source)| Arc::ptr_eq(current, source));
         are_same.then_some(first..end)
     }
 
     /// Advances the first dirty offset after a job's last swap. Returns false if the job was cancelled.
     pub fn cleaned(&mut self, done: CleanDone) -> bool {
-        if !self.cleaning.is(&done.cancelled) {
+        if !self.cleaning.is_current(&done.cancel_token) {
             return false;
         }
         self.first_dirty = Some(done.up_to);
@@ -101,6 +110,7 @@ impl Log {
         true
     }
 
+    /// Renames the cleaned segment into place, and publishes `replaced` as the log's new segment list.
     fn try_swap(
         &mut self,
         mut cleaned: CleanedSegment,
@@ -110,23 +120,30 @@ impl Log {
         assert_eq!(cleaned.base(), cleaned.sources[0].base(), "compaction must preserve the base offset");
         let is_unflushed = |source| self.durability.closed.iter().any(|closed| Arc::ptr_eq(closed, source));
         debug_assert!(!cleaned.sources.iter().any(is_unflushed), "only fsynced segments may be compacted");
-        // Only the first source's name is reused. A reader that misses one of the others retries.
+
+        // Readers that still use the sources need open files. That is essential only for the first source, whose
+        // name is reused. A reader that finds another source's file missing retries.
         for (index, source) in cleaned.sources.iter().enumerate() {
             if index == 0 || !self.location.is_short_of_descriptors() {
                 source.hold_open()?;
             }
         }
+
         cleaned.is_swapped = true;
         cleaned.segment.rename_files(suffix::CLEANED, suffix::SWAP)?;
-        // Oldest first, so that the sources left by a crash all follow the `.swap` segment's base offset.
+        // The sources are deleted oldest first, so that those left by a crash all follow the `.swap` segment's base
+        // offset.
         for source in &cleaned.sources {
             self.schedule_deletion(source, now)?;
         }
         cleaned.segment.rename_files(suffix::SWAP, "")?;
+
         cleaned.unswapped.fetch_sub(1, Ordering::Release);
         cleaned.segment.release();
         self.durability.dir_changed = true;
         self.reader.view().segments = replaced.into();
+
+        // The producer snapshots at the base offsets of merged segments are obsolete, except for the newest snapshot.
         let merged: Vec<_> = cleaned.sources[1..].iter().map(|source| source.base()).collect();
         let newest = self.snapshots.last().copied();
         self.remove_snapshots(|snapshot| merged.contains(&snapshot) && Some(snapshot) != newest)

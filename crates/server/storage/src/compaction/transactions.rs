@@ -19,9 +19,10 @@ use crate::index::AbortedTransaction;
 /// The transactions that are open at the cleaner's position in the log.
 #[derive(Default)]
 pub(crate) struct CleanedTransactions {
-    /// Aborted ones that begin later, by first offset.
+    /// The aborted transactions that begin after the cleaner's position, sorted by first offset.
     upcoming: VecDeque<AbortedTransaction>,
-    /// Aborted transactions that are open here, and whether this pass has seen their data.
+    /// The aborted transactions that are open at the cleaner's position, each with whether this pass has seen its
+    /// data.
     aborted: HashMap<ProducerId, (AbortedTransaction, bool)>,
     /// Producers with data of a transaction that will be committed.
     committed: HashSet<ProducerId>,
@@ -29,20 +30,20 @@ pub(crate) struct CleanedTransactions {
 
 /// The cleaner's decision about a control batch.
 pub(crate) struct MarkerRetention {
-    /// Its transaction has no data left.
+    /// Whether the marker's transaction has no data left.
     pub(crate) discardable: bool,
     /// The transaction index entry to retain.
     pub(crate) retained: Option<AbortedTransaction>,
 }
 
 impl CleanedTransactions {
-    /// Starts a pass. `aborted` lists all aborted transactions that overlap its range.
+    /// Starts a pass. `aborted` lists all aborted transactions that overlap the range of the pass.
     pub(crate) fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
         aborted.sort_by_key(|transaction| transaction.first_offset);
         Self { upcoming: aborted.into(), ..Self::default() }
     }
 
-    /// Tracks a data batch. Returns whether it belongs to an aborted transaction.
+    /// Tracks a data batch. Returns whether the batch belongs to an aborted transaction.
     pub(crate) fn on_data(&mut self, batch: &Batch<'_>) -> bool {
         self.open_up_to(batch.last_offset());
         if !batch.attributes().is_transactional() {
@@ -60,7 +61,8 @@ impl CleanedTransactions {
         }
     }
 
-    /// Tracks a control batch. `committed` is its marker's outcome, or `None` if it holds no marker.
+    /// Tracks a control batch. `committed` is the outcome in the batch's marker, or `None` if the batch holds no
+    /// marker.
     pub(crate) fn on_control(&mut self, batch: &Batch<'_>, committed: Option<bool>) -> MarkerRetention {
         self.open_up_to(batch.last_offset());
         let producer = batch.producer_id();
@@ -76,6 +78,7 @@ impl CleanedTransactions {
         MarkerRetention { discardable, retained }
     }
 
+    /// Marks the aborted transactions that begin at or before `offset` as open.
     fn open_up_to(&mut self, offset: Offset) {
         while let Some(next) = self.upcoming.front()
             && next.first_offset <= offset

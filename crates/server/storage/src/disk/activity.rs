@@ -1,7 +1,8 @@
 //! What one log directory is doing: its operations in flight, and how long its writes and syncs took.
 //!
 //! An operation counts itself in one of two generations, which needs neither a clock nor a lock. A watchdog closes the
-//! current generation at each tick. If that is not empty at a later tick, an operation has taken at least that long.
+//! current generation at each tick. If the closed generation is not empty at a later tick, an operation has been
+//! running at least since that generation was closed.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -14,13 +15,13 @@ pub struct DirActivity {
     /// The index of the generation that new operations join.
     current: AtomicUsize,
     in_flight: [AtomicUsize; 2],
-    /// The durations of its writes, which usually end in the page cache.
+    /// The durations of the directory's writes, which usually end in the page cache.
     pub writes: Histogram,
-    /// The durations of the syncs of its files and folders.
+    /// The durations of the fsyncs of the directory's files and subdirectories.
     pub syncs: Histogram,
 }
 
-/// An operation in flight. It ends when this is dropped.
+/// A guard that counts an operation as in flight until the guard is dropped.
 #[derive(Debug)]
 pub struct InFlight<'a>(&'a AtomicUsize);
 
@@ -33,8 +34,9 @@ impl DirActivity {
         InFlight(generation)
     }
 
-    /// Returns whether all operations have ended that were in flight at the last call that returned true.
-    /// Only one thread may call this.
+    /// Returns whether the closed generation has drained, that is, whether all operations have ended that were in
+    /// flight at the last call that returned true. If so, closes the current generation. Only one thread may call
+    /// this.
     pub fn tick(&self) -> bool {
         let closed = 1 - self.current.load(Ordering::Relaxed);
         let has_drained = self.in_flight[closed].load(Ordering::Relaxed) == 0;

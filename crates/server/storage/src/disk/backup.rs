@@ -5,9 +5,9 @@
 //! /data/t-0/000.log      truncated to 400 bytes  ->  <kept>/t-0/000.log.from-400     the tail
 //! /data/t-0/000.index    overwritten             ->  <kept>/t-0/000.index            the whole file
 //! ```
-//! Invariant: before a file's original bytes are overwritten or removed, a backup of them is written, and it
-//! and its directory are fsynced. Appends and files created through this wrapper need no backup.
-//! [`BackupDisk::set_aside`] renames a symbolic link into the backup directory, without an fsync.
+//! Invariant: before a file's original bytes are overwritten or removed, a backup of those bytes is written, and the
+//! backup and its directory are fsynced. Appends and files created through this wrapper need no backup.
+//! [`BackupDisk::move_to_backup`] renames a symbolic link into the backup directory, without an fsync.
 //! `no_crash_state_loses_the_original_bytes` tests each kind of change.
 //!
 //! The guarantee has three limits:
@@ -37,7 +37,7 @@ pub struct BackupDisk {
     inner: Arc<dyn Disk>,
     /// A backup keeps its file's path relative to this directory.
     root: PathBuf,
-    kept: PathBuf,
+    backup_dir: PathBuf,
     state: Arc<Mutex<BackupState>>,
 }
 
@@ -50,9 +50,9 @@ struct BackupState {
 }
 
 impl BackupDisk {
-    /// Backs up changes below `root` in the directory `kept`, which is created on demand.
-    pub fn new(inner: Arc<dyn Disk>, root: &Path, kept: &Path) -> Self {
-        Self { inner, root: root.to_owned(), kept: kept.to_owned(), state: Arc::default() }
+    /// Backs up changes below `root` in `backup_dir`, which is created on demand.
+    pub fn new(inner: Arc<dyn Disk>, root: &Path, backup_dir: &Path) -> Self {
+        Self { inner, root: root.to_owned(), backup_dir: backup_dir.to_owned(), state: Arc::default() }
     }
 
     /// Returns the paths of the backups so far, in the order of the changes.
@@ -64,23 +64,24 @@ impl BackupDisk {
     ///
     /// # Errors
     /// An I/O operation failed; some files may exist in both places.
-    pub fn set_aside(&self, dir: &Path) -> io::Result<()> {
+    pub fn move_to_backup(&self, dir: &Path) -> io::Result<()> {
         if let Some(parent) = dir.parent()
             && self.list(parent)?.iter().any(|entry| entry.is_link && parent.join(&entry.name) == dir)
         {
             self.inner.create_dir_all(&self.backup_path(parent))?;
             return self.inner.rename(dir, &self.backup_path(dir));
         }
+
         for entry in self.list(dir)? {
             let path = dir.join(&entry.name);
-            if entry.is_dir { self.set_aside(&path)? } else { self.remove_file(&path)? }
+            if entry.is_dir { self.move_to_backup(&path)? } else { self.remove_file(&path)? }
         }
         self.inner.create_dir_all(&self.backup_path(dir))?;
         self.inner.remove_dir(dir)
     }
 
     fn backup_path(&self, path: &Path) -> PathBuf {
-        self.kept.join(path.strip_prefix(&self.root).unwrap_or(path))
+        self.backup_dir.join(path.strip_prefix(&self.root).unwrap_or(path))
     }
 
     /// Backs up a file from position `from` on, unless it needs no further backup.
@@ -89,6 +90,7 @@ impl BackupDisk {
         if state.exempt.contains(path) {
             return Ok(());
         }
+
         let file = match self.inner.open(path, OpenMode::Read) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -97,14 +99,20 @@ impl BackupDisk {
             }
             Err(error) => return Err(error),
         };
+
         let length = file.len()?;
-        let whole = self.backup_path(path);
-        let backup = if from == 0 { whole } else { with_suffix(&whole, &format!(".from-{from}")) };
+        let whole_file_backup = self.backup_path(path);
+        let backup = if from == 0 {
+            whole_file_backup
+        } else {
+            with_suffix(&whole_file_backup, &format!(".from-{from}"))
+        };
         if from == 0 {
             state.exempt.insert(path.to_owned());
         } else if from >= length {
             return Ok(());
         }
+
         let dir = backup.parent().ok_or(io::ErrorKind::InvalidInput)?;
         self.inner.create_dir_all(dir)?;
         let copy = self.inner.open(&backup, OpenMode::Truncate)?;
@@ -118,6 +126,7 @@ impl BackupDisk {
             copy.write_at(&mut [IoSlice::new(&buffer[..filled])], position - from)?;
             position += filled as u64;
         }
+
         copy.sync_data()?;
         self.inner.sync_dir(dir)?;
         state.copies.push(backup);
@@ -235,13 +244,13 @@ mod tests {
     /// Checks that every crash during `change` leaves the original in the file, or in a prefix of it and `backup`.
     fn check(name: &str, backup: &str, change: impl FnOnce(&BackupDisk, &Path) -> io::Result<()>) {
         let (disk, recording) = RecorderDisk::new(MemoryDisk::new().shared());
-        let [root, data, kept, file] = ["/", "/data", "/kept", FILE].map(Path::new);
+        let [root, data, backup_dir, file] = ["/", "/data", "/kept", FILE].map(Path::new);
         disk.create_dir_all(data).unwrap();
-        disk.create_dir_all(kept).unwrap();
+        disk.create_dir_all(backup_dir).unwrap();
         disk.sync_dir(root).unwrap();
         replace_file(&disk, file, ORIGINAL).unwrap();
         recording.mark(WRITTEN);
-        let disk = BackupDisk::new(Arc::new(disk), data, kept);
+        let disk = BackupDisk::new(Arc::new(disk), data, backup_dir);
         change(&disk, file).unwrap();
         disk.sync_dir(data).unwrap();
         let mut changed = 0;
@@ -251,7 +260,7 @@ mod tests {
                 return;
             }
             changed += 1;
-            let copy = read_file(&state.disk, &kept.join(backup)).unwrap().unwrap_or_default();
+            let copy = read_file(&state.disk, &backup_dir.join(backup)).unwrap().unwrap_or_default();
             let is_whole = ORIGINAL.strip_suffix(&copy[..]).is_some_and(|rest| left.starts_with(rest));
             assert!(is_whole, "{name}: {:?} after {} changes", state.crash, state.changes);
         });

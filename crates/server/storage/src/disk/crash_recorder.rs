@@ -1,7 +1,7 @@
 //! A disk wrapper that records every change, so that tests can enumerate the states that a crash may leave.
 //!
-//! [`Recording::states`] replays each prefix of the changes on an in-memory disk and crashes it: losing all
-//! unsynced data, keeping all of it, tearing it with several seeds, and interrupting the next write.
+//! [`Recording::states`] replays each prefix of the changes on an in-memory disk, and crashes that disk in several
+//! ways: losing all unsynced data, keeping all of it, tearing it with several seeds, and interrupting the next write.
 
 use std::collections::HashSet;
 use std::io::{self, IoSlice};
@@ -16,14 +16,14 @@ use wire::piece::RangeFile;
 use super::memory::{Crash, MemoryDisk};
 use super::{DirEntry, Disk, File, Lock, Metadata, OpenMode};
 
-/// One recorded change. It refers to a file by handle number, because an open file may be renamed.
+/// One recorded change. A file is identified by its handle number, because an open file may be renamed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A file was opened; later changes name it by `handle`.
     Open {
         /// The handle number, from 0.
         handle: usize,
-        /// Its path.
+        /// The file's path.
         path: PathBuf,
         /// The open mode.
         mode: OpenMode,
@@ -72,9 +72,9 @@ pub enum Change {
 #[derive(Clone, Default)]
 pub struct Recording(Arc<Mutex<Vec<Change>>>);
 
-/// A disk that records its changes and forwards them to another.
+/// A disk that records its changes and forwards them to another disk.
 pub struct RecorderDisk {
-    below: Arc<dyn Disk>,
+    inner: Arc<dyn Disk>,
     recording: Recording,
 }
 
@@ -91,10 +91,10 @@ pub struct CrashState {
 }
 
 impl RecorderDisk {
-    /// Wraps `below`, and returns the wrapper and its recording.
-    pub fn new(below: Arc<dyn Disk>) -> (Self, Recording) {
+    /// Wraps `inner`, and returns the wrapper and its recording.
+    pub fn new(inner: Arc<dyn Disk>) -> (Self, Recording) {
         let recording = Recording::default();
-        (Self { below, recording: recording.clone() }, recording)
+        (Self { inner, recording: recording.clone() }, recording)
     }
 }
 
@@ -109,8 +109,8 @@ impl Recording {
         self.push(Change::Mark(mark));
     }
 
-    /// Calls `visit` with every crash state. For each prefix of the changes these are: unsynced data lost,
-    /// all kept, `torn` seeded mixtures, and all kept with a partial next write. Duplicates with the same
+    /// Calls `visit` with every crash state. Each prefix of the changes yields these states: unsynced data lost, all
+    /// data kept, `torn` seeded mixtures, and all data kept with a partial next write. Duplicate states with the same
     /// marker are skipped. Returns the number of states visited.
     pub fn states(&self, torn: u64, mut visit: impl FnMut(CrashState)) -> usize {
         let disk = MemoryDisk::new();
@@ -118,6 +118,7 @@ impl Recording {
         let mut mark = 0;
         let mut visited = HashSet::new();
         let changes = self.changes();
+
         for number in 0..=changes.len() {
             let seeds = (0..torn).map(|seed| Crash::Torn(number as u64 * torn + seed));
             for crash in [Crash::LoseUnsynced, Crash::KeepAll].into_iter().chain(seeds) {
@@ -127,6 +128,9 @@ impl Recording {
                     visit(CrashState { disk: copy, changes: number, crash, mark });
                 }
             }
+
+            // If the next change is a write, the crash may also interrupt it after one byte, half way, or one byte
+            // short.
             if let Some(Change::Write { handle, position, bytes }) = changes.get(number) {
                 let mut parts = vec![1, bytes.len() / 2, bytes.len().saturating_sub(1)];
                 parts.retain(|part| (1..bytes.len()).contains(part));
@@ -142,6 +146,7 @@ impl Recording {
                     }
                 }
             }
+
             match changes.get(number) {
                 Some(Change::Mark(next)) => mark = *next,
                 Some(change) => replay(&disk, &mut handles, change),
@@ -157,6 +162,7 @@ impl Recording {
         changes.len()
     }
 
+    /// Records that a file was opened, and returns its handle number.
     fn opened(&self, path: &Path, mode: OpenMode) -> usize {
         let mut changes = self.0.lock();
         let handle = changes.iter().filter(|change| matches!(change, Change::Open { .. })).count();
@@ -185,101 +191,101 @@ fn replay(disk: &MemoryDisk, handles: &mut Vec<Arc<dyn File>>, change: &Change) 
 
 impl Disk for RecorderDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let file = self.below.open(path, mode)?;
+        let file = self.inner.open(path, mode)?;
         let handle = self.recording.opened(path, mode);
-        Ok(Arc::new(RecorderFile { below: file, recording: self.recording.clone(), handle }))
+        Ok(Arc::new(RecorderFile { inner: file, recording: self.recording.clone(), handle }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.below.rename(from, to)?;
+        self.inner.rename(from, to)?;
         self.recording.push(Change::Rename { from: from.to_owned(), to: to.to_owned() });
         Ok(())
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.below.remove_file(path)?;
+        self.inner.remove_file(path)?;
         self.recording.push(Change::RemoveFile(path.to_owned()));
         Ok(())
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.below.remove_dir(path)?;
+        self.inner.remove_dir(path)?;
         self.recording.push(Change::RemoveDir(path.to_owned()));
         Ok(())
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        self.below.list(dir)
+        self.inner.list(dir)
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        self.below.metadata(path)
+        self.inner.metadata(path)
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.below.create_dir_all(dir)?;
+        self.inner.create_dir_all(dir)?;
         self.recording.push(Change::CreateDir(dir.to_owned()));
         Ok(())
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.below.sync_dir(dir)?;
+        self.inner.sync_dir(dir)?;
         self.recording.push(Change::SyncDir(dir.to_owned()));
         Ok(())
     }
 
     fn incarnation(&self, dir: &Path) -> io::Result<Option<String>> {
-        self.below.incarnation(dir)
+        self.inner.incarnation(dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
-        self.below.lock(path)
+        self.inner.lock(path)
     }
 }
 
 struct RecorderFile {
-    below: Arc<dyn File>,
+    inner: Arc<dyn File>,
     recording: Recording,
     handle: usize,
 }
 
 impl RangeFile for RecorderFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.below.read_at(buffer, position)
+        self.inner.read_at(buffer, position)
     }
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        self.below.descriptor()
+        self.inner.descriptor()
     }
 }
 
 impl File for RecorderFile {
     fn write_at(&self, buffers: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         let bytes = buffers.iter().flat_map(|buffer| buffer.iter().copied()).collect();
-        self.below.write_at(buffers, position)?;
+        self.inner.write_at(buffers, position)?;
         self.recording.push(Change::Write { handle: self.handle, position, bytes });
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.below.sync_data()?;
+        self.inner.sync_data()?;
         self.recording.push(Change::Sync { handle: self.handle });
         Ok(())
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.below.set_len(length)?;
+        self.inner.set_len(length)?;
         self.recording.push(Change::SetLen { handle: self.handle, length });
         Ok(())
     }
 
     fn set_modified(&self, modified: WallTime) -> io::Result<()> {
         // Not recorded: correctness does not depend on the modification time surviving a crash.
-        self.below.set_modified(modified)
+        self.inner.set_modified(modified)
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.below.len()
+        self.inner.len()
     }
 }
 

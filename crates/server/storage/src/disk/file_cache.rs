@@ -13,8 +13,9 @@ use super::File;
 
 /// The open files of one disk.
 pub struct FileCache {
+    /// The number of files that may be open. The cache itself keeps about three quarters of that.
     budget: usize,
-    /// All open files, including those that only a response or a sync job holds.
+    /// The number of all open files, including those that only a response or a sync job holds.
     pub(super) open: AtomicUsize,
     cached: Mutex<VecDeque<Weak<Mutex<Slot>>>>,
 }
@@ -23,10 +24,11 @@ pub struct FileCache {
 #[derive(Default)]
 pub(crate) struct Slot {
     pub(crate) file: Option<Arc<dyn File>>,
+    /// Whether the file was used since the last eviction sweep.
     pub(crate) used: bool,
-    /// The path will be reused by another file, so this one cannot be reopened and must not be evicted.
+    /// Whether the path will be reused by another file. A pinned file cannot be reopened, and so must not be evicted.
     pub(crate) is_pinned: bool,
-    /// The cache has an entry for this slot.
+    /// Whether the cache has an entry for this slot.
     pub(crate) is_cached: bool,
 }
 
@@ -43,11 +45,14 @@ impl FileCache {
     /// Adds a file that was just opened, and closes others if the cache is over its share of the budget.
     pub(crate) fn insert(&self, slot: &Arc<Mutex<Slot>>) {
         let mut cached = self.cached();
+
+        // Entries of dropped slots are removed only when the queue would have to grow, which amortizes the cost.
         if cached.len() == cached.capacity() {
             cached.retain(|slot| slot.strong_count() > 0);
             let live = cached.len();
             cached.reserve(live);
         }
+
         evict(&mut cached, self.budget - self.budget / 4);
         cached.push_back(Arc::downgrade(slot));
     }
@@ -64,13 +69,14 @@ impl FileCache {
     }
 }
 
+/// Closes files until at most `keep` are cached. Two sweeps suffice, because the first clears every `used` flag.
 fn evict(cached: &mut VecDeque<Weak<Mutex<Slot>>>, keep: usize) {
     for _ in 0..2 * cached.len() {
         if cached.len() <= keep {
             return;
         }
         let Some(entry) = cached.pop_front().and_then(|entry| entry.upgrade()) else { continue };
-        // The calling thread may hold this lock itself.
+        // The calling thread may hold this slot's lock itself, so a locked slot is skipped.
         if let Some(mut slot) = entry.try_lock()
             && !std::mem::take(&mut slot.used)
         {

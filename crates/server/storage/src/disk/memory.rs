@@ -1,7 +1,7 @@
 //! A deterministic in-memory disk with fault injection and crash simulation.
 //!
 //! Each file and directory has a current state and a last fsynced state. A crash keeps the fsynced state and,
-//! depending on [`Crash`], none, all or some of the later changes. It invalidates all open handles.
+//! depending on [`Crash`], none, all or some of the later changes. A crash also invalidates all open handles.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -27,9 +27,9 @@ pub const SECTOR_SIZE: usize = 512;
 /// Which unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// None: a power loss before any write-back.
+    /// No unsynced change survives, as in a power loss before any write-back.
     LoseUnsynced,
-    /// All: a process crash.
+    /// All changes survive, as in a process crash.
     KeepAll,
     /// A seeded random subset: any sectors and intermediate length of each file, and a prefix of each
     /// directory's changes.
@@ -46,17 +46,17 @@ pub struct MemoryDisk {
 struct DiskState {
     tree: Tree,
     faults: Faults,
-    /// The number of crashes. Handles opened before the last one are invalid.
+    /// The number of crashes. Handles opened before the last crash are invalid.
     incarnation: u64,
     /// The number of machine crashes, excluding process crashes.
     boots: u64,
     locks: BTreeSet<PathBuf>,
     wall: WallTime,
-    /// The size that the volume reports; without one it reports no space.
+    /// The size that the volume reports. With `None`, the disk does not report its space.
     volume_bytes: Option<u64>,
-    /// The bytes that its files may take while another program holds the rest.
+    /// The bytes that this disk's files may take while another program holds the rest of the volume.
     capacity: Option<u64>,
-    /// Every n-th operation fails with `EMFILE`, if it needs a descriptor.
+    /// With `Some(n)`, every n-th operation fails with `EMFILE` if it needs a descriptor.
     descriptor_shortage: Option<u64>,
     file_changes: u64,
 }
@@ -97,24 +97,24 @@ impl MemoryDisk {
         state.locks.clear();
     }
 
-    /// Injects a fault, replacing any earlier one.
+    /// Injects a fault, replacing any earlier fault.
     pub fn plan(&self, fault: Fault) {
         self.plan_below(fault, Path::new(""));
     }
 
-    /// Injects a fault that affects only paths below `dir`, replacing any earlier one.
+    /// Injects a fault that affects only paths below `dir`, replacing any earlier fault.
     pub fn plan_below(&self, fault: Fault, dir: &Path) {
         self.state().faults.plan(fault, dir);
     }
 
-    /// Reports a volume of this size from now on, with `free_bytes` left; `None`: it never fills up.
+    /// From now on, reports a volume of `volume_bytes` with `free_bytes` left. With `None`, the volume never fills up.
     pub fn set_space(&self, volume_bytes: u64, free_bytes: Option<u64>) {
         let mut state = self.state();
         state.volume_bytes = Some(volume_bytes);
         state.capacity = free_bytes.map(|free| state.tree.used_bytes() + free);
     }
 
-    /// Makes one in `every` operations fail with `EMFILE`, if it needs a descriptor.
+    /// Makes one in `every` operations fail with `EMFILE`, if that operation needs a descriptor.
     pub fn run_out_of_descriptors(&self, every: u64) {
         self.state().descriptor_shortage = Some(every);
     }
@@ -124,8 +124,8 @@ impl MemoryDisk {
         self.state().faults.count()
     }
 
-    /// Returns how often a file was created, synced, renamed, truncated or removed. Those calls can wait for a real disk.
-    /// The ballast does not count, because a write on a full disk must shrink it.
+    /// Returns how often a file was created, synced, renamed, truncated or removed. On a real disk, those calls can
+    /// block. Changes of the ballast file do not count, because a write on a full disk must shrink that file.
     pub fn file_changes(&self) -> u64 {
         self.state().file_changes
     }
@@ -145,7 +145,7 @@ impl MemoryDisk {
     /// Returns a hash of the current names and contents, synced or not, and of the number of reboots.
     pub fn fingerprint(&self) -> u64 {
         let state = self.state();
-        // Reboots count because recovery takes a different path after one.
+        // Reboots are part of the hash, because recovery takes a different path after a reboot.
         state.tree.fingerprint().wrapping_add(state.boots)
     }
 
@@ -167,12 +167,15 @@ impl MemoryDisk {
         self.state.lock()
     }
 
+    /// Counts an operation and applies the planned faults to it. Returns the locked state if the operation may
+    /// proceed.
     fn begin(&self, operation: Operation, path: &Path) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut state = self.state();
         state.faults.begin(operation, path)?;
         if operation.changes_files() && !path.ends_with(crate::ballast::FILE_NAME) {
             state.file_changes += 1;
         }
+
         let needs_descriptor = matches!(operation, Operation::Open | Operation::List | Operation::SyncDir);
         if needs_descriptor
             && state.descriptor_shortage.is_some_and(|every| state.faults.count().is_multiple_of(every))
@@ -317,12 +320,15 @@ impl File for MemoryFile {
                 return Err(error);
             }
         };
+
+        // On a full disk, the write stores the bytes that fit and then fails.
         let wall = state.wall;
         let growth = state.tree.bytes_beyond(self.inode, position, bytes.len());
         let mut room = state.faults.room(growth, &self.path);
         if let Some(usable) = state.usable_bytes() {
             room.missing = growth.saturating_sub(usable as usize).clamp(room.missing, bytes.len());
         }
+
         let kept = bytes.len() - room.missing;
         state.tree.write(self.inode, &bytes[..kept], position, wall);
         if room.missing > 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }

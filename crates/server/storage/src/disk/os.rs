@@ -33,7 +33,7 @@ mod mapping;
 mod recent_writes;
 mod write_back;
 
-pub use self::blocking::{Aside, limit_cold_reads, read_aside};
+pub use self::blocking::{BlockingRunner, limit_cold_reads, read_aside};
 use self::blocking::{blocking, cold_read, is_enabled};
 use self::mapping::OsMapping;
 use self::recent_writes::RecentWrites;
@@ -41,17 +41,17 @@ use super::{DirEntry, Disk, File, Lock, Mapping, Metadata, OpenMode, Space};
 
 /// The most buffers that one `pwritev` takes (`IOV_MAX` of Linux).
 const BUFFERS_PER_WRITE: usize = 1024;
-/// Up to this size, joining the buffers of a write costs less than the kernel takes for several.
+/// Up to this size, copying a write's two buffers into one costs less than a vectored write costs in the kernel.
 const JOINED_BYTES_MAX: usize = 2048;
 
 thread_local! {
-    /// The buffers of a small write.
+    /// The buffer into which the header and the payload of a small write are joined.
     static JOINED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 static SKIPS_SYNCS: AtomicBool = AtomicBool::new(false);
 
-/// Makes every sync of this process do nothing. Its files then survive its end, but not a power loss.
+/// Makes every fsync of this process do nothing. The files then survive the end of the process, but not a power loss.
 pub fn skip_syncs() {
     SKIPS_SYNCS.store(true, Ordering::Relaxed);
 }
@@ -60,12 +60,13 @@ fn sync(file: &fs::File, call: fn(&fs::File) -> io::Result<()>) -> io::Result<()
     if SKIPS_SYNCS.load(Ordering::Relaxed) { Ok(()) } else { call(file) }
 }
 
-/// Reads the clock that times the disk. Each write reads it, and `Instant` costs several times the instructions.
+/// Reads the clock that times disk operations. Every write reads this clock, and `Instant` would cost several times as
+/// many instructions.
 #[inline]
 #[expect(unsafe_code, reason = "rustix finds the vDSO by itself, which crashes under Valgrind")]
 pub fn monotonic_time() -> MonoTime {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: it writes only to `time`, and cannot fail for this clock.
+    // SAFETY: the call writes only to `time`, and cannot fail for this clock.
     unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
     MonoTime(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
 }
@@ -82,16 +83,22 @@ impl OsDisk {
 }
 
 struct OsFile {
-    /// `None` only while it is dropped.
+    /// The open file, which is `None` only during `drop`.
     file: Option<fs::File>,
     recent: RecentWrites,
-    /// Only segments and indexes are kept open long enough to be removed meanwhile.
+    /// Whether the file was opened for writing. Only such files, which are segments and indexes, stay open long enough
+    /// to be removed meanwhile, so only they may need to be closed in the background.
     is_writable: bool,
 }
 
 impl Drop for OsFile {
     fn drop(&mut self) {
-        self.file.take().into_iter().filter(|_| self.is_writable && is_enabled()).for_each(blocking::close);
+        if let Some(file) = self.file.take()
+            && self.is_writable
+            && is_enabled()
+        {
+            blocking::close(file);
+        }
     }
 }
 
@@ -100,7 +107,8 @@ impl OsFile {
         self.file.as_ref().expect("it is open until it is dropped")
     }
 
-    /// Reads only from the page cache. Without Linux's call, only recent writes count as cached.
+    /// Reads only from the page cache, and returns `None` if the read might wait for the disk. Without Linux's
+    /// `RWF_NOWAIT`, only recently written data counts as cached.
     fn read_cached(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
         #[cfg(target_os = "linux")]
         if !base::platform::is_portable() {
@@ -110,7 +118,7 @@ impl OsFile {
                 .ok()
                 .filter(|count| *count > 0);
         }
-        self.is_recently_written(position).then(|| self.read_blocking(buffer, position).ok())?
+        if self.is_recently_written(position) { self.read_blocking(buffer, position).ok() } else { None }
     }
 
     fn read_blocking(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
@@ -146,6 +154,7 @@ impl RangeFile for OsFile {
 impl File for OsFile {
     fn write_at(&self, mut buffers: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
         self.recent.record(position, monotonic_time());
+
         if let [header, payload] = buffers
             && header.len() + payload.len() <= JOINED_BYTES_MAX
         {
@@ -156,11 +165,12 @@ impl File for OsFile {
                 write_all_at(self.file(), joined, position)
             });
         }
+
         while !buffers.is_empty() {
-            let now = &buffers[..buffers.len().min(BUFFERS_PER_WRITE)];
-            match rustix::io::pwritev(self.file(), now, position) {
+            let chunk = &buffers[..buffers.len().min(BUFFERS_PER_WRITE)];
+            match rustix::io::pwritev(self.file(), chunk, position) {
                 // A non-empty write that makes no progress would loop forever.
-                Ok(0) if now.iter().any(|buffer| !buffer.is_empty()) => {
+                Ok(0) if chunk.iter().any(|buffer| !buffer.is_empty()) => {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
                 Ok(written) => {
@@ -190,7 +200,7 @@ impl File for OsFile {
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
-        // On macOS the call reserves `length` more bytes each time, and can truncate.
+        // On macOS, `fallocate` reserves `length` more bytes each time, and can truncate the file.
         if base::platform::is_portable() && self.len()? >= length {
             return Ok(());
         }
@@ -305,11 +315,12 @@ impl Disk for OsDisk {
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
         let mut held = LOCKED_FILES.lock();
-        // POSIX record locks are per process: a second lock would be granted, and closing its descriptor
-        // would release the first. So check before opening the file.
+        // POSIX record locks are per process: a second lock would be granted, and closing its descriptor would release
+        // the first lock. So the check comes before the file is opened.
         if fs::metadata(path).is_ok_and(|found| held.contains(&(found.dev(), found.ino()))) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         let file = fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let found = file.metadata()?;
         let identity = (found.dev(), found.ino());
@@ -326,12 +337,16 @@ impl Disk for OsDisk {
     }
 }
 
-/// Unlike the standard library's, this does not go through libc, whose calls are cancellation points.
+/// Writes all of `bytes` at `position`. Unlike the standard library's function, this does not go through libc, whose
+/// calls have the overhead of being cancellation points.
 fn write_all_at(file: &fs::File, mut bytes: &[u8], mut position: u64) -> io::Result<()> {
     while !bytes.is_empty() {
         match rustix::io::retry_on_intr(|| rustix::io::pwrite(file, bytes, position))? {
             0 => return Err(io::ErrorKind::WriteZero.into()),
-            written => (bytes, position) = (&bytes[written..], position + written as u64),
+            written => {
+                bytes = &bytes[written..];
+                position += written as u64;
+            }
         }
     }
     Ok(())
@@ -342,7 +357,7 @@ const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::
 
 fn list(dir: &Path) -> io::Result<Vec<DirEntry>> {
     let mut entries = Vec::new();
-    // Startup lists thousands of small directories, and this needs half the system calls of
+    // Startup lists thousands of small directories, and rustix's `Dir` needs half as many system calls as
     // `fs::read_dir`.
     for entry in rustix::fs::Dir::new(rustix::fs::open(dir, DIRECTORY, Mode::empty())?)? {
         let entry = entry?;

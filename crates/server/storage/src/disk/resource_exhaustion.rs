@@ -25,12 +25,12 @@ use crate::ballast;
 use crate::error::{is_out_of_descriptors, is_out_of_space};
 use crate::file_names::suffix;
 
-/// Attempts to get a descriptor, with a [`Disk::back_off`] before all but the first two.
+/// The limit on retries when descriptors run out. Every retry but the first waits in [`Disk::back_off`].
 const DESCRIPTOR_ATTEMPTS: u32 = 6_000;
-/// Buffers of a write that fit on the stack.
-const FEW_BUFFERS: usize = 16;
+/// The number of a write's buffers whose slices can be copied on the stack.
+const STACK_BUFFERS: usize = 16;
 
-/// Wraps a disk; see the module.
+/// A disk that bounds its open files, and retries an operation that runs out of descriptors or space.
 #[derive(Clone)]
 pub struct BudgetedDisk(Arc<Shared>);
 
@@ -38,6 +38,7 @@ struct Shared {
     inner: Arc<dyn Disk>,
     files: FileCache,
     log_dirs: Vec<PathBuf>,
+    /// Held while a ballast file is shrunk, so that threads release one step at a time.
     releasing: Mutex<()>,
 }
 
@@ -52,13 +53,16 @@ impl BudgetedDisk {
         }))
     }
 
-    /// The log directory whose ballast `path` may use. Compaction can wait for space and gets none.
+    /// Returns the index of the log directory whose ballast `path` may use. Compaction can wait for space, so its
+    /// files use no ballast.
     fn ballast_of(&self, path: &Path) -> Option<usize> {
         let can_wait =
             path.ends_with(ballast::FILE_NAME) || path.to_string_lossy().ends_with(suffix::CLEANED);
         self.0.log_dirs.iter().position(|dir| !can_wait && path.starts_with(dir))
     }
 
+    /// Calls `run` until it no longer fails for lack of descriptors or space, or nothing more can be freed. `ballast`
+    /// is the index of the log directory whose ballast may be released.
     fn retry<T>(
         &self,
         ballast: Option<usize>,
@@ -188,11 +192,11 @@ impl RangeFile for BudgetedFile {
 
 impl File for BudgetedFile {
     fn write_at(&self, buffers: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
-        // A partial write advances the slices, so each attempt gets its own.
-        self.disk.retry(self.ballast, |_| match [IoSlice::new(&[]); FEW_BUFFERS].get_mut(..buffers.len()) {
-            Some(few) => {
-                few.copy_from_slice(buffers);
-                self.inner.write_at(few, position)
+        // A partial write advances the slices, so each attempt gets its own copy of them.
+        self.disk.retry(self.ballast, |_| match [IoSlice::new(&[]); STACK_BUFFERS].get_mut(..buffers.len()) {
+            Some(slices) => {
+                slices.copy_from_slice(buffers);
+                self.inner.write_at(slices, position)
             }
             None => self.inner.write_at(&mut buffers.to_vec(), position),
         })

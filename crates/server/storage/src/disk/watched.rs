@@ -17,10 +17,10 @@ use wire::piece::RangeFile;
 use super::activity::DirActivity;
 use super::{DirEntry, Disk, File, Lock, Mapping, Metadata, OpenMode, Space};
 
-/// A sync of more than this may take seconds.
+/// An fsync of more unwritten data than this may take seconds on a healthy disk.
 const LARGE_BACKLOG_BYTES: u64 = 64 << 20;
 
-/// Wraps a disk; see the module.
+/// A disk that counts and times the operations in each log directory, so that a watchdog can detect a hung disk.
 pub struct WatchedDisk {
     inner: Arc<dyn Disk>,
     dirs: Vec<(PathBuf, Arc<DirActivity>)>,
@@ -46,7 +46,7 @@ impl WatchedDisk {
     /// Watches the operations below each of `dirs`. `clock` times the writes and syncs.
     pub fn new(inner: Arc<dyn Disk>, dirs: &[PathBuf], clock: fn() -> MonoTime) -> Self {
         let mut dirs: Vec<_> = dirs.iter().map(|dir| (dir.clone(), Arc::default())).collect();
-        // One may be inside another.
+        // One log directory may be inside another, so the deepest directories are matched first.
         dirs.sort_by_key(|(dir, _)| std::cmp::Reverse(dir.components().count()));
         Self { inner, dirs, clock }
     }
@@ -218,7 +218,7 @@ impl Mapping for WatchedMapping {
     }
 
     fn store_all(&self, position: usize, words: &[[u8; 8]]) {
-        // A page fault waits for the disk.
+        // A store counts as an operation in flight, because its page fault can wait for the disk.
         let _in_flight = self.activity.begin();
         self.inner.store_all(position, words);
     }

@@ -22,9 +22,9 @@ const VERSION: i16 = 0;
 pub struct AbortedTransaction {
     /// The producer id.
     pub producer_id: ProducerId,
-    /// The offset of its first record.
+    /// The offset of the transaction's first record.
     pub first_offset: Offset,
-    /// The offset of its abort marker.
+    /// The offset of the transaction's abort marker.
     pub last_offset: Offset,
     /// The last stable offset after the abort.
     pub last_stable: Offset,
@@ -38,7 +38,16 @@ impl AbortedTransaction {
         }
     }
 
-    /// Decodes the complete entries of a file, up to the first with an unknown version.
+    /// Encodes `transactions` as the consecutive entries of a file.
+    pub(crate) fn encode_all(transactions: &[Self]) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(transactions.len() * ENTRY_SIZE);
+        for transaction in transactions {
+            transaction.encode(&mut bytes);
+        }
+        bytes
+    }
+
+    /// Decodes the complete entries of a file, up to the first entry with an unknown version.
     pub(crate) fn decode_all(bytes: Vec<u8>) -> Vec<Self> {
         let count = bytes.len() / ENTRY_SIZE;
         let mut reader = Reader::new(Bytes::from(bytes));

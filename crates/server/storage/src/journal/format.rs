@@ -6,7 +6,8 @@
 //! withdrawal  2, segment id u64
 //! target      topic id 16 bytes, the segment's base offset i64, length u16, "topic-partition"
 //! ```
-//! A file ends before the first frame that is invalid or has another generation than the first.
+//! A file ends before the first frame that is invalid, or whose generation differs from that of the file's first
+//! frame.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,13 +33,14 @@ pub(super) struct Target {
 }
 
 pub(super) enum Entry {
-    /// Its last `length` bytes are the batches.
+    /// Batches that were written at `position` of a segment. The batches are the last `length` bytes of the encoded
+    /// entry.
     Batches { segment_id: u64, target: Target, position: u64, length: usize },
-    /// The segment's earlier entries are void.
+    /// Voids the earlier entries of the segment.
     Withdrawal { segment_id: u64 },
 }
 
-/// A frame and its place.
+/// A frame, with its generation and its position in the journal file.
 pub(super) struct Frame {
     pub(super) generation: u64,
     pub(super) position: u64,
@@ -75,7 +77,7 @@ impl Target {
 }
 
 impl Entry {
-    /// Takes one entry from the start of `bytes`. Returns `None` if it is malformed or of an unknown kind.
+    /// Takes one entry from the start of `bytes`. Returns `None` if the entry is malformed or of an unknown kind.
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let kind = bytes.try_get_u8().ok()?;
         let segment_id = bytes.try_get_u64().ok()?;
@@ -103,7 +105,7 @@ impl Frame {
         Self { generation, position, bytes: vec![0; FRAME_HEADER_BYTES] }
     }
 
-    /// Reads the frame at `position`. Returns `None` if no valid one is there.
+    /// Reads the frame at `position`. Returns `None` if no valid frame is there.
     pub(super) fn read(file: &dyn File, position: u64, file_bytes: u64) -> io::Result<Option<Self>> {
         let mut header = [0; FRAME_HEADER_BYTES];
         read_full(file, &mut header, position)?;
@@ -114,6 +116,7 @@ impl Frame {
         if position + size as u64 > file_bytes {
             return Ok(None);
         }
+
         let mut frame = Self { generation, position, bytes: vec![0; size] };
         read_full(file, &mut frame.bytes, position)?;
         let is_valid = crc == crc32c(&frame.bytes[CRC_BYTES..]);

@@ -12,26 +12,30 @@ use crate::disk::read_full;
 use crate::error::Error;
 use crate::log::Log;
 
-/// For a larger write, a second copy costs more than an fsync of its own.
+/// The size of the largest write that is copied to the journal. For a larger write, the copy costs more than an fsync
+/// of the segment.
 const WRITE_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether the journal has all of a log's writes since the last job that fsyncs its active segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Coverage {
+    /// The journal lacks some writes, so the log must fsync its own segment.
     #[default]
     Incomplete,
-    /// That job is in flight, and covers the segment up to this position. A replay could not place an entry yet.
+    /// An fsync of the active segment is in flight, and covers the segment up to this position. Later writes are not
+    /// journaled yet, because a replay could not place them before that fsync is done.
     AfterSync(u64),
-    /// It has, in the entries up to this one.
+    /// The journal has all writes, in the entries up to this ticket.
     Complete(Ticket),
 }
 
 /// A log's link to the journal of its directory.
 pub(crate) struct Member {
     journal: Arc<Journal>,
-    /// Never held during I/O.
+    /// This lock is never held during I/O.
     state: Mutex<MemberState>,
-    /// Held during a withdrawal, because another thread than the log's owner renames its directory.
+    /// This lock is held during a withdrawal, because a thread other than the log's owner may rename the log's
+    /// directory.
     withdrawing: Mutex<()>,
 }
 
@@ -39,13 +43,13 @@ pub(crate) struct Member {
 struct MemberState {
     /// The active segment, if it has valid entries.
     segment: Option<Arc<JournaledSegment>>,
-    /// The directory is renamed, so another log may take its name.
+    /// Whether the log's directory is being renamed, so that another log may take its name.
     is_retired: bool,
 }
 
 impl Member {
-    /// Makes the log independent of the journal until its next write. This must precede a roll, a truncation and a
-    /// rename, or a replay would undo them.
+    /// Makes the log independent of the journal until the log's next write. A withdrawal must precede a roll, a
+    /// truncation and a rename, because a replay would otherwise undo them.
     pub(crate) fn withdraw(&self) -> Result<(), Error> {
         let _withdrawing = self.withdrawing.lock();
         let Some(segment) = self.state.lock().segment.clone() else { return Ok(()) };
@@ -54,7 +58,7 @@ impl Member {
         Ok(())
     }
 
-    /// Withdraws the log for good.
+    /// Withdraws the log from the journal permanently.
     pub(crate) fn retire(&self) -> Result<(), Error> {
         self.state.lock().is_retired = true;
         self.withdraw()
@@ -70,7 +74,8 @@ impl Member {
         Offset(state.segment.as_ref().map_or(0, |segment| segment.synced_end.load(Ordering::Acquire)))
     }
 
-    /// Keeps the log's entries, which may now be the only copies. A log that was deleted under its job has none.
+    /// Fails the journal after a failed fsync of the log, which keeps the log's entries: they may now be the only
+    /// copies. A log that was deleted while its job was queued has no entries, and leaves the journal intact.
     pub(crate) fn on_failed_sync(&self) {
         if self.state.lock().segment.is_some() {
             self.journal.fail();
@@ -79,8 +84,8 @@ impl Member {
 }
 
 impl Log {
-    /// Lets the log use the journal of its log directory whenever it has `flush.messages=1`. This must be repeated after
-    /// a move to another directory.
+    /// Lets the log use the journal of its log directory whenever the log has `flush.messages=1`. Call this again
+    /// after a move to another directory.
     pub fn use_journal(&mut self, journal: &Arc<Journal>) {
         assert_eq!(
             self.location.dir().parent(),
@@ -119,13 +124,15 @@ impl Log {
         self.durability.coverage = last.map_or(Coverage::Incomplete, Coverage::Complete);
     }
 
-    /// Returns `None` after an error, which the segment's own fsync then reports.
+    /// Reads a range of the active segment. Returns `None` after an error, which the segment's own fsync then reports.
     fn read_active(&self, position: u64, length: usize) -> Option<Vec<u8>> {
         let mut bytes = vec![0; length];
         let filled = read_full(&*self.active.segment.opened().ok()?, &mut bytes, position).ok()?;
         (filled == length).then_some(bytes)
     }
 
+    /// Adds a write to the journal. Returns `None` if the log or the write is not eligible, or the journal has no
+    /// room.
     fn try_copy_to_journal<'a>(
         &self,
         position: u64,
@@ -138,6 +145,7 @@ impl Log {
         if state.is_retired || self.config.flush_messages > 1 || active.size() - position > WRITE_BYTES_MAX {
             return None;
         }
+
         let journal = &member.journal;
         let segment = state.segment.get_or_insert_with(|| {
             let target = Target { topic_id, partition: self.topic_partition.clone(), base: active.base() };

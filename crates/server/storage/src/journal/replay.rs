@@ -1,9 +1,10 @@
-//! Writes a journal's batches to their segments, and removes it.
+//! Replays a journal: writes its batches to their segments, and then removes the journal.
 //!
-//! Another program that opens the logs goes on without the records that only the journal has, and may use their offsets
-//! again. Those records are therefore quarantined, and no segment is changed. So are those whose segment is gone or too short.
+//! If another program has opened the logs meanwhile, it went on without the records that only the journal has, and may
+//! have used their offsets again. Those records are then quarantined, and no segment is changed. Records whose segment
+//! is missing or too short are quarantined too.
 //!
-//! Invariant: a crash during a replay leaves a directory in which it can start again
+//! Invariant: a crash during a replay leaves a directory in which the replay can start again
 //! (`a_replay_survives_a_crash_at_every_step`).
 
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ use crate::{partition_metadata, quarantine};
 
 const LOGGED_PARTITIONS_MAX: usize = 20;
 
-/// An open file, with what its errors name.
+/// An open file with its path, for error messages, and its metadata at the time of opening.
 struct NamedFile {
     file: Arc<dyn File>,
     path: PathBuf,
@@ -54,7 +55,8 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
     Ok(is_there(disk, &dir.join(FILE_NAMES[0]))? || is_there(disk, &dir.join(FILE_NAMES[1]))?)
 }
 
-/// Fails if `dir` had a journal, and has lost a file of it. A copy with a shell's `*` leaves both out.
+/// Fails if `dir` had a journal and has lost one of the journal's files. Copying a directory with a shell's `*` leaves
+/// out both files, because their names begin with a dot.
 pub(crate) fn check_complete(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     if !is_there(disk, &dir.join(WITNESS_DIR).join(WITNESS_FILE))? {
         return Ok(());
@@ -81,10 +83,13 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
     if files.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut segments = BTreeMap::new();
     for file in &files {
         read_entries(file, &mut segments)?;
     }
+
+    // Without the witness, another program has opened the logs, so nothing may be written to the segments.
     let witness_dir = dir.join(WITNESS_DIR);
     let has_witness = is_there(disk, &witness_dir.join(WITNESS_FILE))?;
     let mut quarantined = Vec::new();
@@ -101,22 +106,28 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
         for write in &writes[..writes.len() - unapplied.len()] {
             *replayed_bytes.entry(target.partition.dir_name()).or_default() += write.length;
         }
+
         quarantined.extend(quarantine_missing(disk, dir, target, segment.as_ref(), unapplied)?);
         if let Some(segment) = &segment {
             segment.sync()?;
         }
     }
+
     if !replayed_bytes.is_empty() {
         let bytes: usize = replayed_bytes.values().sum();
         let examples =
             Vec::from_iter(replayed_bytes.keys().take(LOGGED_PARTITIONS_MAX).map(String::as_str)).join(", ");
         tracing::info!(dir = %dir.display(), bytes, partitions = replayed_bytes.len(), examples, "replayed the journal");
     }
+
+    // The witness is removed before the journal files, because a witness without both files means that a file was
+    // lost.
     if has_witness {
         remove_dir_with_files(disk, &witness_dir)?;
         disk.sync_dir(dir).context("sync", dir)?;
     }
-    // The newer file may void entries of the older one.
+
+    // The older file is removed first, because the newer file may void some of the older file's entries.
     for file in &files {
         disk.remove_file(&file.path).context("remove", &file.path)?;
         disk.sync_dir(dir).context("sync", dir)?;
@@ -135,7 +146,7 @@ fn open_oldest_first(disk: &dyn Disk, dir: &Path) -> Result<Vec<NamedFile>, Erro
     Ok(files.into_iter().map(|(_, file)| file).collect())
 }
 
-/// Applies the entries of one file to `segments`, which is by segment id.
+/// Applies the entries of one journal file to `segments`, which is keyed by segment id.
 fn read_entries<'a>(
     journal: &'a NamedFile,
     segments: &mut BTreeMap<u64, SegmentWrites<'a>>,
@@ -165,7 +176,7 @@ fn read_entries<'a>(
     Ok(())
 }
 
-/// Returns whether the partition is there, and does not belong to another topic of that name.
+/// Returns whether the target's partition directory exists, and does not belong to another topic of the same name.
 fn has_log(disk: &dyn Disk, dir: &Path, target: &Target) -> Result<bool, Error> {
     let log = dir.join(target.partition.dir_name());
     match partition_metadata::read(disk, &log.join(partition_metadata::FILE_NAME)) {
@@ -175,9 +186,11 @@ fn has_log(disk: &dyn Disk, dir: &Path, target: &Target) -> Result<bool, Error> 
     }
 }
 
-/// Returns the writes from the first one on that would leave a gap, or whose place has another batch.
+/// Applies `writes` to the segment, and returns those that were not applied. The replay stops at the first write that
+/// would leave a gap, or at whose position the segment has a different batch.
 ///
-/// It also writes what the file seems to have, because after a failed fsync only the page cache has that.
+/// Even bytes that the segment already seems to have are written again, because after a failed fsync they may exist
+/// only in the page cache.
 fn replay<'a>(segment: &NamedFile, writes: &'a [Write<'a>]) -> Result<&'a [Write<'a>], Error> {
     let mut end = segment.length;
     for (index, write) in writes.iter().enumerate() {
@@ -195,6 +208,7 @@ fn replay<'a>(segment: &NamedFile, writes: &'a [Write<'a>]) -> Result<&'a [Write
 fn has_other_batch(segment: &NamedFile, position: u64, batches: &[u8]) -> Result<bool, Error> {
     let identity = |batch: &Batch<'_>| (batch.partition_leader_epoch(), batch.crc());
     let header = segment.read(position, BATCH_HEADER_SIZE)?;
+
     let Ok(found) = Batch::parse_header(&header) else { return Ok(false) };
     if Batch::parse_header(batches).is_ok_and(|own| identity(&own) == identity(&found)) {
         return Ok(false);
@@ -211,16 +225,19 @@ fn quarantine_missing(
     segment: Option<&NamedFile>,
     mut writes: &[Write<'_>],
 ) -> Result<Option<PathBuf>, Error> {
+    // Skip the leading writes that the segment already has.
     while let Some(segment) = segment
         && let [first, rest @ ..] = writes
         && segment.read(first.position, first.length)? == first.batches()?
     {
         writes = rest;
     }
+
     let Some(first) = writes.first() else { return Ok(None) };
     let offset = first_offset(&first.batches()?).unwrap_or(target.base);
     let log = dir.join(target.partition.dir_name());
     let folder = quarantine::create_folder(disk, &log, &target.partition, offset, first.journal.modified)?;
+
     let path = FileKind::Log.path(&folder, offset);
     let file = disk.open(&path, OpenMode::Truncate).context("create", &path)?;
     let mut position = 0;
@@ -229,6 +246,7 @@ fn quarantine_missing(
         position += write.length as u64;
     }
     file.sync_data().context("sync", &path)?;
+
     tracing::error!(
         partition = %target.partition, %offset, quarantine = %folder.display(),
         "the log was shortened, or opened by another program, since its journal was written; the records that it lacks are quarantined"
@@ -251,7 +269,7 @@ impl Write<'_> {
 }
 
 impl NamedFile {
-    /// Returns `None` if the file is missing.
+    /// Opens the file for reading and writing. Returns `None` if the file is missing.
     fn open(disk: &dyn Disk, path: PathBuf) -> Result<Option<Self>, Error> {
         let metadata = match disk.metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -265,7 +283,7 @@ impl NamedFile {
         Frame::read(&*self.file, position, self.length).context("read", &self.path)
     }
 
-    /// Returns fewer bytes where the file ended when it was opened.
+    /// Reads `length` bytes at `position`, or fewer if the file was shorter when it was opened.
     fn read(&self, position: u64, length: usize) -> Result<Vec<u8>, Error> {
         let mut bytes = vec![0; self.length.saturating_sub(position).min(length as u64) as usize];
         read_full(&*self.file, &mut bytes, position).context("read", &self.path)?;

@@ -1,5 +1,5 @@
-//! Duplicate detection for idempotent producers: a retry of one of the last five batches gets its original
-//! offsets and is not appended.
+//! Duplicate detection for idempotent producers: a retry of one of the last five batches gets its original offsets and
+//! is not appended.
 //!
 //! After a restart a producer retries its unacknowledged batches, but a snapshot stores only its last batch.
 //! When a sequence number goes backwards, the log is scanned for the earlier batches, once per producer.
@@ -25,12 +25,12 @@ impl ProducerStateManager {
         })
     }
 
-    /// Returns the offsets to scan if `batch` may duplicate one that the producer snapshot omitted.
+    /// Returns the offsets to scan if `batch` may duplicate a batch that the producer snapshot omitted.
     pub(crate) fn duplicate_scan_range(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
         self.entries.get(&batch.producer_id)?.duplicate_scan_range(batch)
     }
 
-    /// Adds batches that precede a producer's cached ones. `found` is ordered oldest first.
+    /// Adds batches that precede a producer's cached batches. `found` is ordered oldest first.
     pub(crate) fn prepend_batches(&mut self, id: ProducerId, found: &[BatchEntry]) {
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.prepend_batches(found);
@@ -39,13 +39,14 @@ impl ProducerStateManager {
 }
 
 impl Log {
-    /// Reloads the producer's batches that precede its cached ones, and returns the one that `retried`
+    /// Reloads the producer's batches that precede its cached batches, and returns the batch that `retried`
     /// duplicates.
     pub(crate) fn find_duplicate_in_log(
         &mut self,
         retried: &ProducerBatch,
     ) -> Result<Option<BatchEntry>, Error> {
         let Some(range) = self.producers.duplicate_scan_range(retried) else { return Ok(None) };
+
         let mut found = Vec::new();
         let segments = self.segments();
         let first = segments.partition_point(|segment| segment.base() <= range.start).saturating_sub(1);
@@ -53,18 +54,21 @@ impl Log {
             let size = segment.size();
             let position = segment.find(range.start, size)?.map_or(size, |batch| batch.position);
             let mut scan = segment.scan(position, size)?;
-            while let Some((at, bytes)) = segment.step(scan.next_for_replay())? {
-                if at.base_offset >= range.end {
+            while let Some((scanned, bytes)) = segment.step(scan.next_for_replay())? {
+                if scanned.base_offset >= range.end {
                     break;
                 }
+
                 let batch = Batch::parse_header(bytes).ok().filter(|batch| !batch.attributes().is_control());
                 let written = batch.and_then(|batch| ProducerBatch::of(&batch));
-                let is_same_producer = |one: &ProducerBatch| {
-                    (one.producer_id, one.producer_epoch) == (retried.producer_id, retried.producer_epoch)
+                let is_same_producer = |candidate: &ProducerBatch| {
+                    (candidate.producer_id, candidate.producer_epoch)
+                        == (retried.producer_id, retried.producer_epoch)
                 };
-                found.extend(written.filter(is_same_producer).map(|one| one.entry()));
+                found.extend(written.filter(is_same_producer).map(|candidate| candidate.entry()));
             }
         }
+
         self.producers.prepend_batches(retried.producer_id, &found);
         Ok(self.producers.duplicate(retried))
     }

@@ -14,13 +14,13 @@ const DUPLICATE_SCAN_OFFSETS: i32 = 1_000_000;
 /// The cached metadata of a producer's batch (Kafka's `BatchMetadata`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchEntry {
-    /// The sequence of its last record.
+    /// The sequence number of the batch's last record.
     pub last_sequence: Sequence,
-    /// The offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: Offset,
-    /// Last offset minus first.
+    /// The batch's last offset minus its first offset.
     pub offset_delta: i32,
-    /// Its greatest timestamp.
+    /// The batch's max timestamp.
     pub timestamp: i64,
 }
 
@@ -28,13 +28,14 @@ pub struct BatchEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerEntry {
     epoch: ProducerEpoch,
-    /// Oldest first; only the first `count` are valid.
+    /// The cached batches, oldest first. Only the first `count` are valid.
     batches: [BatchEntry; BATCHES_MAX],
     count: u8,
     coordinator_epoch: i32,
     last_timestamp: i64,
     transaction_start: Option<Offset>,
-    /// The entry came from a snapshot, which stores only the last batch, so the log may have earlier ones.
+    /// Whether the entry came from a snapshot, which stores only the last batch, so that the log may have earlier
+    /// batches.
     is_partial: bool,
 }
 
@@ -104,6 +105,7 @@ impl ProducerEntry {
         self.transaction_start
     }
 
+    /// Sets the producer epoch. A new epoch forgets the cached batches.
     pub(super) fn set_epoch(&mut self, epoch: ProducerEpoch) {
         if self.epoch != epoch {
             self.epoch = epoch;
@@ -117,26 +119,37 @@ impl ProducerEntry {
         self.is_partial = self.count > 0;
     }
 
-    /// Returns the offsets to scan if `batch` may duplicate one that precedes the cached batches.
+    /// Returns the offsets to scan if `batch` may duplicate a batch that precedes the cached batches.
     pub(super) fn duplicate_scan_range(&self, batch: &ProducerBatch) -> Option<Range<Offset>> {
-        let oldest =
-            self.batches().next().filter(|_| self.is_partial && self.epoch == batch.producer_epoch)?;
+        if !self.is_partial || self.epoch != batch.producer_epoch {
+            return None;
+        }
+        let oldest = self.batches().next()?;
+
         // Sequence numbers wrap from `i32::MAX` to 0.
         let distance = oldest.base_sequence().0.wrapping_sub(batch.last_sequence.0) & i32::MAX;
+        if !(1..=DUPLICATE_SCAN_OFFSETS).contains(&distance) {
+            return None;
+        }
+
         let end = oldest.base_offset();
-        (1..=DUPLICATE_SCAN_OFFSETS)
-            .contains(&distance)
-            .then(|| end.plus(-i64::from(DUPLICATE_SCAN_OFFSETS))..end)
+        Some(end.plus(-i64::from(DUPLICATE_SCAN_OFFSETS))..end)
     }
 
-    /// Adds batches that precede the cached ones, keeping the last five. `found` is ordered oldest first.
+    /// Adds batches that precede the cached batches, keeping the last five. `found` is ordered oldest first.
     pub(super) fn prepend_batches(&mut self, found: &[BatchEntry]) {
-        let (known, last_timestamp) = (*self, self.last_timestamp);
+        let known = *self;
         self.count = 0;
-        found.iter().copied().chain(known.batches()).for_each(|batch| self.push(batch));
-        (self.last_timestamp, self.is_partial) = (last_timestamp, false);
+        for batch in found.iter().copied().chain(known.batches()) {
+            self.push(batch);
+        }
+
+        // `push` has overwritten the timestamp, which may be that of a later marker.
+        self.last_timestamp = known.last_timestamp;
+        self.is_partial = false;
     }
 
+    /// Caches a new last batch, and drops the oldest batch if five are cached.
     pub(super) fn push(&mut self, batch: BatchEntry) {
         if usize::from(self.count) == BATCHES_MAX {
             self.batches.rotate_left(1);

@@ -17,10 +17,12 @@ impl ProducerStateManager {
         if origin == Origin::Replication {
             return Ok(());
         }
+
         entry.check_epoch(batch.producer_id, batch.producer_epoch, batch.base_offset)?;
         if origin == Origin::Client {
             entry.check_sequence(batch)?;
         }
+
         if entry.transaction_start().is_some() && !batch.transactional {
             return Err(ProducerRefusal {
                 code: ErrorCode::INVALID_TXN_STATE,
@@ -33,10 +35,13 @@ impl ProducerStateManager {
     /// Checks that a transaction marker may be appended.
     ///
     /// # Errors
-    /// Its producer epoch or coordinator epoch is fenced.
+    /// The marker's producer epoch or coordinator epoch is fenced.
     pub fn check_marker(&self, marker: &Marker, origin: Origin) -> Result<(), ProducerRefusal> {
         let Some(entry) = self.entries.get(&marker.producer_id) else { return Ok(()) };
         entry.check_epoch(marker.producer_id, marker.producer_epoch, marker.offset)?;
+
+        // A marker of transaction version 2 bumps the epoch. A marker that has the open transaction's own epoch is
+        // thus a delayed marker of an earlier transaction.
         let is_open = entry.transaction_start().is_some();
         if origin == Origin::EpochMarker && is_open && marker.producer_epoch == entry.epoch() {
             return Err(ProducerRefusal {
@@ -47,6 +52,7 @@ impl ProducerStateManager {
                 ),
             });
         }
+
         if marker.coordinator_epoch < entry.coordinator_epoch() {
             return Err(ProducerRefusal {
                 code: ErrorCode::TRANSACTION_COORDINATOR_FENCED,
@@ -96,6 +102,7 @@ impl ProducerEntry {
                 ),
             })
         };
+
         if self.epoch() == ProducerEpoch::NONE {
             // Without a known epoch there is no sequence to check against.
             return Ok(());
@@ -107,6 +114,7 @@ impl ProducerEntry {
                 refused("is not 0 in a new producer epoch")
             };
         }
+
         let next = match self.last_batch() {
             Some(last) if last.last_sequence.0 >= 0 => last.last_sequence.advanced(1),
             _ => Sequence(0),

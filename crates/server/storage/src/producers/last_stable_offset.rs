@@ -6,8 +6,8 @@ use super::{CompletedTransaction, Marker, ProducerStateManager};
 use crate::index::AbortedTransaction;
 
 impl ProducerStateManager {
-    /// Applies a marker that is staged or already in the log. Returns the transaction that it completes, if
-    /// one was open.
+    /// Applies a marker that is staged or already in the log. Returns the transaction that the marker completes, if
+    /// the producer had an open transaction.
     pub fn apply_marker(&mut self, marker: &Marker) -> Option<CompletedTransaction> {
         let entry = self.entries.entry(marker.producer_id).or_default();
         entry.set_epoch(marker.producer_epoch);
@@ -16,6 +16,7 @@ impl ProducerStateManager {
         let first_offset = entry.transaction_start();
         entry.set_transaction_start(None);
         self.advance(marker.offset.next());
+
         let first_offset = first_offset?;
         self.ongoing.remove(&first_offset);
         self.unreplicated.insert(first_offset, marker.offset);
@@ -55,8 +56,9 @@ impl ProducerStateManager {
 
     /// Removes the open transactions that have no record at or above the log start offset.
     ///
-    /// A replay from that offset does not see them, but a snapshot or the recovery of a whole segment does. If a
-    /// mirror has truncated the marker of one, it would hold back the last stable offset only after some restarts.
+    /// A replay from the log start offset does not see such a transaction, but a snapshot or the recovery of a whole
+    /// segment does. If a mirror has truncated the transaction's marker, the transaction would otherwise hold back the
+    /// last stable offset after some restarts and not after others.
     pub(crate) fn remove_deleted_transactions(&mut self, log_start: Offset) {
         self.ongoing.retain(|_, id| {
             let Some(entry) = self.entries.get_mut(id) else { return true };

@@ -8,8 +8,8 @@
 //!  |       |rest     |          |i32, first offset of the open transaction i64 (-1: none)
 //!  +-------+---------+----------+-------------------------------------------------------------------
 //! ```
-//! Only each producer's last batch is stored; earlier ones are read from the log on demand (see
-//! [`crate::append`]). A torn or corrupt snapshot is ignored.
+//! Only each producer's last batch is stored; earlier batches are read from the log on demand (see [`crate::append`]).
+//! A torn or corrupt snapshot is ignored.
 
 use std::path::Path;
 
@@ -38,6 +38,7 @@ impl ProducerStateManager {
         for (id, entry) in &self.entries {
             put_entry(&mut bytes, *id, entry);
         }
+
         let crc = crc32c(&bytes[CRC_END..]);
         bytes[2..CRC_END].copy_from_slice(&crc.to_be_bytes());
         bytes
@@ -59,18 +60,21 @@ impl ProducerStateManager {
         if version != VERSION {
             return Err(invalid(format!("unknown version {version}")));
         }
+
         let stored = reader.u32()?;
         let computed = crc32c(reader.rest());
         if stored != computed {
             return Err(invalid(format!("checksum {stored:08x}, computed {computed:08x}")));
         }
+
         let count = reader.i32()?;
         if count < 0 || count as usize * ENTRY_SIZE != reader.remaining() {
             return Err(invalid(format!("{count} entries in {} bytes", reader.remaining())));
         }
+
         let mut producers = Self::starting_at(end);
         for _ in 0..count {
-            let (id, entry) = entry(&mut reader)?;
+            let (id, entry) = read_entry(&mut reader)?;
             if entry.is_expired(now_ms, expiration_ms) {
                 continue;
             }
@@ -83,7 +87,7 @@ impl ProducerStateManager {
     }
 }
 
-/// Reads a snapshot file. Returns `None` if it is missing, torn or corrupt.
+/// Reads a snapshot file. Returns `None` if the file is missing, torn or corrupt.
 ///
 /// # Errors
 /// An I/O operation failed.
@@ -116,7 +120,7 @@ fn put_entry(out: &mut Vec<u8>, id: ProducerId, entry: &ProducerEntry) {
     out.extend_from_slice(&entry.transaction_start().map_or(-1, |start| start.0).to_be_bytes());
 }
 
-fn entry(reader: &mut Reader) -> Result<(ProducerId, ProducerEntry), DecodeError> {
+fn read_entry(reader: &mut Reader) -> Result<(ProducerId, ProducerEntry), DecodeError> {
     let id = ProducerId(reader.i64()?);
     let mut entry = ProducerEntry::default();
     entry.set_epoch(ProducerEpoch(reader.i16()?));
@@ -129,6 +133,7 @@ fn entry(reader: &mut Reader) -> Result<(ProducerId, ProducerEntry), DecodeError
         entry.push(BatchEntry { last_sequence, last_offset, offset_delta, timestamp });
         entry.set_partial();
     }
+
     entry.set_last_timestamp(timestamp);
     entry.set_coordinator_epoch(reader.i32()?);
     let start = Offset(reader.i64()?);

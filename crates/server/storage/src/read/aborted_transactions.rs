@@ -39,7 +39,7 @@ impl LogReader {
     ) -> Result<Vec<AbortedTransaction>, Error> {
         let mut found = self.aborted_transactions(from, up_to)?;
         if found.iter().any(|transaction| transaction.first_offset > from) {
-            // Omit transactions that start after the returned records; every later fetch would repeat them.
+            // Omit transactions that start after the returned records, because every later fetch would repeat them.
             let end = match self.end_of_read(from, bytes) {
                 Err(error) if error.is_gone() => None,
                 other => other?,
@@ -55,7 +55,7 @@ impl LogReader {
         segments[first..].iter().find(|segment| segment.aborted().is_err()).map(|segment| segment.base())
     }
 
-    /// Returns the segments, and the index of the one that contains `from`.
+    /// Returns the segments, and the index of the segment that contains `from`.
     fn segments_from(&self, from: Offset) -> (Arc<[Arc<Segment>]>, usize) {
         let view = self.view();
         (view.segments.clone(), view.segment_of(from))
@@ -68,6 +68,7 @@ impl LogReader {
             let size = segment.size();
             let Some(batch) = segment.find(from, size)? else { continue };
             let end = (batch.position + bytes as u64).min(size);
+
             let mut next_offset = batch.next_offset();
             let mut scan = segment.scan(batch.end(), size)?;
             while let Some(batch) = segment.step(scan.next_header())?

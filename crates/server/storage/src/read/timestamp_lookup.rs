@@ -10,7 +10,7 @@ use base::ids::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use wire::batch::{Batch, TimestampType};
 use wire::compress::Decompressors;
-use wire::record::{Reading, RecordCursor, RecordHead};
+use wire::record::{Reading, RecordCursor, RecordHead, RecordsError};
 
 use super::LogReader;
 use crate::disk::read_full;
@@ -22,11 +22,11 @@ use crate::view::Ends;
 /// The result of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
-    /// Its timestamp in ms.
+    /// The record's timestamp in ms.
     pub timestamp: i64,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// The leader epoch of its batch.
+    /// The leader epoch of the record's batch.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -41,15 +41,15 @@ pub(crate) struct SegmentSlice {
 }
 
 impl LogReader {
-    /// Returns the first record whose timestamp is at least `timestamp`. The caller checks it against the
+    /// Returns the first record whose timestamp is at least `timestamp`. The caller must check the result against the
     /// high watermark.
     ///
     /// # Errors
     /// An I/O operation failed, or a batch is corrupt.
     pub fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampOffset>, Error> {
         self.search(|parts, log_start| {
-            for part in parts {
-                if let Some(found) = part.first_from(timestamp, log_start)? {
+            for slice in parts {
+                if let Some(found) = slice.first_from(timestamp, log_start)? {
                     return Ok(Some(found));
                 }
             }
@@ -57,22 +57,22 @@ impl LogReader {
         })
     }
 
-    /// Returns the first record at or above the log start offset with the largest timestamp; `None` if no
-    /// such record has one.
+    /// Returns the first record at or above the log start offset with the largest timestamp; `None` if no record there
+    /// has a timestamp.
     ///
     /// # Errors
     /// An I/O operation failed, or a batch is corrupt.
     pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampOffset>, Error> {
         self.search(|parts, log_start| {
             let mut largest: Option<(i64, &SegmentSlice)> = None;
-            for part in parts {
-                let found = part.largest_timestamp_from(log_start)?;
+            for slice in parts {
+                let found = slice.largest_timestamp_from(log_start)?;
                 if found >= 0 && largest.is_none_or(|(timestamp, _)| found > timestamp) {
-                    largest = Some((found, part));
+                    largest = Some((found, slice));
                 }
             }
             match largest {
-                Some((timestamp, part)) => part.first_from(timestamp, log_start),
+                Some((timestamp, slice)) => slice.first_from(timestamp, log_start),
                 None => Ok(None),
             }
         })
@@ -81,13 +81,14 @@ impl LogReader {
     /// Returns a consistent snapshot of the segments and the offsets.
     pub(crate) fn parts(&self) -> (Vec<SegmentSlice>, Ends) {
         let view = self.view();
-        let part = |(index, segment): (usize, &Arc<Segment>)| SegmentSlice {
+        let slice = |(index, segment): (usize, &Arc<Segment>)| SegmentSlice {
             segment: segment.clone(),
             size: view.size_of(index),
         };
-        (view.segments.iter().enumerate().map(part).collect(), view.ends)
+        (view.segments.iter().enumerate().map(slice).collect(), view.ends)
     }
 
+    /// Runs a lookup over a snapshot of the segments and the log start offset.
     fn search<T>(&self, run: impl Fn(&[SegmentSlice], Offset) -> Result<T, Error>) -> Result<T, Error> {
         let mut retried = false;
         loop {
@@ -142,7 +143,10 @@ impl SegmentSlice {
         if self.segment.base() >= log_start {
             return self.largest_timestamp();
         }
-        let (mut largest, mut scan) = (-1, self.segment.scan_near(log_start, self.size)?);
+
+        // The segment contains the log start offset, so its time index may reflect deleted records.
+        let mut largest = -1;
+        let mut scan = self.segment.scan_near(log_start, self.size)?;
         while let Some(batch) = self.segment.step(scan.next_header())? {
             if batch.base_offset >= log_start {
                 largest = largest.max(batch.max_timestamp);
@@ -176,11 +180,14 @@ pub(crate) fn first_in_batch(
         return Ok(Some(found(at.max_timestamp, at.last_offset)));
     }
     let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
-    // If compaction removed records, the base offset may no longer be the first record's.
-    let is_whole = i64::from(batch.record_count()) == i64::from(batch.last_offset_delta()) + 1;
-    if is_whole && batch.attributes().timestamp_type() == TimestampType::LogAppendTime {
+
+    // With `LogAppendTime` all records have the same timestamp, so the first record matches. But if compaction
+    // removed records, the base offset may no longer be the first record's.
+    let has_all_records = i64::from(batch.record_count()) == i64::from(batch.last_offset_delta()) + 1;
+    if has_all_records && batch.attributes().timestamp_type() == TimestampType::LogAppendTime {
         return Ok(Some(found(batch.max_timestamp(), batch.base_offset().max(log_start))));
     }
+
     let fits = |record: &RecordHead| record.timestamp >= timestamp && record.offset >= log_start;
     let record = DECOMPRESSORS.with_borrow_mut(|decompressors| {
         let mut records = RecordCursor::new(&batch, Reading::Lenient, decompressors)?;
@@ -192,12 +199,15 @@ pub(crate) fn first_in_batch(
 /// Returns the largest timestamp of a batch's records at or above `log_start`, or -1.
 pub(crate) fn largest_in_batch(bytes: &Bytes, log_start: Offset) -> Result<i64, String> {
     let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
-    let largest = DECOMPRESSORS.with_borrow_mut(|decompressors| {
-        RecordCursor::new(&batch, Reading::Lenient, decompressors)?.try_fold(-1, |largest: i64, record| {
-            record.map(
-                |record| if record.offset >= log_start { largest.max(record.timestamp) } else { largest },
-            )
-        })
+    let largest = DECOMPRESSORS.with_borrow_mut(|decompressors| -> Result<i64, RecordsError> {
+        let mut largest = -1;
+        for record in RecordCursor::new(&batch, Reading::Lenient, decompressors)? {
+            let record = record?;
+            if record.offset >= log_start {
+                largest = largest.max(record.timestamp);
+            }
+        }
+        Ok(largest)
     });
     largest.map_err(|error| error.to_string())
 }

@@ -8,8 +8,8 @@ use crate::leader_epochs::LeaderEpochCache;
 use crate::scan::{BatchInfo, Step};
 
 impl LogLoader {
-    /// Rebuilds epochs from batch headers: the checkpoint is missing, or a crash brought back records below
-    /// the log start.
+    /// Rebuilds the epochs before the cache's first entry from batch headers. This is needed if the checkpoint is
+    /// missing, or if a crash brought back records below the log start offset.
     pub(super) fn rebuild_leading_epochs(&mut self, log_start: Offset) -> Result<(), Error> {
         let first = self.epochs.entries().first().map(|entry| entry.start);
         let first = match first {
@@ -17,12 +17,13 @@ impl LogLoader {
             Some(first) if !self.recovery.clean && first > log_start => first,
             Some(_) => return Ok(()),
         };
+
         let mut found = LeaderEpochCache::default();
         for segment in self.segments.iter().take_while(|segment| segment.base() < first) {
             let mut scan = segment.scan(0, segment.size())?;
-            while let Step::Batch(at) = scan.next_header().map_err(|error| segment.read_failed(error))? {
-                if found.latest().is_none_or(|latest| at.leader_epoch > latest) {
-                    self.epochs_changed |= found.assign(at.leader_epoch, at.base_offset);
+            while let Step::Batch(scanned) = scan.next_header().map_err(|error| segment.read_failed(error))? {
+                if found.latest().is_none_or(|latest| scanned.leader_epoch > latest) {
+                    self.epochs_changed |= found.assign(scanned.leader_epoch, scanned.base_offset);
                 }
             }
         }
@@ -43,10 +44,16 @@ impl LogLoader {
             if low > high || is_known(high)? {
                 break;
             }
+
             while low < high {
                 let middle = low + (high - low) / 2;
-                (low, high) = if is_known(middle)? { (middle + 1, high) } else { (low, middle) };
+                if is_known(middle)? {
+                    low = middle + 1;
+                } else {
+                    high = middle;
+                }
             }
+
             let Some(first) = self.batch_from(Offset(low))? else { break };
             if !self.epochs.assign(first.leader_epoch, first.base_offset) {
                 break;
@@ -61,7 +68,7 @@ impl LogLoader {
         let first = self.segments.partition_point(|segment| segment.base() <= offset).saturating_sub(1);
         for segment in &self.segments[first..] {
             match segment.find(offset, segment.size()) {
-                // The scrub finds and repairs the corruption.
+                // A corrupt segment is skipped here, because the scrub finds and repairs the corruption.
                 Ok(None) | Err(Error::Corrupt { .. }) => {}
                 found => return found,
             }

@@ -16,10 +16,10 @@ use crate::location::LogLocation;
 use crate::producers::{CompletedTransaction, Marker, ProducerBatch, ProducerStateManager, snapshot};
 use crate::segment::Segment;
 
-/// Rebuilds the producer state at `range.end` from the latest valid snapshot at or below it, or else from
-/// `range.start`. Transactions that the replayed batches abort are added to `aborted`.
+/// Rebuilds the producer state at `range.end`, starting from the latest valid snapshot at or below that offset, or
+/// else from `range.start`. Transactions that the replayed batches abort are added to `aborted`.
 ///
-/// A snapshot below the first segment is ignored: the batches after it are deleted, so its stale sequence
+/// A snapshot below the first segment is ignored: the batches after that snapshot are deleted, so its stale sequence
 /// numbers would reject valid appends.
 pub(crate) fn load_producers(
     location: &LogLocation,
@@ -32,14 +32,15 @@ pub(crate) fn load_producers(
 ) -> Result<ProducerStateManager, Error> {
     let mut producers = ProducerStateManager::starting_at(range.start);
     let first_base = segments.first().map_or(range.end, |first| first.base());
-    for at in snapshots.iter().rev().filter(|at| (first_base..=range.end).contains(at)) {
-        let path = location.path(FileKind::ProducerSnapshot, *at);
+    for offset in snapshots.iter().rev().filter(|offset| (first_base..=range.end).contains(offset)) {
+        let path = location.path(FileKind::ProducerSnapshot, *offset);
         let expiration_ms = config.producer_id_expiration_ms;
-        if let Some(found) = snapshot::read(location.disk(), &path, *at, now.wall.0, expiration_ms)? {
+        if let Some(found) = snapshot::read(location.disk(), &path, *offset, now.wall.0, expiration_ms)? {
             producers = found;
             break;
         }
     }
+
     replay(&mut producers, segments, range.end, aborted)?;
     producers.advance(range.end);
     Ok(producers)
@@ -56,16 +57,18 @@ fn replay(
     if start >= end {
         return Ok(());
     }
+
     let first = segments.partition_point(|segment| segment.base() <= start).saturating_sub(1);
     for segment in segments[first.min(segments.len())..].iter().take_while(|segment| segment.base() < end) {
         let size = segment.size();
         let position = segment.find(start, size)?.map_or(size, |batch| batch.position);
         let mut scan = segment.scan(position, size)?;
-        while let Some((at, bytes)) = segment.step(scan.next_for_replay())? {
-            if at.base_offset >= end {
+        while let Some((scanned, bytes)) = segment.step(scan.next_for_replay())? {
+            if scanned.base_offset >= end {
                 return Ok(());
             }
-            let completed = apply(producers, bytes).map_err(|reason| segment.corrupt(at.position, reason))?;
+            let completed =
+                apply(producers, bytes).map_err(|reason| segment.corrupt(scanned.position, reason))?;
             aborted.extend(completed.and_then(|completed| completed.aborted()));
         }
     }
@@ -84,6 +87,7 @@ pub(crate) fn apply(
         producers.apply(&data);
         return Ok(None);
     }
+
     let marker = marker_of(bytes)?;
     Ok(marker.and_then(|marker| producers.apply_marker(&Marker { offset: batch.base_offset(), ..marker })))
 }

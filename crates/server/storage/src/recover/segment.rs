@@ -19,16 +19,16 @@ use crate::segment::Segment;
 pub(super) struct RecoveredSegment {
     /// The length of the valid prefix.
     pub(super) valid_bytes: u64,
-    /// One past its last record.
+    /// The offset after the last valid record.
     pub(super) end: Offset,
     pub(super) epochs_changed: bool,
-    /// The offset of the last accepted batch if it follows a gap and the next batch overlaps it: that offset
-    /// is corrupt.
+    /// The base offset of the last accepted batch, if that batch follows a gap and the next batch overlaps it. This
+    /// pattern shows that the accepted batch's base offset, which its CRC does not cover, is corrupt.
     pub(super) corrupt_offset: Option<Offset>,
 }
 
-/// Verifies a segment's batches up to the first invalid one, and rebuilds its indexes. Batches must end below
-/// `limit`, the next segment's base offset.
+/// Verifies a segment's batches up to the first invalid batch, and rebuilds the segment's indexes. Batches must end
+/// below `limit`, the next segment's base offset.
 pub(super) fn recover_segment(
     config: &LogConfig,
     segment: &Arc<Segment>,
@@ -48,64 +48,71 @@ pub(super) fn recover_segment(
             corrupt_offset: None,
         });
     }
+
     let mut active = ActiveSegment::new(segment.clone(), now.wall);
     let mut scan = segment.scan(0, size)?;
     let mut next = segment.base();
     let mut epochs_changed = false;
+    // The epoch cache as it was before the previous batch, if that batch started an epoch.
     let mut before_last_epoch = None;
     let mut valid_bytes = 0;
     let mut aborted = Vec::new();
-    let (mut after_gap, mut corrupt_offset) = (None, None);
+    // The previous batch's base offset, if that batch follows an offset gap.
+    let mut after_gap = None;
+    let mut corrupt_offset = None;
     loop {
-        let found = match scan.next_verified() {
-            Ok(Step::End) => None,
+        let checked = match scan.next_verified() {
+            Ok(Step::End) => break,
             Ok(Step::Batch((at, bytes))) => match check_offsets(&at, next, segment.base(), limit) {
                 Some(reason) => {
                     corrupt_offset = after_gap.filter(|_| at.base_offset < next);
-                    Some(Err(reason))
+                    Err(reason)
                 }
-                None => Some(apply(producers, bytes).map(|completed| (at, completed))),
+                None => apply(producers, bytes).map(|completed| (at, completed)),
             },
-            Ok(Step::Bad(bad)) => Some(Err(bad.reason)),
+            Ok(Step::Bad(bad)) => Err(bad.reason),
             Err(error) => return Err(segment.read_failed(error)),
         };
-        match found {
-            None => break,
-            Some(Ok((at, completed))) => {
-                aborted.extend(completed.and_then(|completed| completed.aborted()));
-                active.track_batch(
-                    at.max_timestamp,
-                    at.last_offset,
-                    at.position,
-                    at.size as u64,
-                    config.index_interval_bytes,
-                )?;
-                // The CRC does not cover the leader epoch. Epochs never decrease, so a lower one shows that
-                // the previous batch's was corrupt.
-                if let Some(before) = before_last_epoch.take_if(|_| {
-                    (0..epochs.latest().map_or(0, |latest| latest.0)).contains(&at.leader_epoch.0)
-                }) {
-                    *epochs = before;
-                }
-                if epochs.latest().is_none_or(|latest| at.leader_epoch > latest) {
-                    before_last_epoch = Some(epochs.clone());
-                    epochs_changed |= epochs.assign(at.leader_epoch, at.base_offset);
-                } else {
-                    before_last_epoch = None;
-                }
-                after_gap = (at.base_offset > next).then_some(at.base_offset);
-                next = at.next_offset();
-                valid_bytes = at.end();
-            }
-            Some(Err(reason)) => {
+        let (at, completed) = match checked {
+            Ok(valid) => valid,
+            Err(reason) => {
                 tracing::warn!(
                     segment = %segment.path().display(), position = valid_bytes, bytes = size - valid_bytes, reason,
                     "truncating the segment at an invalid batch"
                 );
                 break;
             }
+        };
+
+        aborted.extend(completed.and_then(|completed| completed.aborted()));
+        active.track_batch(
+            at.max_timestamp,
+            at.last_offset,
+            at.position,
+            at.size as u64,
+            config.index_interval_bytes,
+        )?;
+
+        // The CRC does not cover the leader epoch. Epochs never decrease, so a lower epoch shows that the
+        // previous batch's epoch was corrupt, and that epoch is taken back.
+        let latest_epoch = epochs.latest().map_or(0, |latest| latest.0);
+        if (0..latest_epoch).contains(&at.leader_epoch.0)
+            && let Some(before) = before_last_epoch.take()
+        {
+            *epochs = before;
         }
+        if epochs.latest().is_none_or(|latest| at.leader_epoch > latest) {
+            before_last_epoch = Some(epochs.clone());
+            epochs_changed |= epochs.assign(at.leader_epoch, at.base_offset);
+        } else {
+            before_last_epoch = None;
+        }
+
+        after_gap = (at.base_offset > next).then_some(at.base_offset);
+        next = at.next_offset();
+        valid_bytes = at.end();
     }
+
     let (timestamp, offset) = active.max_timestamp;
     segment.index_time(timestamp, offset)?;
     segment.flush_indexes()?;
@@ -150,15 +157,17 @@ pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(ActiveSegment,
     if segment.size() == 0 {
         return Ok((ActiveSegment::new(segment.clone(), now.wall), segment.base()));
     }
+
     let mut active = match segment.last_indexed()? {
         Some(_) => ActiveSegment {
             index_bytes: segment.index_bytes()?,
             ..ActiveSegment::from_time_index(segment, now)?
         },
-        // The scan below covers every batch, so the time index is not needed. Most logs of a large broker are
-        // this small.
+        // The scan below covers every batch, so the time index is not needed. Most logs of a large broker are too
+        // small to have an index entry.
         None => ActiveSegment::new(segment.clone(), now.wall),
     };
+
     let mut end = segment.base();
     let mut scan = segment.scan_tail(segment.size())?;
     while let Some(batch) = segment.step(scan.next_header())? {
@@ -168,6 +177,7 @@ pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(ActiveSegment,
         active.track_unindexed(&batch);
         end = batch.next_offset();
     }
+
     if active.first_timestamp.is_none() {
         active.first_timestamp = segment.first_batch()?.map(|first| first.max_timestamp);
     }
@@ -175,14 +185,16 @@ pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(ActiveSegment,
 }
 
 /// Repairs the active segment after a process crash: rebuilds the index entries that were only in memory, and
-/// truncates a partially written batch. Returns false on damage that an interrupted write cannot explain;
-/// then the segment needs full recovery.
+/// truncates a partially written batch. Returns false on damage that an interrupted write cannot explain, in which
+/// case the segment needs full recovery.
 pub(super) fn recover_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now) -> Result<bool, Error> {
     let size = segment.size();
     if size == 0 {
         segment.truncate_unread_indexes()?;
         return Ok(true);
     }
+
+    // Scan the headers from the last index entry on, and index the batches that follow that entry.
     let mut active = ActiveSegment::from_time_index(segment, now)?;
     let indexed = segment.last_indexed()?;
     let mut scan = segment.scan(indexed.map_or(0, |entry| u64::from(entry.position)).min(size), size)?;
@@ -198,6 +210,7 @@ pub(super) fn recover_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now)
         if check_offsets(&at, next, segment.base(), None).is_some() {
             return Ok(false);
         }
+
         match indexed {
             // An entry written by Kafka may cover several batches of one append.
             Some(entry) if at.last_offset <= entry.offset => active.track_unindexed(&at),
@@ -212,15 +225,19 @@ pub(super) fn recover_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now)
         }
         last = Some(at);
     }
+
     if indexed.is_some() && last.is_none() {
         return Ok(false);
     }
+
+    // Only the last write can be partial, so only the last complete batch needs its CRC checked.
     let (position, end) = last.map_or((0, segment.base()), |last| (last.end(), last.next_offset()));
     if let Some(last) = last
         && !matches!(segment.step(segment.scan(last.position, last.end())?.next_verified()), Ok(Some(_)))
     {
         return Ok(false);
     }
+
     if position < size {
         tracing::warn!(
             segment = %segment.path().display(), position, bytes = size - position,

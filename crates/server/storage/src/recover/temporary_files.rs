@@ -25,7 +25,7 @@ pub(super) struct FoundSegment {
     pub(super) base: Offset,
     pub(super) size: u64,
     pub(super) allocated_bytes: u64,
-    /// The kinds of its index files.
+    /// The kinds of the segment's index files.
     pub(super) kinds: Vec<FileKind>,
 }
 
@@ -40,11 +40,14 @@ pub(super) fn clear(location: &Arc<LogLocation>, mut names: Vec<String>) -> Resu
         complete_swaps(location, &list(location.disk(), &location.dir())?)?;
         names = list(location.disk(), &location.dir())?;
     }
+
     let files: Vec<(Offset, FileKind)> = names.iter().filter_map(|name| FileKind::parse(name)).collect();
     let mut logs: BTreeMap<Offset, Vec<FileKind>> = BTreeMap::new();
     for (base, _) in files.iter().filter(|(_, kind)| *kind == FileKind::Log) {
         logs.insert(*base, Vec::new());
     }
+
+    // Assign each index to its segment. An index without a segment is an orphan.
     let mut snapshots = Vec::new();
     for (base, kind) in files {
         match (kind, logs.get_mut(&base)) {
@@ -54,6 +57,7 @@ pub(super) fn clear(location: &Arc<LogLocation>, mut names: Vec<String>) -> Resu
             (_, None) => remove(location, &kind.name(base))?,
         }
     }
+
     let mut segments = Vec::with_capacity(logs.len());
     for (base, kinds) in logs {
         let path = location.path(FileKind::Log, base);
@@ -80,16 +84,19 @@ fn remove_temporary(location: &LogLocation, names: &[String]) -> Result<(), Erro
     Ok(())
 }
 
-/// Deletes the segments that `.swap` files cover, and removes the suffix from these.
+/// Deletes the segments whose offsets the `.swap` files cover, and then removes the `.swap` suffix from those files.
 fn complete_swaps(location: &LogLocation, names: &[String]) -> Result<(), Error> {
     let log_swap = format!("{}{}", FileKind::Log.suffix(), suffix::SWAP);
     let swaps: Vec<&String> = names.iter().filter(|name| name.ends_with(suffix::SWAP)).collect();
+
+    // Find the range of offsets that the new segments cover.
     let mut replaced: Option<(Offset, Offset)> = None;
     for name in swaps.iter().filter(|name| name.ends_with(&log_swap)) {
         let Some(base) = base_of(name, suffix::SWAP) else { continue };
         let end = end_of(location, name, base)?;
         replaced = Some(replaced.map_or((base, end), |(from, to)| (from.min(base), to.max(end))));
     }
+
     if let Some((from, to)) = replaced {
         for name in names {
             let is_replaced = FileKind::parse(name)
@@ -99,6 +106,7 @@ fn complete_swaps(location: &LogLocation, names: &[String]) -> Result<(), Error>
             }
         }
     }
+
     for name in swaps {
         let dir = location.dir();
         let plain = name.strip_suffix(suffix::SWAP).expect("the name was chosen by its suffix");
@@ -121,6 +129,7 @@ fn end_of(location: &LogLocation, name: &str, base: Offset) -> Result<Offset, Er
     Ok(end)
 }
 
+/// Returns the base offset in the name of a file that has the temporary `suffix`.
 fn base_of(name: &str, suffix: &str) -> Option<Offset> {
     FileKind::parse(name.strip_suffix(suffix)?).map(|(base, _)| base)
 }

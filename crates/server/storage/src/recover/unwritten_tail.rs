@@ -1,4 +1,4 @@
-//! Tells the end of a segment that a power loss has left unwritten from one that is corrupt.
+//! Distinguishes a segment tail that a power loss has left unwritten from a tail that is corrupt.
 
 use std::io;
 
@@ -8,16 +8,19 @@ use crate::disk::{File, read_full};
 
 const SECTOR_BYTES: u64 = 512;
 const READ_BYTES: usize = 64 << 10;
-/// A batch whose last record has no value and no header can end with fewer zeros.
+/// The fewest trailing zeros that count as unwritten. An intact batch can end with fewer zeros than this, if its last
+/// record has no value and no header.
 const ZEROS_MIN: u64 = 4;
 
-/// Returns whether the bytes from `start` to `size` are at most the beginning of one batch, and then only zeros. They
-/// hold no record that could be read.
+/// Returns whether the bytes from `start` to `size` are at most the beginning of one batch, followed only by zeros.
+/// Such a tail holds no record that could be read.
 pub(super) fn is_unwritten(file: &dyn File, start: u64, size: u64) -> io::Result<bool> {
     let mut prefix = [0; LOG_OVERHEAD];
     read_full(file, &mut prefix, start)?;
     let [.., a, b, c, d] = prefix;
     let batch_end = start + LOG_OVERHEAD as u64 + u64::from(u32::from_be_bytes([a, b, c, d]));
+
+    // Find the end of the last byte that is not zero. Data beyond the first batch means corruption.
     let mut buffer = vec![0; READ_BYTES];
     let mut written_end = start;
     for position in (start..size).step_by(READ_BYTES) {
@@ -29,6 +32,7 @@ pub(super) fn is_unwritten(file: &dyn File, start: u64, size: u64) -> io::Result
             return Ok(false);
         }
     }
+
     let is_cut_at_sector = size < batch_end && size.is_multiple_of(SECTOR_BYTES);
     Ok(written_end == start || written_end + ZEROS_MIN <= size || is_cut_at_sector)
 }

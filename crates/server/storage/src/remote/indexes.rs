@@ -5,8 +5,8 @@
 //!
 //!  checksums:  "OTC1" | CRC-32C of the manifest | of each .log chunk … | of this object up to here
 //! ```
-//! The manifest does not mention the checksums, so Aiven's plugin never reads them. Its own objects have
-//! none: there each batch is verified when it is read.
+//! The manifest does not mention the checksums, so Aiven's plugin never reads them. The objects that the plugin writes
+//! have no checksums, so in those each batch is verified when it is read.
 
 use std::ops::Range;
 
@@ -40,11 +40,13 @@ pub struct SegmentIndexes {
     pub(super) aborted: Vec<AbortedTransaction>,
     /// The first offset of the oldest transaction that is open at the segment's end.
     pub(super) first_open: Option<Offset>,
+    /// The CRC-32C of each chunk of the `.log`; `None` for an object of Aiven's plugin.
     checksums: Option<Vec<u32>>,
     size: usize,
 }
 
-/// Returns the `.indexes` and `.rsm-manifest` objects.
+/// Returns the `.indexes` and `.rsm-manifest` objects. `parts` are the five sections, and `checksums` has the CRC of
+/// each `.log` chunk.
 pub(super) fn encode(
     segment: &RemoteSegment,
     chunk_size: u64,
@@ -57,6 +59,7 @@ pub(super) fn encode(
         bytes.len() - part.len()..bytes.len()
     });
     let manifest = Manifest { segment: segment.clone(), chunk_size, sections }.encode();
+
     bytes.extend_from_slice(MAGIC);
     bytes.extend([crc32c(&manifest)].iter().chain(checksums).flat_map(|crc| crc.to_be_bytes()));
     bytes.extend_from_slice(&crc32c(&bytes).to_be_bytes());
@@ -67,24 +70,29 @@ impl SegmentIndexes {
     /// Parses both objects. A segment without checksums is read in chunks of `default_chunk_size`.
     ///
     /// # Errors
-    /// Why they are unusable.
+    /// The reason why the objects are unusable.
     pub fn parse(manifest_bytes: &[u8], bytes: &Bytes, default_chunk_size: u64) -> Result<Self, String> {
         let Manifest { segment, chunk_size, sections } = Manifest::parse(manifest_bytes)?;
         let trailer = bytes.get(sections[4].end..).ok_or("the indexes are truncated")?;
-        let checksums = match trailer.is_empty() {
-            true => None,
-            false => Some(checksums(bytes, trailer, manifest_bytes, segment.size.div_ceil(chunk_size))?),
+        let checksums = if trailer.is_empty() {
+            None
+        } else {
+            Some(parse_checksums(bytes, trailer, manifest_bytes, segment.size.div_ceil(chunk_size))?)
         };
+
         let [offsets, times, snapshot, epochs, aborted] = sections.map(|range| bytes.slice(range));
         let producers = ProducerStateManager::from_snapshot(snapshot.clone(), segment.end, 0, i64::MAX)
             .map_err(|error| format!("the producer snapshot: {error}"))?;
+
         let decoded = AbortedTransaction::decode_all(aborted.to_vec());
-        let is_inside = |one: &AbortedTransaction| {
-            one.first_offset <= one.last_offset && (segment.start..segment.end).contains(&one.last_offset)
+        let is_inside = |transaction: &AbortedTransaction| {
+            transaction.first_offset <= transaction.last_offset
+                && (segment.start..segment.end).contains(&transaction.last_offset)
         };
         if decoded.len() * ABORTED_SIZE != aborted.len() || !decoded.iter().all(is_inside) {
             return Err("the transaction index is corrupt".to_owned());
         }
+
         Ok(Self {
             chunk_size: if checksums.is_some() { chunk_size } else { default_chunk_size },
             segment,
@@ -110,8 +118,11 @@ impl SegmentIndexes {
     ) -> Result<Self, StoreError> {
         let [manifest_key, key] =
             [ObjectKind::Manifest, ObjectKind::Indexes].map(|kind| segment.key(&settings.key_prefix, kind));
-        let (manifest, indexes) = (store.get(&manifest_key, None), store.get(&key, None));
-        let identity = |one: &RemoteSegment| (one.id, one.start, one.end, one.size);
+        // A call runs without being polled, so both downloads overlap.
+        let manifest = store.get(&manifest_key, None);
+        let indexes = store.get(&key, None);
+
+        let identity = |segment: &RemoteSegment| (segment.id, segment.start, segment.end, segment.size);
         match Self::parse(&manifest.await?, &indexes.await?, settings.chunk_size) {
             Ok(parsed) if identity(&parsed.segment) == identity(segment) => Ok(parsed),
             Ok(_) => Err(StoreError::Unusable {
@@ -144,10 +155,11 @@ impl SegmentIndexes {
     /// The first chunk that could not be read, and why.
     pub async fn verify_log(&self, store: &dyn RemoteStore, prefix: &str) -> Result<(), (u32, StoreError)> {
         const REQUEST_BYTES: u64 = 4 << 20;
-        let (key, step) =
-            (self.segment.key(prefix, ObjectKind::Log), REQUEST_BYTES.div_ceil(self.chunk_size) as u32);
-        for first in (0..self.chunk_count()).step_by(step as usize) {
-            let chunks = first..first.saturating_add(step).min(self.chunk_count());
+        let key = self.segment.key(prefix, ObjectKind::Log);
+        let chunks_per_request = REQUEST_BYTES.div_ceil(self.chunk_size) as u32;
+
+        for first in (0..self.chunk_count()).step_by(chunks_per_request as usize) {
+            let chunks = first..first.saturating_add(chunks_per_request).min(self.chunk_count());
             let range = self.chunk_range(first).start..self.chunk_range(chunks.end - 1).end;
             let bytes = store.get(&key, Some(range)).await.map_err(|error| (first, error))?;
             let mut parts = bytes.chunks(self.chunk_size as usize);
@@ -171,12 +183,15 @@ impl SegmentIndexes {
         max_bytes: u64,
     ) -> Result<Bytes, StoreError> {
         let start = self.offset_floor(offset).map_or(0, |entry| u64::from(entry.position));
-        let (first, mut bytes) = (self.chunk_of(start), Vec::new());
+        let first = self.chunk_of(start);
+        let mut bytes = Vec::new();
         for chunk in
             (first..self.chunk_count()).take_while(|chunk| self.chunk_range(*chunk).start < start + max_bytes)
         {
             bytes.extend_from_slice(&self.download_chunk(store, prefix, chunk).await?);
         }
+
+        // The index is sparse, so skip the batches between the index entry and `offset`.
         let mut position = ((start - self.chunk_range(first).start) as usize).min(bytes.len());
         while let Ok(batch) = BatchInfo::parse(&bytes[position..], 0)
             && batch.last_offset < offset
@@ -196,7 +211,7 @@ impl SegmentIndexes {
         &self.segment
     }
 
-    /// Returns their approximate size in memory.
+    /// Returns the approximate size of the indexes in memory.
     pub fn size_bytes(&self) -> usize {
         self.size
     }
@@ -206,7 +221,7 @@ impl SegmentIndexes {
         (position / self.chunk_size) as u32
     }
 
-    /// The bytes of a chunk in the `.log`; empty past its end.
+    /// Returns the byte range of a chunk in the `.log`, which is empty for a chunk past the end.
     pub fn chunk_range(&self, chunk: u32) -> Range<u64> {
         let position = |chunk: u64| (chunk * self.chunk_size).min(self.segment.size);
         position(chunk.into())..position(u64::from(chunk) + 1)
@@ -215,7 +230,7 @@ impl SegmentIndexes {
     /// Checks a downloaded chunk.
     ///
     /// # Errors
-    /// Its length or its checksum is wrong.
+    /// The chunk's length or checksum is wrong.
     pub fn verify_chunk(&self, chunk: u32, bytes: &[u8]) -> Result<(), String> {
         let Range { start, end } = self.chunk_range(chunk);
         if bytes.len() as u64 != end - start {
@@ -244,7 +259,9 @@ impl SegmentIndexes {
     }
 }
 
-fn checksums(object: &[u8], trailer: &[u8], manifest: &[u8], chunks: u64) -> Result<Vec<u32>, String> {
+/// Verifies the `trailer` of an `.indexes` object against the object and its manifest, and returns the checksums of
+/// the `.log` chunks.
+fn parse_checksums(object: &[u8], trailer: &[u8], manifest: &[u8], chunks: u64) -> Result<Vec<u32>, String> {
     let words = trailer.strip_prefix(MAGIC).map(<[u8]>::as_chunks::<4>);
     let Some(([of_manifest, of_chunks @ .., of_object], [])) = words else {
         return Err("the checksums are truncated or corrupt".to_owned());
@@ -258,13 +275,18 @@ fn checksums(object: &[u8], trailer: &[u8], manifest: &[u8], chunks: u64) -> Res
     Ok(of_chunks.iter().copied().map(u32::from_be_bytes).collect())
 }
 
+/// Returns the entry of an encoded index with the greatest key at or below `key`.
 fn floor<E: Entry>(bytes: &[u8], base: Offset, key: E::Key) -> Option<E> {
-    let (mut low, mut high, mut found) = (0, bytes.len() / E::SIZE, None);
+    let (mut low, mut high) = (0, bytes.len() / E::SIZE);
+    let mut found = None;
     while low < high {
         let middle = low + (high - low) / 2;
-        match E::decode(base, &bytes[middle * E::SIZE..][..E::SIZE]) {
-            entry if entry.key() <= key => (low, found) = (middle + 1, Some(entry)),
-            _ => high = middle,
+        let entry = E::decode(base, &bytes[middle * E::SIZE..][..E::SIZE]);
+        if entry.key() <= key {
+            low = middle + 1;
+            found = Some(entry);
+        } else {
+            high = middle;
         }
     }
     found

@@ -1,7 +1,7 @@
 //! Which remote records belong to a replica's log.
 //!
-//! After an unclean election the store holds records that the log no longer has. A remote record belongs to
-//! the log if the log has the same leader epoch at its offset; then all records before it agree too.
+//! After an unclean election the store holds records that the log no longer has. A remote record belongs to the log if
+//! the log has the same leader epoch at that record's offset. In that case all earlier records agree too.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -42,7 +42,7 @@ pub struct Span {
 impl LogReader {
     /// The log's history as of now.
     pub fn history(&self) -> History {
-        // A truncation lowers the end before it changes the epochs.
+        // The log end offset is read first, because a truncation lowers that offset before it changes the epochs.
         let log_end = self.ends().log_end;
         History { epochs: self.epochs().clone(), log_end }
     }
@@ -70,11 +70,14 @@ impl History {
         let end_of = |entries: &[EpochStart], index: usize, end: Offset| {
             entries.get(index + 1).map_or(end, |next| next.start.min(end))
         };
+
+        // Find the segment's latest epoch in which both have records. They agree until that epoch ends in either.
         let common = segment.epochs.iter().enumerate().rev().find_map(|(index, entry)| {
-            let place = own.binary_search_by_key(&entry.epoch, |own| own.epoch).ok()?;
-            let end = end_of(&segment.epochs, index, segment.end).min(end_of(own, place, self.log_end));
-            (end > entry.start.max(own[place].start)).then_some(end)
+            let own_index = own.binary_search_by_key(&entry.epoch, |own| own.epoch).ok()?;
+            let end = end_of(&segment.epochs, index, segment.end).min(end_of(own, own_index, self.log_end));
+            (end > entry.start.max(own[own_index].start)).then_some(end)
         });
+
         // A replica that lost its epoch checkpoint cannot contradict anything before its first local record.
         common.unwrap_or_else(|| own.first().map_or(self.log_end, |first| first.start).min(segment.end))
     }
@@ -100,7 +103,7 @@ impl RemoteLog {
         self.by_end.remove(&(segment.end, segment.id));
     }
 
-    /// The segments that end after `offset`, by their ends.
+    /// Returns the segments that end after `offset`, ordered by end offset.
     pub fn after(&self, offset: Offset) -> impl DoubleEndedIterator<Item = &Arc<RemoteSegment>> {
         self.by_end.range((offset.plus(1), Uuid::ZERO)..).map(|(_, segment)| segment)
     }
@@ -110,23 +113,27 @@ impl RemoteLog {
         self.by_end.values().max_by_key(|segment| (segment.last_epoch(), segment.end))
     }
 
-    /// The span that begins at `offset`. Of two copies it uses the later one, which may repair the earlier one.
+    /// Returns the span that begins at `offset`. If a segment was uploaded twice, the later copy is used, because that
+    /// copy may repair the earlier copy.
     pub fn find(&self, history: &History, offset: Offset) -> Option<Span> {
         let at_offset = |segment: &Arc<RemoteSegment>| {
-            (segment.start <= offset).then(|| span(history, segment, offset)).flatten()
+            if segment.start <= offset { span(history, segment, offset) } else { None }
         };
         let mut segments = self.after(offset);
-        let first = segments.find_map(at_offset)?;
-        let end = first.segment.end;
-        let copies = segments.take_while(|other| other.end == end).filter_map(at_offset);
-        Some(copies.fold(first, |chosen, copy| {
+        let mut chosen = segments.find_map(at_offset)?;
+
+        let end = chosen.segment.end;
+        for copy in segments.take_while(|other| other.end == end).filter_map(at_offset) {
             let is_later = copy.segment.created > chosen.segment.created;
-            if is_later && copy.end == chosen.end && !copy.segment.is_gap() { copy } else { chosen }
-        }))
+            if is_later && copy.end == chosen.end && !copy.segment.is_gap() {
+                chosen = copy;
+            }
+        }
+        Some(chosen)
     }
 
-    /// The log's remote records from `from` on. A span that begins after the end of the one before follows a
-    /// hole.
+    /// Returns the spans of the log's remote records from `from` on. If a span begins after the end of the previous
+    /// span, the offsets between them are a hole.
     pub fn spans<'a>(&'a self, history: &'a History, mut from: Offset) -> impl Iterator<Item = Span> + 'a {
         std::iter::from_fn(move || {
             let later = || {
@@ -142,7 +149,8 @@ impl RemoteLog {
 
     /// The parts of `offsets` that are not in the store.
     pub fn holes(&self, history: &History, offsets: Range<Offset>) -> Vec<Range<Offset>> {
-        let (mut holes, mut from) = (Vec::new(), offsets.start);
+        let mut holes = Vec::new();
+        let mut from = offsets.start;
         for span in self.spans(history, from).take_while(|span| span.start < offsets.end) {
             holes.push(from..span.start);
             from = span.end;
@@ -161,6 +169,7 @@ impl RemoteLog {
     }
 }
 
+/// Returns the part of `segment` from `from` on that belongs to the log, unless that part is empty.
 fn span(history: &History, segment: &Arc<RemoteSegment>, from: Offset) -> Option<Span> {
     let (start, end) = (from.max(segment.start), history.agrees_until(segment));
     (start < end).then(|| Span { segment: segment.clone(), start, end })

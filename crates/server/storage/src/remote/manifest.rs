@@ -1,5 +1,5 @@
-//! `.rsm-manifest`: version 1 of the JSON that Aiven's plugin writes. It rejects unknown fields, so none are
-//! added.
+//! `.rsm-manifest`: version 1 of the JSON that Aiven's plugin writes. The plugin rejects unknown fields, so Ottla adds
+//! none.
 
 use std::ops::Range;
 
@@ -11,14 +11,14 @@ use serde_json::{Map, Value, json};
 use super::segment::{RemotePartition, RemoteSegment};
 use crate::leader_epochs::EpochStart;
 
-/// The parts of `.indexes`, in their order. The last one is optional.
+/// The sections of `.indexes`, in their order. The transaction index is optional.
 const SECTIONS: [&str; 5] = ["offset", "timestamp", "producerSnapshot", "leaderEpoch", "transaction"];
 
 /// A parsed manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Manifest {
-    /// The segment that it describes.
+    /// The segment that the manifest describes.
     pub segment: RemoteSegment,
     pub(super) chunk_size: u64,
     /// Where each of [`SECTIONS`] is in `.indexes`.
@@ -37,6 +37,7 @@ impl Manifest {
         };
         let epochs: Map<_, _> =
             segment.epochs.iter().map(|entry| (entry.epoch.0.to_string(), json!(entry.start.0))).collect();
+
         let partition = &segment.partition;
         let manifest = json!({
             "version": "1",
@@ -80,6 +81,7 @@ impl Manifest {
         if root["compression"] != false || !root["encryption"].is_null() {
             return Err("compressed or encrypted segments are not supported".to_owned());
         }
+
         let mut sections: [Range<usize>; 5] = Default::default();
         let mut end = 0;
         for (range, name) in sections.iter_mut().zip(SECTIONS) {
@@ -91,6 +93,7 @@ impl Manifest {
             *range = end..end + if is_absent { 0 } else { number::<u32>(section, "size")? as usize };
             end = range.end;
         }
+
         let mut segment = segment_of(&root["remoteLogSegmentMetadata"])?;
         segment.size = number::<u32>(&root["chunkIndex"], "originalFileSize")?.into();
         segment.has_aborts = !sections[4].is_empty();
@@ -109,14 +112,18 @@ fn segment_of(metadata: &Value) -> Result<RemoteSegment, String> {
         topic_id: TopicId(uuid(&id["topicIdPartition"], "topicId")?),
         index: PartitionIndex(number(named, "partition")?),
     };
-    let (start, last): (i64, i64) = (number(metadata, "startOffset")?, number(metadata, "endOffset")?);
+
+    let start: i64 = number(metadata, "startOffset")?;
+    let last: i64 = number(metadata, "endOffset")?;
     if start < 0 || last < start || last == i64::MAX {
         return Err(format!("[{start}, {last}] is not a valid offset range"));
     }
+
     let mut segment = RemoteSegment::new(partition, uuid(id, "id")?, Offset(start)..Offset(last + 1));
     segment.max_timestamp = number(metadata, "maxTimestampMs")?;
     segment.broker = NodeId(number(metadata, "brokerId")?);
     segment.created = WallTime(number(metadata, "eventTimestampMs")?);
+
     let epochs = &metadata["segmentLeaderEpochs"];
     for name in epochs.as_object().ok_or("segmentLeaderEpochs is missing")?.keys() {
         let epoch = LeaderEpoch(name.parse().map_err(|_| format!("{name} is not a leader epoch"))?);

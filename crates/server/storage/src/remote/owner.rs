@@ -4,10 +4,10 @@
 //! <key.prefix>ottla-owner/<generation, 20 digits>   {"format": 1, "cluster_id": …, "topics": […], "directories": […]}
 //! <key.prefix>ottla-owner/heartbeat                 {"format": 1, "time": …, "interval_ms": …}
 //! ```
-//! The highest generation names the owner. A generation is created by a conditional write and never changed,
-//! so of two clusters that claim it, one succeeds.
+//! The marker of the highest generation names the owner. A marker is created by a conditional write and never changed,
+//! so if two clusters claim the same generation, only one succeeds.
 //!
-//! A cluster id does not identify a cluster, because operators reuse it for a restored one. So a marker also
+//! A cluster id does not identify a cluster, because operators reuse the id for a restored cluster. So a marker also
 //! lists random ids that no other cluster has: those of some internal topics, and of the log directories.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,13 +31,14 @@ pub const BACKUP_FOLDER: &str = "ottla-backup/";
 pub struct Owner {
     /// The cluster id.
     pub cluster_id: String,
-    /// The ids of its topics among [`Owner::TOPICS`].
+    /// The ids of the cluster's topics among [`Owner::TOPICS`].
     pub topics: BTreeSet<Uuid>,
-    /// The ids of its brokers' log directories.
+    /// The ids of the log directories of the cluster's brokers.
     pub directories: BTreeSet<Uuid>,
 }
 
-/// The marker that was read last. While its entry in the listing is the same, a check needs only that one request.
+/// The marker that was read last. While the marker's entry in the listing is unchanged, a check of the owner needs
+/// only the listing request.
 #[derive(Default)]
 pub struct OwnerCache(Mutex<Option<(StoredObject, Owner)>>);
 
@@ -45,16 +46,16 @@ pub struct OwnerCache(Mutex<Option<(StoredObject, Owner)>>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Heartbeat {
-    /// When it was written, by the writer's clock.
+    /// When the heartbeat was written, by the writer's clock.
     pub time: WallTime,
-    /// The time until the next one.
+    /// The time until the next heartbeat.
     pub interval_ms: i64,
 }
 
 impl Owner {
     /// The topic in which a restore lists its finished steps.
     pub const RESTORE_TOPIC: &str = "__ottla_restore";
-    /// The topics whose ids identify a cluster. A restore copies neither.
+    /// The topics whose ids identify a cluster. A restore copies neither topic.
     pub const TOPICS: [&str; 2] = [base::config::tiered_storage::METADATA_TOPIC, Self::RESTORE_TOPIC];
 
     /// A cluster with these ids.
@@ -62,12 +63,12 @@ impl Owner {
         Self { cluster_id, topics, directories }
     }
 
-    /// Returns whether both have one of their identifying topics in common.
+    /// Returns whether both clusters have the same cluster id and an identifying topic in common.
     pub fn shares_topic(&self, other: &Self) -> bool {
         self.cluster_id == other.cluster_id && !self.topics.is_disjoint(&other.topics)
     }
 
-    /// Returns whether both have a log directory in common.
+    /// Returns whether both clusters have the same cluster id and a log directory in common.
     pub fn shares_directory(&self, other: &Self) -> bool {
         self.cluster_id == other.cluster_id && !self.directories.is_disjoint(&other.directories)
     }
@@ -80,8 +81,9 @@ impl Owner {
         Ok(list_markers(store, prefix).await?.into_keys().collect())
     }
 
-    /// Returns the key prefixes of other clusters whose topics' folders cannot be told from those under `prefix`: with
-    /// `prod` and `prod2`, `prod2orders-ID/` may be the topic `2orders` or `orders`.
+    /// Returns the key prefixes of other clusters whose topic folders cannot be distinguished from those under
+    /// `prefix`. For example, with the prefixes `prod` and `prod2`, the folder `prod2orders-ID/` may belong to the
+    /// topic `2orders` or to `orders`.
     ///
     /// # Errors
     /// The store failed.
@@ -90,7 +92,7 @@ impl Owner {
         prefix: &str,
     ) -> Result<BTreeSet<String>, StoreError> {
         let folders = folders_at(store, prefix).await?;
-        // Earlier releases wrote a backup, but no marker.
+        // A backup folder also reveals a cluster, because earlier releases wrote backups but no owner marker.
         let prefixes = folders
             .iter()
             .filter_map(|folder| folder.strip_suffix(FOLDER).or(folder.strip_suffix(BACKUP_FOLDER)));
@@ -122,7 +124,8 @@ impl Owner {
         .await
     }
 
-    /// Writes the generation after `previous`. Returns false if that exists, also from an earlier attempt.
+    /// Writes the marker of the generation after `previous`. Returns false if that marker exists, even if an earlier
+    /// attempt of this cluster wrote it.
     ///
     /// # Errors
     /// The store failed, or has no conditional writes.
@@ -184,7 +187,7 @@ impl Heartbeat {
         Self { time, interval_ms }
     }
 
-    /// Returns `None` if no owner has written one.
+    /// Reads the heartbeat. Returns `None` if no owner has written a heartbeat.
     ///
     /// # Errors
     /// The store failed, or the object is unusable.
@@ -194,7 +197,7 @@ impl Heartbeat {
         small_object::optional(small_object::read(store, format!("{prefix}{FOLDER}heartbeat"), parse).await)
     }
 
-    /// Replaces the previous one.
+    /// Replaces the previous heartbeat in the store.
     ///
     /// # Errors
     /// The store failed.

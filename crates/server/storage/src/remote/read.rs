@@ -57,11 +57,11 @@ pub enum Miss {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct RemoteRead {
-    /// Batches from the one that contains the offset; `None` if the first does not fit.
+    /// The batches, starting with the batch that contains the offset; `None` if the first batch does not fit.
     pub records: Option<Piece>,
     /// The aborted transactions that overlap the records, if requested.
     pub aborted: Vec<AbortedTransaction>,
-    /// The segment that was read, and the position in it where the next read begins.
+    /// The span that was read, and the position in its segment where the next read begins.
     pub next: Option<(Span, u64)>,
 }
 
@@ -79,12 +79,12 @@ struct RemoteBatches {
     headers: Vec<BatchInfo>,
 }
 
-/// A segment's `.log`, as far as it is cached.
+/// A remote segment's `.log` object, as far as its chunks are cached.
 struct CachedLogObject<'a> {
     segment: &'a Arc<RemoteSegment>,
     indexes: &'a Arc<SegmentIndexes>,
     source: &'a mut dyn Source,
-    /// The chunk that was used last, and its position.
+    /// The position and the bytes of the chunk that was used last.
     current: (u64, Bytes),
 }
 
@@ -108,10 +108,12 @@ impl<'a> RemoteReader<'a> {
         if max_bytes == 0 && !min_one_batch {
             return Ok(RemoteRead::default());
         }
+
         while from < up_to {
             if from >= self.local.ends().local_log_start {
                 return self.read_local(from, up_to, (max_bytes, min_one_batch), with_aborted);
             }
+
             let span = self.remote.find(&self.history, from).ok_or(Miss::Hole(from))?;
             let Some(RemoteBatches { bytes, headers }) =
                 self.batches(&span, up_to, (max_bytes, min_one_batch))?
@@ -120,6 +122,7 @@ impl<'a> RemoteReader<'a> {
                 from = span.end;
                 continue;
             };
+
             let Some(last) = headers.last() else { break };
             let aborted = if with_aborted { self.aborted(from, last.next_offset())? } else { Vec::new() };
             return Ok(RemoteRead {
@@ -131,7 +134,7 @@ impl<'a> RemoteReader<'a> {
         Ok(RemoteRead::default())
     }
 
-    /// The first record from `cursor` on whose timestamp is at least `timestamp`, in either tier. A repeated
+    /// Returns the first record from `cursor` on whose timestamp is at least `timestamp`, in either tier. A repeated
     /// call continues at `cursor`.
     ///
     /// # Errors
@@ -146,16 +149,20 @@ impl<'a> RemoteReader<'a> {
             *cursor = ends.log_start.max(*cursor);
             if *cursor >= ends.local_log_start {
                 let found = self.local.offset_for_timestamp(timestamp).map_err(Miss::Local)?;
+                // Local retention may have deleted a segment during the search, which is then repeated remotely.
                 if *cursor >= self.local.ends().local_log_start {
                     return Ok(found);
                 }
                 continue;
             }
+
             let mut span = self.remote.find(&self.history, *cursor).ok_or(Miss::Hole(*cursor))?;
             if span.segment.max_timestamp < timestamp {
                 *cursor = span.end;
                 continue;
             }
+
+            // The time index gives the offset up to which all records are too old.
             let floor = self
                 .source
                 .indexes(&span.segment)
@@ -168,6 +175,7 @@ impl<'a> RemoteReader<'a> {
                 None
             };
             *cursor = span.end;
+
             let Some(RemoteBatches { bytes, headers }) = batches else { continue };
             for batch in &headers {
                 let at = (batch.position - headers[0].position) as usize;
@@ -180,6 +188,7 @@ impl<'a> RemoteReader<'a> {
                 }
                 *cursor = batch.next_offset();
             }
+
             self.source.advance();
         }
     }
@@ -187,13 +196,15 @@ impl<'a> RemoteReader<'a> {
     /// The largest timestamp of the records that are only remote.
     ///
     /// # Errors
-    /// A part of them is in no known segment.
+    /// Some of those records are in no known segment.
     pub fn max_timestamp(&self) -> Result<Option<i64>, Miss> {
         let ends = self.local.ends();
-        let (mut from, mut largest) = (ends.log_start, None);
+        let mut from = ends.log_start;
+        let mut largest = None;
         while from < ends.local_log_start {
             let span = self.remote.find(&self.history, from).ok_or(Miss::Hole(from))?;
-            (from, largest) = (span.end, largest.max(Some(span.segment.max_timestamp)));
+            from = span.end;
+            largest = largest.max(Some(span.segment.max_timestamp));
         }
         Ok(largest)
     }
@@ -209,18 +220,24 @@ impl<'a> RemoteReader<'a> {
         while *cursor < ends.local_log_start {
             let span = self.remote.find(&self.history, *cursor).ok_or(Miss::Hole(*cursor))?;
             let segment = span.segment.clone();
-            // Otherwise the segment's largest timestamp may be that of a deleted or truncated record.
+
+            // A segment's largest timestamp applies only if the whole segment is retained. Otherwise that timestamp
+            // may belong to a deleted or truncated record, and the batches must be scanned.
             let is_retained = segment.start >= ends.log_start && segment.end == span.end;
             let must_scan = !is_retained && segment.max_timestamp > *largest;
             let batches = if must_scan { self.batches(&span, span.end, (SEARCH_BYTES, true))? } else { None };
             *cursor = span.end;
-            *largest = if is_retained { segment.max_timestamp.max(*largest) } else { *largest };
+            if is_retained {
+                *largest = segment.max_timestamp.max(*largest);
+            }
             let Some(RemoteBatches { bytes, headers }) = batches else { continue };
+
             for batch in &headers {
                 let bytes =
                     bytes.slice((batch.position - headers[0].position) as usize..).slice(..batch.size);
                 let mut bound = batch.max_timestamp;
-                // A binary search over the timestamps, for the batch that the log start offset divides.
+                // If the log start offset divides this batch, a binary search over the timestamps finds the largest
+                // retained timestamp.
                 while batch.base_offset < ends.log_start && *largest < bound {
                     let middle = bound - (bound.abs_diff(*largest) / 2) as i64;
                     let found = first_in_batch(batch, &bytes, middle, ends.log_start);
@@ -229,8 +246,10 @@ impl<'a> RemoteReader<'a> {
                         None => bound = middle - 1,
                     }
                 }
-                (*largest, *cursor) = (bound.max(*largest), batch.next_offset());
+                *largest = bound.max(*largest);
+                *cursor = batch.next_offset();
             }
+
             self.source.advance();
         }
         Ok(())
@@ -248,19 +267,23 @@ impl<'a> RemoteReader<'a> {
             Err(ReadError::OffsetOutOfRange { .. }) => None,
             Err(ReadError::Storage(error)) => return Err(Miss::Local(error)),
         };
+
         let aborted = match records.as_ref().filter(|_| with_aborted) {
             Some(records) => {
                 self.local.aborted_transactions_of(from, up_to, records.len()).map_err(Miss::Local)?
             }
             None => Vec::new(),
         };
-        match from < self.local.ends().local_log_start {
-            true => Err(Miss::Hole(from)),
-            false => Ok(RemoteRead { records, aborted, next: None }),
+
+        // Local retention may have deleted the offset during the read.
+        if from < self.local.ends().local_log_start {
+            return Err(Miss::Hole(from));
         }
+        Ok(RemoteRead { records, aborted, next: None })
     }
 
-    /// The batches from the span's start on. `None` if the span has none there.
+    /// Returns the span's batches from its start on, as far as they are cached and within the limits. Returns `None`
+    /// if the span has no batch there.
     fn batches(
         &mut self,
         span: &Span,
@@ -274,8 +297,10 @@ impl<'a> RemoteReader<'a> {
         let Some(first) = object.seek(span.start)?.filter(|first| first.base_offset < span.end) else {
             return Ok(None);
         };
+
         let max_bytes = if min_one_batch { max_bytes.max(first.size) } else { max_bytes };
-        let (mut headers, mut next) = (Vec::new(), Some(first));
+        let mut headers = Vec::new();
+        let mut next = Some(first);
         while let Some(batch) = next.filter(|batch| {
             batch.last_offset < up_to.min(span.end) && batch.end() - first.position <= max_bytes as u64
         }) {
@@ -293,39 +318,45 @@ impl<'a> RemoteReader<'a> {
             }
             headers.push(batch);
         }
+
         let bytes = object.bytes(first.position, headers.last().map_or(first.position, BatchInfo::end))?;
-        for batch in headers.iter().filter(|_| !indexes.has_checksums()) {
-            check_crc(batch, &bytes[(batch.position - first.position) as usize..][..batch.size])
-                .map_err(|reason| Miss::Corrupt(segment.id, reason))?;
+        if !indexes.has_checksums() {
+            for batch in &headers {
+                check_crc(batch, &bytes[(batch.position - first.position) as usize..][..batch.size])
+                    .map_err(|reason| Miss::Corrupt(segment.id, reason))?;
+            }
         }
         Ok(Some(RemoteBatches { bytes, headers }))
     }
 
-    /// The aborted transactions with records in `[from, end)`. Their markers may be in later segments of
+    /// Returns the aborted transactions with records in `[from, end)`. The abort markers may be in later segments of
     /// either tier.
     fn aborted(&mut self, from: Offset, end: Offset) -> Result<Vec<AbortedTransaction>, Miss> {
-        let (mut found, mut at) = (Vec::new(), from);
+        let mut found = Vec::new();
+        let mut at = from;
         loop {
             if at >= self.local.ends().local_log_start {
                 let local = self.local.aborted_transactions(from, end).map_err(Miss::Local)?;
+                // Local retention may have deleted a segment during the lookup, which is then repeated remotely.
                 if at < self.local.ends().local_log_start {
                     continue;
                 }
-                found.extend(local.into_iter().filter(|one| one.last_offset >= at));
+                found.extend(local.into_iter().filter(|transaction| transaction.last_offset >= at));
                 return Ok(found);
             }
+
             let span = self.remote.find(&self.history, at).ok_or(Miss::Hole(at))?;
             if at > from && !span.segment.has_aborts {
                 at = span.end;
                 continue;
             }
+
             let indexes = self.source.indexes(&span.segment).ok_or(Miss::NotCached)?;
-            found.extend(
-                indexes
-                    .aborted
-                    .iter()
-                    .filter(|one| (at..span.end).contains(&one.last_offset) && one.first_offset < end),
-            );
+            found.extend(indexes.aborted.iter().filter(|transaction| {
+                (at..span.end).contains(&transaction.last_offset) && transaction.first_offset < end
+            }));
+
+            // The search ends once no transaction that began below `end` is still open.
             if span.end == span.segment.end && indexes.first_open.is_none_or(|first| first >= end) {
                 return Ok(found);
             }
@@ -345,12 +376,15 @@ impl CachedLogObject<'_> {
                 "the offset index does not match the batches".to_owned(),
             ));
         }
+
         while let Some(batch) = found.filter(|batch| batch.last_offset < offset) {
             found = self.header(batch.end(), batch.next_offset())?;
         }
         Ok(found)
     }
 
+    /// Parses and checks the header of the batch at `position`, which must not start below the offset `next`. Returns
+    /// `None` at the end of the segment.
     fn header(&mut self, position: u64, next: Offset) -> Result<Option<BatchInfo>, Miss> {
         if position >= self.segment.size {
             return Ok(None);
@@ -360,29 +394,33 @@ impl CachedLogObject<'_> {
             Some(range) => BatchInfo::parse(&self.current.1[range], position),
             None => BatchInfo::parse(&self.bytes(position, end)?, position),
         };
+
         let checked = parsed
             .map_err(|error| error.to_string())
             .and_then(|batch| check_batch(self.segment, &batch, next).map(|()| batch));
         checked.map(Some).map_err(|reason| Miss::Corrupt(self.segment.id, reason))
     }
 
+    /// Returns where `start..end` lies within the current chunk, if the chunk contains the whole range.
     fn in_current(&self, start: u64, end: u64) -> Option<std::ops::Range<usize>> {
         let (position, chunk) = &self.current;
         (start >= *position && end <= position + chunk.len() as u64)
             .then(|| (start - position) as usize..(end - position) as usize)
     }
 
+    /// Checks that all chunks of `start..end` are cached.
     fn ensure(&mut self, start: u64, end: u64) -> Result<(), Miss> {
         if self.in_current(start, end).is_some() { Ok(()) } else { self.slices(start, end).map(drop) }
     }
 
-    /// Copies only a range that spans chunks.
+    /// Returns the bytes of `start..end`, which are copied only if the range spans several chunks.
     fn bytes(&mut self, start: u64, end: u64) -> Result<Bytes, Miss> {
         let mut slices = if start < end { self.slices(start, end)? } else { Vec::new() };
         Ok(if slices.len() == 1 { slices.remove(0) } else { slices.concat().into() })
     }
 
-    /// Requests every chunk of the range, so that all missing ones are downloaded together.
+    /// Returns the part of `start..end` in each chunk. Every chunk is requested even after a miss, so that all missing
+    /// chunks are downloaded together.
     fn slices(&mut self, start: u64, end: u64) -> Result<Vec<Bytes>, Miss> {
         let slices: Vec<Option<Bytes>> = (self.indexes.chunk_of(start)..=self.indexes.chunk_of(end - 1))
             .map(|chunk| {

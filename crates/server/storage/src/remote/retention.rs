@@ -1,7 +1,7 @@
-//! Retention of a tiered log. It needs the list of remote segments, but not the store.
+//! Retention of a tiered log, which needs the list of remote segments but no access to the store.
 //!
-//! Total retention moves the log start, on the leader; the objects below it are deleted afterwards. Local
-//! retention deletes uploaded segments, on every replica.
+//! Total retention advances the log start offset, on the leader; the objects below that offset are deleted afterwards.
+//! Local retention deletes uploaded segments from the disk, on every replica.
 
 use base::ids::Offset;
 use base::time::Now;
@@ -21,7 +21,7 @@ struct RetentionPlan {
     log_start: Offset,
     /// Local segments that end at or below this are deleted.
     local_start: Offset,
-    /// The active segment is due, and only a closed one can be uploaded.
+    /// Whether the active segment is due for upload, which requires that it is closed first.
     must_roll: bool,
 }
 
@@ -38,21 +38,26 @@ impl From<&LocalSegment> for RetentionRun {
     }
 }
 
-/// Returns the end offset of the oldest runs that breach the time or size limit, considering only those that
-/// end at or below `limit`.
+/// Returns the end offset of the oldest runs that breach the time or size limit, considering only runs that end at or
+/// below `limit`. Returns zero if no run has expired.
 fn expired_end(
     runs: &[RetentionRun],
     (max_age_ms, max_bytes): (i64, i64),
     limit: Offset,
     now: Now,
 ) -> Offset {
-    let mut left: u64 = runs.iter().map(|run| run.size).sum();
-    let expired = runs.iter().take_while(|run| {
-        left -= run.size;
+    let mut bytes_after: u64 = runs.iter().map(|run| run.size).sum();
+    let mut end = Offset::ZERO;
+    for run in runs {
+        bytes_after -= run.size;
         let is_old = max_age_ms >= 0 && now.wall.0.saturating_sub(run.max_timestamp) > max_age_ms;
-        run.end <= limit && (is_old || u64::try_from(max_bytes).is_ok_and(|max_bytes| left >= max_bytes))
-    });
-    expired.last().map_or(Offset::ZERO, |run| run.end)
+        let is_beyond_size = u64::try_from(max_bytes).is_ok_and(|max_bytes| bytes_after >= max_bytes);
+        if run.end > limit || !(is_old || is_beyond_size) {
+            break;
+        }
+        end = run.end;
+    }
+    end
 }
 
 impl LogReader {
@@ -76,6 +81,7 @@ impl LogReader {
         now: Now,
     ) -> Result<bool, Error> {
         let Some(plan) = self.plan_retention(remote, leads, confirmed_end, now)? else { return Ok(false) };
+
         let view = self.view();
         let first_end = view
             .segments
@@ -87,6 +93,8 @@ impl LogReader {
             || first_end.is_some_and(|end| end <= plan.local_start))
     }
 
+    /// Decides what retention has to do. Total retention applies only if this replica `leads`. Local retention keeps
+    /// the records from `confirmed_end` on. Returns `None` if the log is not tiered or is being restored.
     fn plan_retention(
         &self,
         remote: &RemoteLog,
@@ -95,12 +103,17 @@ impl LogReader {
         now: Now,
     ) -> Result<Option<RetentionPlan>, Error> {
         let Some(tiering) = self.tiering().filter(|tiering| !tiering.is_restoring) else { return Ok(None) };
-        let (history, local) = (self.history(), self.local_segments()?);
+        let history = self.history();
+        let local = self.local_segments()?;
         let (ends, config) = {
             let view = self.view();
             (view.ends, view.config.clone())
         };
+
         let uploaded_end = remote.covered_end(&history, ends.local_log_start).min(ends.high_watermark);
+
+        // Total retention counts each record once: by its remote segment if it is uploaded, and otherwise by its local
+        // segment.
         let mut log_start = ends.log_start;
         if leads && config.cleanup_policy.delete {
             let uploaded = remote.spans(&history, log_start).take_while(|span| span.start < uploaded_end);
@@ -123,7 +136,8 @@ impl LogReader {
                 now,
             ));
         }
-        // A timestamp in the future must not keep a segment on the disk.
+
+        // For local retention, a timestamp in the future must not keep a segment on the disk.
         let run = |segment: &LocalSegment| RetentionRun {
             max_timestamp: segment.max_timestamp.min(segment.modified.0),
             ..segment.into()
@@ -131,6 +145,7 @@ impl LogReader {
         let runs: Vec<RetentionRun> = local.iter().map(run).collect();
         let limits = (tiering.local_retention_ms, tiering.local_retention_bytes);
         let local_start = expired_end(&runs, limits, uploaded_end.min(confirmed_end), now).max(log_start);
+
         let active = local.last().filter(|last| last.is_active && leads && !tiering.is_copy_disabled);
         let must_roll = match active {
             Some(active) => {
@@ -152,8 +167,8 @@ impl LogReader {
         Ok(now.wall.0.saturating_sub(first.map_or(active.modified.0, |first| first.min(active.modified.0))))
     }
 
-    /// Returns the closed segments below the last stable offset that are not uploaded, oldest first, each
-    /// with whether its upload is due.
+    /// Returns the closed segments below the last stable offset that are not uploaded, oldest first. Each segment
+    /// comes with whether its upload is due.
     ///
     /// # Errors
     /// An I/O operation failed, or the log was truncated meanwhile.
@@ -163,26 +178,33 @@ impl LogReader {
         tiering: &Tiering,
         now: Now,
     ) -> Result<Vec<(LocalSegment, bool)>, Error> {
-        let (local, ends) = (self.local_segments()?, self.ends());
+        let local = self.local_segments()?;
+        let ends = self.ends();
         let history = self.history();
         let is_uploaded = |segment: &LocalSegment| {
             remote.covered_end(&history, segment.start.max(ends.local_log_start)) >= segment.end
         };
-        // Saves a search for each segment before the first hole.
+        // Knowing this offset saves a search for each segment before the first hole.
         let uploaded_end = remote.covered_end(&history, ends.local_log_start);
-        let mut newer: u64 = local.iter().map(|segment| segment.size).sum();
-        let pending = local.into_iter().filter_map(|segment| {
-            newer -= segment.size;
-            let age_ms = now.wall.0.saturating_sub(segment.max_timestamp.min(segment.modified.0)).max(0);
-            let is_due = (0..=age_ms).contains(&tiering.copy_lag_ms)
-                || u64::try_from(tiering.copy_lag_bytes).is_ok_and(|lag| newer >= lag);
-            (!segment.is_active
+
+        let mut newer_bytes: u64 = local.iter().map(|segment| segment.size).sum();
+        let mut pending = Vec::new();
+        for segment in local {
+            newer_bytes -= segment.size;
+            let is_pending = !segment.is_active
                 && segment.end > uploaded_end
                 && segment.end <= ends.last_stable
-                && !is_uploaded(&segment))
-            .then_some((segment, is_due))
-        });
-        Ok(pending.collect())
+                && !is_uploaded(&segment);
+            if !is_pending {
+                continue;
+            }
+
+            let age_ms = now.wall.0.saturating_sub(segment.max_timestamp.min(segment.modified.0)).max(0);
+            let is_due = (0..=age_ms).contains(&tiering.copy_lag_ms)
+                || u64::try_from(tiering.copy_lag_bytes).is_ok_and(|lag| newer_bytes >= lag);
+            pending.push((segment, is_due));
+        }
+        Ok(pending)
     }
 }
 
@@ -211,15 +233,17 @@ impl Log {
         let Some(plan) = self.reader.plan_retention(remote, leads, confirmed_end, now)? else {
             return Ok(());
         };
+
         self.move_log_start(plan.log_start)?;
         if plan.must_roll || plan.local_start >= self.ends.log_end {
             self.roll(now)?;
         }
+
         let count = self.segments().iter().skip(1).take_while(|next| next.base() <= plan.local_start).count();
         self.delete_local_segments(count, now).map_err(|error| self.fail(error))
     }
 
-    /// Deletes the oldest segments of a tiered log without moving its start.
+    /// Deletes the oldest `count` local segments of a tiered log, without moving the log start offset.
     pub(crate) fn delete_local_segments(&mut self, count: usize, now: Now) -> Result<(), Error> {
         let segments = self.segments();
         let (deleted @ [_, ..], kept @ [first, ..]) = segments.split_at(count) else { return Ok(()) };
@@ -227,13 +251,16 @@ impl Log {
             first.base() <= self.ends.high_watermark,
             "retention must not delete uncommitted records"
         );
+
+        // What the deleted segments would have told recovery must be durable first.
         self.store_log_start(self.ends.log_start)?;
         self.persist_snapshot(first.base(), now)?;
         self.ends.local_log_start = self.ends.local_log_start.max(first.base());
         self.publish_segments(kept.to_vec());
+
         for segment in deleted {
-            // A power loss must bring back neither a segment before a gap, nor one without its transaction
-            // index.
+            // Each `.log` file is durably renamed before its indexes and before the next segment. A power loss can
+            // then bring back neither a segment before a gap, nor a segment without its transaction index.
             self.schedule_file_deletion(FileKind::Log, segment, now)?;
             self.sync_dir()?;
             self.schedule_deletion(segment, now)?;

@@ -32,23 +32,23 @@ pub struct RemotePartition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RemoteSegment {
-    /// Its partition.
+    /// The segment's partition.
     pub partition: RemotePartition,
-    /// Unique to the upload.
+    /// A random id, which is unique to this upload.
     pub id: Uuid,
-    /// Its first offset.
+    /// The segment's first offset.
     pub start: Offset,
-    /// One past its last offset.
+    /// The offset after the segment's last offset.
     pub end: Offset,
-    /// The size of its `.log` object.
+    /// The size of the `.log` object.
     pub size: u64,
-    /// The largest timestamp of its records.
+    /// The largest timestamp of the segment's records.
     pub max_timestamp: i64,
-    /// Where each leader epoch begins in it, in ascending order.
+    /// Where each leader epoch begins in the segment, in ascending order.
     pub epochs: Vec<EpochStart>,
-    /// Whether it may hold abort markers.
+    /// Whether the segment may hold abort markers.
     pub has_aborts: bool,
-    /// The broker that uploaded it.
+    /// The broker that uploaded the segment.
     pub broker: NodeId,
     /// When the upload began.
     pub created: WallTime,
@@ -76,7 +76,7 @@ pub struct ObjectName {
     pub start: Offset,
     /// The segment's id.
     pub id: Uuid,
-    /// Which of its objects it is.
+    /// Which of the segment's objects the key names.
     pub kind: ObjectKind,
 }
 
@@ -86,12 +86,13 @@ impl RemotePartition {
         Self { topic, topic_id, index }
     }
 
-    /// The prefix of all its objects, with the final `/`.
+    /// Returns the key prefix of all the partition's objects, with the final `/`.
     pub fn folder(&self, prefix: &str) -> String {
         format!("{}{}/", TopicFolder::new(self.topic.clone(), self.topic_id).path(prefix), self.index.0)
     }
 
-    /// The key of an empty object by which an operator gives up lost offsets. The leader replaces it with a gap.
+    /// Returns the key of an empty object by which an operator gives up lost offsets. The leader replaces that object
+    /// with a gap segment.
     pub fn skip_request_key(&self, prefix: &str, offsets: &Range<Offset>) -> String {
         format!("{}skip-{}-{}", self.folder(prefix), offsets.start, offsets.end)
     }
@@ -114,24 +115,24 @@ impl RemoteSegment {
         }
     }
 
-    /// The key of one of its objects.
+    /// Returns the key of one of the segment's objects.
     pub fn key(&self, prefix: &str, kind: ObjectKind) -> String {
         format!("{}{:020}-{}.{}", self.partition.folder(prefix), self.start.0, self.id, kind.suffix())
     }
 
-    /// Returns whether it stands for lost records, and has none.
+    /// Returns whether the segment is a gap, which stands in for lost records and has no records itself.
     pub fn is_gap(&self) -> bool {
         self.broker == NodeId::NONE && self.size == wire::batch::BATCH_HEADER_SIZE as u64
     }
 
-    /// The leader epoch of its last record.
+    /// Returns the leader epoch of the segment's last record.
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.epochs.last().map_or(LeaderEpoch::NONE, |entry| entry.epoch)
     }
 }
 
 impl ObjectKind {
-    /// All of them, in the order of their upload.
+    /// All kinds, in the order of their upload.
     pub const ALL: [Self; 3] = [Self::Log, Self::Indexes, Self::Manifest];
 
     fn suffix(self) -> &'static str {
@@ -144,7 +145,7 @@ impl ObjectKind {
 }
 
 impl ObjectName {
-    /// Returns `None` for a key that is not a segment's.
+    /// Parses an object key. Returns `None` for a key that does not name a segment's object.
     pub fn parse(prefix: &str, key: &str) -> Option<Self> {
         let (topic, rest) = key.strip_prefix(prefix)?.split_once('/')?;
         let (index, file) = rest.split_once('/')?;

@@ -15,6 +15,7 @@ pub(super) fn encode(mut object: Value) -> Bytes {
     format!("{line}\n{:08x}\n", crc32c(line.as_bytes())).into()
 }
 
+/// Downloads and verifies a small object, and passes its JSON to `parse`, which returns `None` if a field is missing.
 pub(super) async fn read<T>(
     store: &dyn RemoteStore,
     key: String,
@@ -23,6 +24,7 @@ pub(super) async fn read<T>(
     let bytes = store.get(&key, None).await?;
     let lines = str::from_utf8(&bytes).ok().and_then(|text| text.split_once('\n'));
     let verified = lines.filter(|(line, crc)| crc.trim_end() == format!("{:08x}", crc32c(line.as_bytes())));
+
     let parsed = match verified.and_then(|(line, _)| serde_json::from_str::<Value>(line).ok()) {
         None => Err("its checksum does not match"),
         Some(object) if object["format"] != FORMAT => Err("its format needs a later version of Ottla"),

@@ -7,15 +7,16 @@ use std::pin::Pin;
 use base::time::WallTime;
 use bytes::Bytes;
 
-/// A request in flight. It runs whether or not it is polled, and always ends: the store enforces a deadline.
+/// A request in flight. The request runs whether or not this future is polled, and always ends, because the store
+/// enforces a deadline.
 pub type Call<T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send>>;
 
-/// A bucket, or a directory.
+/// An object store: a bucket, or a directory that stands in for a bucket.
 pub trait RemoteStore: Send + Sync {
     /// Stores an object durably.
     fn put(&self, key: &str, bytes: Bytes) -> Call<()>;
 
-    /// Stores an object unless its key exists, in one atomic step. Returns whether it did.
+    /// Stores an object unless its key exists, in one atomic step. Returns whether the object was stored.
     fn put_if_absent(&self, key: &str, _bytes: Bytes) -> Call<bool> {
         let unsupported =
             StoreError::Failed(format!("cannot write {key}: the store has no conditional writes"));
@@ -31,10 +32,11 @@ pub trait RemoteStore: Send + Sync {
     /// Lists the objects below a prefix that ends at a `/`, or is empty.
     fn list(&self, prefix: &str) -> Call<Vec<StoredObject>>;
 
-    /// Lists the folders directly below a prefix that ends at a `/`, or is empty. Each is a whole prefix with its
-    /// final `/`.
+    /// Lists the folders directly below a prefix that ends at a `/`, or is empty. Each folder is returned as a whole
+    /// prefix with its final `/`.
     fn list_folders(&self, prefix: &str) -> Call<BTreeSet<String>> {
-        let (objects, length) = (self.list(prefix), prefix.len());
+        let objects = self.list(prefix);
+        let length = prefix.len();
         let folder = move |key: &str| Some(key[..=length + key.get(length..)?.find('/')?].to_owned());
         Box::pin(async move { Ok(objects.await?.iter().filter_map(|object| folder(&object.key)).collect()) })
     }
@@ -48,12 +50,13 @@ pub trait RemoteStore: Send + Sync {
     }
 }
 
-/// Lists the folders at the level of a key prefix, which may end inside a name. The caller filters them.
+/// Lists the folders at the level of a key prefix, which may end inside a name. The result includes folders that do
+/// not match the prefix, so the caller must filter it.
 pub(super) fn folders_at(store: &dyn RemoteStore, prefix: &str) -> Call<BTreeSet<String>> {
     store.list_folders(prefix.rfind('/').map_or("", |slash| &prefix[..=slash]))
 }
 
-/// A multipart upload. Dropping it before [`Upload::finish`] aborts it.
+/// A multipart upload. Dropping this value before [`Upload::finish`] aborts the upload.
 pub trait Upload: Send {
     /// Stores the next part.
     fn put_part(&mut self, bytes: Bytes) -> Call<()>;
@@ -66,11 +69,11 @@ pub trait Upload: Send {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredObject {
-    /// Its whole key.
+    /// The object's whole key.
     pub key: String,
-    /// Its size in bytes.
+    /// The object's size in bytes.
     pub size: u64,
-    /// When it was stored, by the store's clock.
+    /// When the object was stored, by the store's clock.
     pub modified: WallTime,
 }
 
@@ -96,7 +99,7 @@ pub enum StoreError {
     Unusable {
         /// The object.
         key: String,
-        /// What is wrong with it.
+        /// What is wrong with the object.
         reason: String,
     },
 }

@@ -82,7 +82,7 @@ impl Store {
             let batches = read.records.unwrap().to_bytes().unwrap();
             from = last_offset(&batches) + 1;
             bytes.extend(batches);
-            aborted.extend(read.aborted.iter().map(|one| one.first_offset.0));
+            aborted.extend(read.aborted.iter().map(|transaction| transaction.first_offset.0));
         }
         aborted.dedup();
         Ok((bytes.into(), aborted))

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The state of a tiered replica. Tools read that of older brokers too, so a new field must be optional.
+/// The state of a tiered replica. Tools also read the reports of older brokers, so a new field must be optional.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TierReport {
     /// The log start offset.
@@ -25,9 +25,10 @@ pub struct TierReport {
     pub remote_segments: u64,
     /// The bytes of the segments whose upload is due.
     pub pending_bytes: u64,
-    /// The time since the oldest of those was last written.
+    /// The time since the oldest segment whose upload is due was last written.
     pub pending_ms: u64,
-    /// The start and the exclusive end of each range of offsets that neither tier has. Brokers before 1.0.0 omit it.
+    /// The start and the exclusive end of each range of offsets that neither tier has. Brokers before 1.0.0 omit this
+    /// field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost: Option<Vec<(i64, i64)>>,
     /// Why the next records are not uploaded.

@@ -6,7 +6,7 @@
 //! began in a remote segment and was aborted in a local one would get the wrong first offset in the
 //! transaction index. Checked by `the_start_and_an_open_transaction_survive_a_power_loss_and_a_move`.
 //!
-//! [`Log::open_tiered`] does not check that the snapshot exists. It can be missing if its file was removed,
+//! [`Log::open_tiered`] does not check that the snapshot exists. The snapshot can be missing if its file was removed,
 //! or if a stale checkpoint puts the log start offset below the first segment.
 
 use std::io::IoSlice;
@@ -41,7 +41,7 @@ pub struct Tiering {
     pub copy_lag_bytes: i64,
     /// `remote.log.copy.disable`.
     pub is_copy_disabled: bool,
-    /// The topic is being restored, and rejects appends.
+    /// Whether the topic is being restored, during which it rejects appends.
     pub is_restoring: bool,
 }
 
@@ -49,17 +49,18 @@ pub struct Tiering {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LocalSegment {
-    /// Its base offset.
+    /// The segment's base offset.
     pub start: Offset,
     /// The next segment's base offset, or the log end offset.
     pub end: Offset,
-    /// Its size in bytes.
+    /// The segment's size in bytes.
     pub size: u64,
-    /// The largest timestamp of its records; without timestamps, when its file was last written.
+    /// The largest timestamp of the segment's records. If the records have no timestamps, this is when the file was
+    /// last written.
     pub max_timestamp: i64,
-    /// When its file was last written.
+    /// When the segment's file was last written.
     pub modified: WallTime,
-    /// Whether it is the active segment.
+    /// Whether this is the active segment.
     pub is_active: bool,
 }
 
@@ -78,6 +79,7 @@ pub struct RemoteStart {
 impl Tiering {
     /// Returns `None` for a topic that is not tiered.
     pub fn of(topic: &TopicConfig) -> Option<Self> {
+        // A local retention of -2 means the total retention, and a negative copy lag means the local retention.
         let or_total = |local: i64, total: i64| match local {
             -2 if topic.cleanup_policy.delete => total,
             -2 => -1,
@@ -86,6 +88,7 @@ impl Tiering {
         let local_retention_ms = or_total(topic.local_retention_ms, topic.retention_ms);
         let local_retention_bytes = or_total(topic.local_retention_bytes, topic.retention_bytes);
         let or_local = |lag: i64, local: i64| if lag < 0 { local } else { lag };
+
         topic.remote_storage_enable.then(|| Self {
             local_retention_ms,
             local_retention_bytes,
@@ -100,7 +103,8 @@ impl Tiering {
 impl RemoteStart {
     /// The state at the end of a remote segment.
     pub fn after(indexes: &SegmentIndexes, log_start: Offset) -> Self {
-        let (offset, mut epochs) = (indexes.segment().end, indexes.epochs.clone());
+        let offset = indexes.segment().end;
+        let mut epochs = indexes.epochs.clone();
         epochs.truncate_from_end(offset);
         Self { log_start: log_start.min(offset), offset, epochs, snapshot: indexes.snapshot.clone() }
     }
@@ -117,7 +121,7 @@ impl LogReader {
         self.view().tiering
     }
 
-    /// Sets the tiering configs and returns the previous ones. After `None`, the owner calls
+    /// Sets the tiering configs and returns the previous configs. After setting `None`, the log's owner calls
     /// [`Log::forget_remote`].
     pub fn set_tiering(&self, tiering: Option<Tiering>) -> Option<Tiering> {
         std::mem::replace(&mut self.view().tiering, tiering)
@@ -130,8 +134,8 @@ impl LogReader {
     pub fn local_segments(&self) -> Result<Vec<LocalSegment>, Error> {
         let (parts, ends) = self.parts();
         let mut segments = Vec::with_capacity(parts.len());
-        // Compaction can leave a closed segment empty. It is uploaded like the others, so that the remote log
-        // has no hole.
+        // Compaction can leave a closed segment empty. Such a segment is uploaded like the others, so that the remote
+        // log has no hole. Only an empty active segment is left out.
         for (index, part) in
             parts.iter().enumerate().filter(|(index, part)| part.size > 0 || index + 1 < parts.len())
         {
@@ -151,7 +155,7 @@ impl LogReader {
         Ok(segments)
     }
 
-    /// The producer snapshot at the base offset of a local segment. A missing or corrupt one is rebuilt.
+    /// Returns the producer snapshot at the base offset of a local segment. A missing or corrupt snapshot is rebuilt.
     pub(super) fn snapshot_at(&self, offset: Offset, now: Now) -> Result<Vec<u8>, Error> {
         let (segments, config) = {
             let view = self.view();
@@ -167,13 +171,13 @@ impl LogReader {
             &mut Vec::new(),
             now,
         )?;
-        // Retention may have deleted the snapshots meanwhile.
-        match self.view().segments[0].base() == bases[0] {
-            true => Ok(producers.to_snapshot()),
-            false => {
-                Err(std::io::Error::from(std::io::ErrorKind::NotFound)).context("read", &segments[0].path())
-            }
+
+        // Retention may have deleted the snapshots meanwhile, and the state is then incomplete.
+        if self.view().segments[0].base() != bases[0] {
+            return Err(std::io::Error::from(std::io::ErrorKind::NotFound))
+                .context("read", &segments[0].path());
         }
+        Ok(producers.to_snapshot())
     }
 
     /// The state at the first local segment, if earlier records are remote.
@@ -206,7 +210,8 @@ impl Log {
 
     /// Saves the log start offset and leader epochs below the first segment for [`Log::open_tiered`].
     pub(crate) fn save_remote_prefix(&mut self, checkpointed_start: Offset) {
-        let (mut epochs, log_start) = (self.reader.epochs(), self.ends.log_start);
+        let mut epochs = self.reader.epochs();
+        let log_start = self.ends.log_start;
         if checkpointed_start < log_start {
             self.remote_prefix = Some((checkpointed_start, epochs.clone()));
             epochs.truncate_from_start(log_start);
@@ -224,8 +229,8 @@ impl Log {
         }
     }
 
-    /// Truncates the log fully and continues it after the remote segments. With `is_committed` the high
-    /// watermark starts there too, and otherwise at the log start offset.
+    /// Truncates the log fully and continues it after the remote segments. With `is_committed`, the high watermark
+    /// also starts after the remote segments, and otherwise at the log start offset.
     ///
     /// # Errors
     /// An I/O operation failed: the log is permanently offline.
@@ -251,9 +256,11 @@ impl Log {
         .map_err(|error| {
             Error::corrupt(&self.location.dir(), 0, format!("the remote producer snapshot: {error}"))
         })?;
+
         self.clear(now)?;
         self.sync_dir()?;
-        // Create the segment last: after a crash without it the log is empty, and the follower fetches this
+
+        // The segment is created last. After a crash before that, the log is empty, and the follower fetches this
         // state again.
         self.change_epochs(|epochs| {
             *epochs = start.epochs.clone();
@@ -286,8 +293,8 @@ impl Log {
         file.write_at(&mut [IoSlice::new(bytes)], 0)
             .and_then(|()| file.sync_data())
             .context("write", &path)?;
-        if let Err(place) = self.snapshots.binary_search(&offset) {
-            self.snapshots.insert(place, offset);
+        if let Err(index) = self.snapshots.binary_search(&offset) {
+            self.snapshots.insert(index, offset);
         }
         self.sync_dir()
     }

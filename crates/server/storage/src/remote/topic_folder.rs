@@ -15,7 +15,7 @@ use serde_json::json;
 use super::small_object;
 use super::store::{RemoteStore, StoreError, folders_at};
 
-/// The characters of an id in base64.
+/// The length of a topic id in base64.
 const ID_LENGTH: usize = 22;
 /// The folder of the deletion records, after the key prefix.
 const DELETED: &str = "ottla-deleted/";
@@ -42,12 +42,12 @@ impl TopicFolder {
         Some(Self::new(name.strip_suffix('-')?.into(), TopicId(id.parse().ok()?)))
     }
 
-    /// Returns the prefix of all its objects, with the final `/`.
+    /// Returns the key prefix of all the topic's objects, with the final `/`.
     pub fn path(&self, prefix: &str) -> String {
         format!("{prefix}{}-{}/", self.name, self.id.0)
     }
 
-    /// Lists the topics that have a folder. In a directory, a folder may be empty.
+    /// Lists the topics that have a folder. If the store is a directory, such a folder may be empty.
     ///
     /// # Errors
     /// The store failed.
@@ -67,7 +67,7 @@ impl TopicFolder {
         Ok(objects.iter().filter_map(|object| Self::parse(object.key.strip_prefix(&folder)?)).collect())
     }
 
-    /// Returns the key of its deletion record.
+    /// Returns the key of the topic's deletion record.
     pub fn deletion_key(&self, prefix: &str) -> String {
         format!("{prefix}{DELETED}{}-{}", self.name, self.id.0)
     }

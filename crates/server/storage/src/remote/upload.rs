@@ -1,7 +1,7 @@
-//! Reads a closed segment for its upload, verifying every batch: a corrupt copy would outlive the intact
-//! replicas.
+//! Reads a closed segment for its upload. Every batch is verified, because a corrupt remote copy would outlive the
+//! intact replicas.
 //!
-//! The indexes are rebuilt on the way, sparser than local ones, so that a first remote read downloads little.
+//! The indexes are rebuilt on the way, sparser than the local indexes, so that a first remote read downloads little.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::indexes;
 use super::segment::{RemotePartition, RemoteSegment};
 use super::tiered_log::LocalSegment;
 use crate::error::Error;
-use crate::index::{Entry, OffsetEntry, TimeEntry};
+use crate::index::{AbortedTransaction, Entry, OffsetEntry, TimeEntry};
 use crate::leader_epochs::{EpochStart, LeaderEpochCache};
 use crate::read::LogReader;
 use crate::scan::{BatchInfo, is_crc_valid};
@@ -35,23 +35,29 @@ pub struct SegmentUpload {
     snapshot: Vec<u8>,
     epochs: LeaderEpochCache,
     aborted: Vec<u8>,
-    /// The bytes that were returned so far.
+    /// The number of bytes that [`SegmentUpload::next_part`] has returned so far.
     returned: u64,
     checksums: Vec<u32>,
-    /// The position and the least offset of the first batch that is not verified.
-    next: (u64, Offset),
+    /// The position of the first batch that is not yet verified.
+    next_position: u64,
+    /// The lowest offset at which that batch may start.
+    next_offset: Offset,
     indexer: Indexer,
 }
 
 /// Builds the offset and time indexes of a remote segment.
 pub(super) struct Indexer {
     base: Offset,
+    /// The minimum number of bytes between two index entries.
     interval: u64,
+    /// The position of the last indexed batch.
     indexed_at: u64,
     offsets: Vec<u8>,
     times: Vec<u8>,
-    /// The largest timestamp so far, and the largest in the time index.
-    newest: (TimeEntry, i64),
+    /// The largest timestamp so far, with the last offset of its batch.
+    newest: TimeEntry,
+    /// The largest timestamp in the time index.
+    indexed_timestamp: i64,
 }
 
 impl LogReader {
@@ -69,9 +75,12 @@ impl LogReader {
         let mut epochs = self.epochs().clone();
         epochs.truncate_from_end(local.end);
         epochs.truncate_from_start(local.start);
+
         let mut segment = RemoteSegment::new(partition, id, local.start..local.end);
-        (segment.size, segment.max_timestamp) = (local.size, local.max_timestamp);
-        (segment.broker, segment.created) = (broker, now.wall);
+        segment.size = local.size;
+        segment.max_timestamp = local.max_timestamp;
+        segment.broker = broker;
+        segment.created = now.wall;
         segment.epochs = epochs.entries().to_vec();
         segment.has_aborts = !self.closed_segment(&segment)?.aborted()?.is_empty();
         Ok(segment)
@@ -89,11 +98,13 @@ impl LogReader {
     ) -> Result<SegmentUpload, Error> {
         let snapshot = self.snapshot_at(segment.end, now)?;
         let local = self.closed_segment(&segment)?;
+
         let mut epochs = self.epochs().clone();
         epochs.truncate_from_end(segment.end);
-        let mut aborted = Vec::new();
-        local.aborted()?.iter().for_each(|transaction| transaction.encode(&mut aborted));
-        let (next, indexer) = ((0, segment.start), Indexer::new(segment.start, chunk_size));
+        let aborted = AbortedTransaction::encode_all(&local.aborted()?);
+
+        let next_offset = segment.start;
+        let indexer = Indexer::new(segment.start, chunk_size);
         Ok(SegmentUpload {
             local,
             segment,
@@ -103,11 +114,14 @@ impl LogReader {
             aborted,
             returned: 0,
             checksums: Vec::new(),
-            next,
+            next_position: 0,
+            next_offset,
             indexer,
         })
     }
 
+    /// Returns the closed local segment with the offsets and size of `wanted`. Fails with `NotFound` if the log no
+    /// longer has that segment.
     fn closed_segment(&self, wanted: &RemoteSegment) -> Result<Arc<Segment>, Error> {
         let segments = self.view().segments.clone();
         let found = segments.windows(2).find(|pair| {
@@ -122,8 +136,8 @@ impl LogReader {
 }
 
 impl SegmentUpload {
-    /// The next part of the `.log` object: whole chunks, at least `min_size` bytes unless it is the last.
-    /// `None` after the last.
+    /// Returns the next part of the `.log` object, or `None` after the last part. A part consists of whole chunks, and
+    /// all parts but the last have at least `min_size` bytes.
     ///
     /// # Errors
     /// An I/O operation failed, or a batch is corrupt.
@@ -134,24 +148,30 @@ impl SegmentUpload {
             return Ok(None);
         }
         let part = self.read(start, end)?;
-        while self.next.0 < end {
-            let position = self.next.0;
+
+        // Verify each batch that starts in this part. A batch that ends beyond the part is read from the file.
+        while self.next_position < end {
+            let position = self.next_position;
             let bytes = |length: u64| {
                 let last = (position + length).min(self.segment.size);
-                match last <= end {
-                    true => Ok(part.slice((position - start) as usize..(last - start) as usize)),
-                    false => self.read(position, last),
+                if last <= end {
+                    Ok(part.slice((position - start) as usize..(last - start) as usize))
+                } else {
+                    self.read(position, last)
                 }
             };
             let batch = BatchInfo::parse(&bytes(BATCH_HEADER_SIZE as u64)?, position)
                 .map_err(|error| self.local.corrupt(position, error.to_string()))?;
-            let whole = bytes(batch.size as u64)?;
-            check_batch(&self.segment, &batch, self.next.1)
-                .and_then(|()| check_crc(&batch, &whole))
+            let batch_bytes = bytes(batch.size as u64)?;
+            check_batch(&self.segment, &batch, self.next_offset)
+                .and_then(|()| check_crc(&batch, &batch_bytes))
                 .map_err(|reason| self.local.corrupt(position, reason))?;
+
             self.indexer.add(&batch);
-            self.next = (batch.end(), batch.next_offset());
+            self.next_position = batch.end();
+            self.next_offset = batch.next_offset();
         }
+
         self.checksums.extend(part.chunks(self.chunk_size as usize).map(crc32c));
         self.returned = end;
         Ok(Some(part))
@@ -159,13 +179,14 @@ impl SegmentUpload {
 
     /// The offset up to which the batches are verified.
     pub fn verified_end(&self) -> Offset {
-        self.next.1
+        self.next_offset
     }
 
     /// The `.indexes` and `.rsm-manifest` objects, after the last part.
     pub fn finish(self) -> (Bytes, Bytes) {
         assert_eq!(self.returned, self.segment.size, "the indexes cover the whole segment");
-        let ((offsets, times), epochs) = (self.indexer.finish(), self.epochs.to_text());
+        let (offsets, times) = self.indexer.finish();
+        let epochs = self.epochs.to_text();
         let parts: [&[u8]; 5] = [&offsets, &times, &self.snapshot, epochs.as_bytes(), &self.aborted];
         indexes::encode(&self.segment, self.chunk_size, parts, &self.checksums)
     }
@@ -178,9 +199,15 @@ impl SegmentUpload {
 
 impl Indexer {
     pub(super) fn new(base: Offset, chunk_size: u64) -> Self {
-        let (interval, newest) =
-            (INDEX_INTERVAL_MAX.min(chunk_size), (TimeEntry { timestamp: -1, offset: base }, -1));
-        Self { base, interval, indexed_at: 0, offsets: Vec::new(), times: Vec::new(), newest }
+        Self {
+            base,
+            interval: INDEX_INTERVAL_MAX.min(chunk_size),
+            indexed_at: 0,
+            offsets: Vec::new(),
+            times: Vec::new(),
+            newest: TimeEntry { timestamp: -1, offset: base },
+            indexed_timestamp: -1,
+        }
     }
 
     /// Returns the offset index and the time index.
@@ -190,8 +217,8 @@ impl Indexer {
     }
 
     pub(super) fn add(&mut self, batch: &BatchInfo) {
-        if batch.max_timestamp > self.newest.0.timestamp {
-            self.newest.0 = TimeEntry { timestamp: batch.max_timestamp, offset: batch.last_offset };
+        if batch.max_timestamp > self.newest.timestamp {
+            self.newest = TimeEntry { timestamp: batch.max_timestamp, offset: batch.last_offset };
         }
         if batch.position - self.indexed_at >= self.interval {
             OffsetEntry { offset: batch.last_offset, position: batch.position as u32 }
@@ -202,16 +229,15 @@ impl Indexer {
     }
 
     fn index_time(&mut self) {
-        let (newest, indexed) = &mut self.newest;
-        if newest.timestamp > *indexed {
-            newest.encode(self.base, &mut self.times);
-            *indexed = newest.timestamp;
+        if self.newest.timestamp > self.indexed_timestamp {
+            self.newest.encode(self.base, &mut self.times);
+            self.indexed_timestamp = self.newest.timestamp;
         }
     }
 }
 
-/// Checks the fields of a batch header that its checksum does not cover. `next` is the offset after the batch
-/// before.
+/// Checks the fields of a batch header that the batch's CRC does not cover. `next` is the offset after the previous
+/// batch.
 pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchInfo, next: Offset) -> Result<(), String> {
     let BatchInfo { base_offset: base, last_offset: last, leader_epoch, .. } = *batch;
     if base < next || last < base || last >= segment.end || batch.end() > segment.size {
@@ -220,6 +246,7 @@ pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchInfo, next: Offs
             batch.size
         ));
     }
+
     let entry: Option<&EpochStart> = segment.epochs.iter().rfind(|entry| entry.start <= base);
     match entry {
         Some(entry) if batch.magic >= 2 && entry.epoch != leader_epoch => {
@@ -230,7 +257,9 @@ pub(super) fn check_batch(segment: &RemoteSegment, batch: &BatchInfo, next: Offs
 }
 
 pub(super) fn check_crc(batch: &BatchInfo, bytes: &[u8]) -> Result<(), String> {
-    is_crc_valid(bytes, batch.magic)
-        .then_some(())
-        .ok_or_else(|| format!("the checksum of the batch at offset {} does not match", batch.base_offset))
+    if is_crc_valid(bytes, batch.magic) {
+        Ok(())
+    } else {
+        Err(format!("the checksum of the batch at offset {} does not match", batch.base_offset))
+    }
 }

@@ -17,6 +17,7 @@ pub(super) fn restored(disk: &dyn Disk, dir: &Path, known: &Known) -> Result<Rem
     let bytes = read_file(disk, &path).context("read", &path)?.unwrap_or_default();
     let pairs = meta_properties::parse_properties(&decode_lossy(&bytes));
     let read = |name: &str| pairs.get(name).filter(|value| !value.is_empty());
+
     let node = read("node.id").or_else(|| read("broker.id")).and_then(|id| id.parse().ok()).map(NodeId);
     let Some(node_id) = known.node_id.or(node) else {
         return Ok(Remedy::Ask("the node id is unknown; pass --node-id".into()));
@@ -24,8 +25,9 @@ pub(super) fn restored(disk: &dyn Disk, dir: &Path, known: &Known) -> Result<Rem
     let Some(cluster_id) = known.cluster_id.as_ref().or_else(|| read("cluster.id")) else {
         return Ok(Remedy::Ask("the cluster id is unknown; pass --cluster-id".into()));
     };
+
     let stored = read("directory.id").and_then(|id| id.parse().ok()).map(DirectoryId);
-    // A quorum voter is identified by its directory id (KIP-853), so one with a metadata log must not get a
+    // A quorum voter is identified by its directory id (KIP-853), so a directory with a metadata log must not get a
     // new id.
     let unused = || known.unused_directory_id.filter(|_| disk.metadata(&metadata_dir(dir)).is_err());
     match stored.or(known.directory_id).or_else(unused) {
@@ -47,7 +49,7 @@ pub(super) fn without_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Remedy, Er
         Err(error) => return Err(error).context("list", &path),
     };
     Ok(match first {
-        Some(Offset::ZERO) => Remedy::SetAside,
+        Some(Offset::ZERO) => Remedy::MoveToBackup,
         _ => {
             Remedy::Ask("the metadata log does not start at offset 0; copy it from another controller".into())
         }

@@ -29,7 +29,7 @@ pub struct Repaired {
     pub lost: Vec<String>,
 }
 
-/// Executes `plan` in `dir`, which the caller has locked. Backups go to the directory `kept`.
+/// Executes `plan` in `dir`, which the caller has locked. Backups go to `backup_dir`.
 ///
 /// # Errors
 /// An I/O operation failed: the directory has no clean shutdown marker, and may be repaired again.
@@ -37,7 +37,7 @@ pub fn repair(
     disk: Arc<dyn Disk>,
     dir: &Path,
     plan: &Plan,
-    kept: &Path,
+    backup_dir: &Path,
     now: Now,
 ) -> Result<Repaired, Error> {
     if plan.to_repair() == 0 {
@@ -47,12 +47,17 @@ pub fn repair(
         let reason = "its journal must be replayed before a repair is planned".to_owned();
         return Err(Error::Refused { path: dir.to_owned(), reason });
     }
-    let backup_disk = BackupDisk::new(disk, dir, kept);
+
+    let backup_disk = BackupDisk::new(disk, dir, backup_dir);
     let mut repair =
         Repair { disk: backup_disk.clone(), dir, now, moved_away: BTreeSet::new(), lost: Vec::new() };
+
+    // The clean shutdown marker is removed first, so that an interrupted repair is followed by log recovery.
     let marker_path = dir.join(clean_shutdown::FILE_NAME);
     let marker = read_file(&backup_disk, &marker_path).context("read", &marker_path)?;
     clean_shutdown::remove(&backup_disk, dir)?;
+
+    // Repair single files, and collect the logs that need recovery.
     let mut logs: BTreeMap<PathBuf, Vec<&Remedy>> = BTreeMap::new();
     for (finding, remedy) in &plan.steps {
         match repair.step(&finding.path, remedy)? {
@@ -66,6 +71,9 @@ pub fn repair(
             logs.entry(dir.join(partition.dir_name())).or_default();
         }
     }
+
+    // The checkpoints are cleared of invalid entries before the logs are recovered from them, and get the recovered
+    // logs' offsets afterwards.
     for name in checkpoint::ALL {
         repair.checkpoint(name, &plan.faults_of(&dir.join(name)), &[])?;
     }
@@ -76,6 +84,7 @@ pub fn repair(
     for name in checkpoint::ALL {
         repair.checkpoint(name, &[], &closed)?;
     }
+
     // Restore the marker: every log is either untouched since the clean shutdown or was just closed.
     if let Some(marker) = marker {
         replace_file(&backup_disk, &marker_path, &marker).context("write", &marker_path)?;
@@ -108,8 +117,9 @@ impl Repair<'_> {
             Remedy::Cut { .. } => return Ok(StepResult::NeedsRecovery(parent)),
             Remedy::Identify(meta) => meta.write(&self.disk, self.dir)?,
             Remedy::WriteTopicId(id) => partition_metadata::write(&self.disk, path, *id)?,
-            Remedy::SetAside => self.set_aside(path)?,
+            Remedy::MoveToBackup => self.move_to_backup(path)?,
             Remedy::SetEpoch { position, epoch } => {
+                /// The position of the leader epoch in a batch header.
                 const EPOCH_AT: u64 = 12;
                 let file = self.disk.open(path, OpenMode::Write).context("open", path)?;
                 let bytes = epoch.0.to_be_bytes();
@@ -117,7 +127,7 @@ impl Repair<'_> {
                 file.sync_data().context("sync", path)?;
                 return Ok(StepResult::NeedsRecovery(parent));
             }
-            Remedy::MakeAnew => {
+            Remedy::Rebuild => {
                 remove_if_there(&self.disk, path).context("remove", path)?;
                 return Ok(StepResult::NeedsRecovery(parent));
             }
@@ -125,9 +135,9 @@ impl Repair<'_> {
         Ok(StepResult::Complete)
     }
 
-    fn set_aside(&mut self, path: &Path) -> Result<(), Error> {
+    fn move_to_backup(&mut self, path: &Path) -> Result<(), Error> {
         if self.disk.metadata(path).context("stat", path)?.is_dir {
-            self.disk.set_aside(path).context("set aside", path)?;
+            self.disk.move_to_backup(path).context("set aside", path)?;
             self.moved_away.extend(partition_of(path));
             self.lost.push(format!("{} was moved to the backup directory", path.display()));
         } else {
@@ -136,18 +146,20 @@ impl Repair<'_> {
         sync_parent(&self.disk, path)
     }
 
-    /// Truncates a log if required, then recovers and closes it. Returns `None` if it was moved away or
-    /// cannot be opened without the operator's input.
+    /// Truncates a log if required, then recovers and closes it. Returns `None` if the log was moved away or cannot be
+    /// opened without the operator's input.
     fn log(&mut self, path: &Path, remedies: &[&Remedy]) -> Result<Option<Checkpoint>, Error> {
         let Some(partition) = partition_of(path) else { return Ok(None) };
         if self.moved_away.contains(&partition) {
             return Ok(None);
         }
+
         match partition_metadata::read(&self.disk, &path.join(partition_metadata::FILE_NAME)) {
             Ok(_) => {}
             Err(Error::Corrupt { .. }) => return Ok(None),
             Err(error) => return Err(error),
         }
+
         let truncations = remedies.iter().filter_map(|remedy| match remedy {
             Remedy::Cut { base, position, end } => Some((*base, *position, *end)),
             _ => None,
@@ -155,14 +167,15 @@ impl Repair<'_> {
         if let Some((base, position, end)) = truncations.min() {
             self.truncate(path, base, position, end)?;
         }
-        let of = |name| self.offsets(name).map(|offsets| offsets.get(&partition).copied());
+
+        let checkpointed = |name| self.offsets(name).map(|offsets| offsets.get(&partition).copied());
         let recovery = Recovery {
             clean: false,
-            log_start: of(LOG_STARTS)?.unwrap_or_default().max(Offset::ZERO),
-            high_watermark: of(HIGH_WATERMARKS)?.unwrap_or_default().max(Offset::ZERO),
+            log_start: checkpointed(LOG_STARTS)?.unwrap_or_default().max(Offset::ZERO),
+            high_watermark: checkpointed(HIGH_WATERMARKS)?.unwrap_or_default().max(Offset::ZERO),
             // Treat the log as compacted: `verify` accepts offset gaps between segments, so recovery must
             // too.
-            first_dirty: Some(of(FIRST_DIRTY)?.unwrap_or_default().max(Offset::ZERO)),
+            first_dirty: Some(checkpointed(FIRST_DIRTY)?.unwrap_or_default().max(Offset::ZERO)),
             ..Recovery::NEW
         };
         let spec = LogSpec {
@@ -179,7 +192,7 @@ impl Repair<'_> {
     /// gap.
     fn truncate(&mut self, path: &Path, base: Offset, position: u64, end: Offset) -> Result<(), Error> {
         let all = bases(&self.disk, path).context("list", path)?;
-        let later: Vec<Offset> = all.into_iter().filter(|it| *it > base).collect();
+        let later: Vec<Offset> = all.into_iter().filter(|other| *other > base).collect();
         for later in later.iter().rev() {
             for kind in FileKind::ALL {
                 let file = kind.path(path, *later);
@@ -187,10 +200,11 @@ impl Repair<'_> {
             }
         }
         self.disk.sync_dir(path).context("sync", path)?;
+
         let file = FileKind::Log.path(path, base);
-        let open = self.disk.open(&file, OpenMode::Write).context("open", &file)?;
-        open.set_len(position).context("truncate", &file)?;
-        open.sync_data().context("sync", &file)?;
+        let segment = self.disk.open(&file, OpenMode::Write).context("open", &file)?;
+        segment.set_len(position).context("truncate", &file)?;
+        segment.sync_data().context("sync", &file)?;
         self.lost.push(format!(
             "{}: all records from offset {end}, truncated at byte {position} of {}; {} later segments",
             path.display(),
@@ -204,7 +218,8 @@ impl Repair<'_> {
         checkpoint::salvage_offsets(&self.disk, &self.dir.join(name))
     }
 
-    /// Rewrites a checkpoint if it was invalid or one of its logs was repaired.
+    /// Rewrites the checkpoint file `name` without the entries that `faults` reject, and with the offsets of the
+    /// `closed` logs. An unchanged, valid file is left alone.
     fn checkpoint(&self, name: &str, faults: &[&Fault], closed: &[Checkpoint]) -> Result<(), Error> {
         let path = self.dir.join(name);
         let before = self.offsets(name)?;
@@ -214,6 +229,7 @@ impl Repair<'_> {
                 && !self.moved_away.contains(partition)
                 && !faults.contains(&&Fault::CheckpointEntry(partition.clone()))
         });
+
         for log in closed {
             let offset = match name {
                 RECOVERY_POINTS => Some(log.recovery_point),
@@ -228,6 +244,7 @@ impl Repair<'_> {
                 None => _ = offsets.remove(&log.topic_partition),
             }
         }
+
         if faults.is_empty() && offsets == before {
             return Ok(());
         }

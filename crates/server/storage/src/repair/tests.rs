@@ -81,7 +81,9 @@ fn every_planted_corruption_is_repaired() {
             named += usize::from(is_cut);
         }
         // If the repair changed the corrupted file, it was backed up.
-        if let Some(damaged) = damaged.filter(|it| Some(it) != read_file(&disk, &planted).unwrap().as_ref()) {
+        if let Some(damaged) =
+            damaged.filter(|bytes| Some(bytes) != read_file(&disk, &planted).unwrap().as_ref())
+        {
             let ends: Vec<_> =
                 done.copies.iter().map(|path| read_file(&disk, path).unwrap().unwrap()).collect();
             assert!(ends.iter().any(|copy| damaged.ends_with(copy)), "{what}: {:?}", done.copies);
@@ -116,7 +118,7 @@ fn unknown_identities_need_operator_input() {
             Remedy::Ask(what) => Some(what.clone()),
             _ => None,
         });
-        assert!(asked.as_deref().is_some_and(|it| it.ends_with(expect)), "{file}: {asked:?}");
+        assert!(asked.as_deref().is_some_and(|question| question.ends_with(expect)), "{file}: {asked:?}");
         assert_eq!(repaired(&disk, &plan), Repaired::default(), "{file}");
     };
     check("meta.properties", None, "--node-id");
@@ -246,7 +248,7 @@ fn a_linked_directory_is_set_aside_or_deleted_as_a_link() {
         std::os::unix::fs::symlink(&target, data.join(link)).unwrap();
     }
     let disk = crate::disk::backup::BackupDisk::new(std::sync::Arc::new(OsDisk), &data, &kept);
-    ["foreign", "link"].into_iter().for_each(|name| disk.set_aside(&data.join(name)).unwrap());
+    ["foreign", "link"].into_iter().for_each(|name| disk.move_to_backup(&data.join(name)).unwrap());
     assert_eq!(OsDisk.list(&target).unwrap().len(), 1);
     crate::disk::remove_dir_with_files(&OsDisk, &data.join("t-0")).unwrap();
     assert_eq!(OsDisk.list(&data).unwrap(), []);

@@ -18,7 +18,7 @@ use super::{AbortCount, Segment};
 use crate::disk::{OpenMode, remove_if_there};
 use crate::error::{Error, IoContext};
 use crate::file_names::{FileKind, suffix, with_suffix};
-use crate::index::{ABORTED_SIZE, AbortedTransaction, OffsetIndex, TimeIndex};
+use crate::index::{AbortedTransaction, OffsetIndex, TimeIndex};
 use crate::location::{LazyFile, LogLocation};
 
 /// A segment's files. The `.log` is renamed or deleted first, so that recovery sees the rest as orphans.
@@ -32,8 +32,9 @@ impl Segment {
             let path = with_suffix(&location.path(kind, base), suffix::CLEANED);
             location.disk().open(&path, OpenMode::Truncate).context("create", &path)
         };
-        let (log, offsets, times) =
-            (open(FileKind::Log)?, open(FileKind::OffsetIndex)?, open(FileKind::TimeIndex)?);
+        let log = open(FileKind::Log)?;
+        let offsets = open(FileKind::OffsetIndex)?;
+        let times = open(FileKind::TimeIndex)?;
         Ok(Self {
             location,
             base,
@@ -50,8 +51,7 @@ impl Segment {
         if aborted.is_empty() {
             return Ok(());
         }
-        let mut bytes = Vec::with_capacity(aborted.len() * ABORTED_SIZE);
-        aborted.iter().for_each(|transaction| transaction.encode(&mut bytes));
+        let bytes = AbortedTransaction::encode_all(aborted);
         let path = with_suffix(&self.location.path(FileKind::TransactionIndex, self.base), suffix::CLEANED);
         let file = self.location.disk().open(&path, OpenMode::Truncate).context("create", &path)?;
         file.write_at(&mut [IoSlice::new(&bytes)], 0).context("write", &path)?;
@@ -86,7 +86,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Unlinks the segment's files that have this suffix, ignoring missing ones.
+    /// Unlinks the segment's files that have this suffix, ignoring missing files.
     pub(crate) fn remove_files(&self, suffix: &str) -> Result<(), Error> {
         self.names(suffix)
             .into_iter()

@@ -12,10 +12,12 @@ use crate::error::{Error, IoContext};
 use crate::file_names::FileKind;
 use crate::index::{ABORTED_SIZE, AbortedTransaction};
 
-/// How many entries the file must have. It has no checksum, and a shortened one would expose aborted records.
+/// The number of entries that the transaction index file must have. The file has no checksum, and a shortened file
+/// would expose aborted records.
 pub(super) struct AbortCount(AtomicUsize);
 
 impl AbortCount {
+    /// The segment has no transaction index.
     const NO_FILE: usize = usize::MAX;
     /// The file was there at startup, and has not been read yet.
     const UNREAD: usize = usize::MAX - 1;
@@ -54,8 +56,9 @@ impl Segment {
         let path = self.location.path(FileKind::TransactionIndex, self.base);
         let expected = self.aborts.get().unwrap_or(0);
         let bytes = read_file(self.location.disk(), &path).context("read", &path)?;
-        // The file is missing if the segment was deleted or compacted. Fail, so that a reader with a stale
-        // view does not return aborted records as committed. A file that has lost entries counts as missing.
+
+        // The file is missing if the segment was deleted or compacted. Fail, so that a reader with a stale view
+        // does not return aborted records as committed. A file that has lost entries counts as missing.
         let bytes = bytes.filter(|bytes| bytes.len() / ABORTED_SIZE >= expected);
         let bytes = bytes.ok_or(io::ErrorKind::NotFound.into()).context("read", &path)?;
         self.aborts.set_if_unread(bytes.len() / ABORTED_SIZE);
@@ -67,12 +70,13 @@ impl Segment {
         if aborted.is_empty() {
             return Ok(());
         }
-        let mut bytes = Vec::with_capacity(aborted.len() * ABORTED_SIZE);
-        aborted.iter().for_each(|transaction| transaction.encode(&mut bytes));
+
+        let bytes = AbortedTransaction::encode_all(aborted);
+        // The write starts after the last complete entry, so it overwrites a torn entry.
         let write = |file: Arc<dyn File>| -> io::Result<usize> {
-            let whole = file.len()? / ABORTED_SIZE as u64;
-            file.write_at(&mut [IoSlice::new(&bytes)], whole * ABORTED_SIZE as u64)?;
-            Ok(whole as usize)
+            let complete_entries = file.len()? / ABORTED_SIZE as u64;
+            file.write_at(&mut [IoSlice::new(&bytes)], complete_entries * ABORTED_SIZE as u64)?;
+            Ok(complete_entries as usize)
         };
         let path = self.location.path(FileKind::TransactionIndex, self.base);
         let found =
@@ -105,8 +109,7 @@ impl Segment {
 
     /// Atomically and durably replaces the transaction index.
     pub(crate) fn replace_aborted(&self, aborted: &[AbortedTransaction]) -> Result<(), Error> {
-        let mut bytes = Vec::with_capacity(aborted.len() * ABORTED_SIZE);
-        aborted.iter().for_each(|transaction| transaction.encode(&mut bytes));
+        let bytes = AbortedTransaction::encode_all(aborted);
         let path = self.location.path(FileKind::TransactionIndex, self.base);
         replace_file(self.location.disk(), &path, &bytes).context("write", &path)?;
         self.aborts.set(aborted.len());

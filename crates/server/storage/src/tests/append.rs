@@ -236,7 +236,12 @@ fn aborted_transactions_are_indexed_and_recovered() {
     }
     let listed = |log: &Log, from: i64, up_to: i64| -> Vec<(i64, i64, i64)> {
         let found = log.reader().aborted_transactions(Offset(from), Offset(up_to)).unwrap();
-        found.iter().map(|it| (it.producer_id.0, it.first_offset.0, it.last_offset.0)).collect()
+        found
+            .iter()
+            .map(|transaction| {
+                (transaction.producer_id.0, transaction.first_offset.0, transaction.last_offset.0)
+            })
+            .collect()
     };
     let check = |log: &Log| {
         assert_eq!(listed(log, 0, 80), expect);
@@ -251,9 +256,10 @@ fn aborted_transactions_are_indexed_and_recovered() {
             let batches: Vec<_> = Batches::new(&bytes).map_while(Result::ok).collect();
             let (first, end) = (batches[0].base_offset(), batches[batches.len() - 1].next_offset());
             let returned = reader.aborted_transactions_of(from, up_to, bytes.len()).unwrap();
-            let returned: Vec<_> = returned.iter().map(|it| it.first_offset.0).collect();
-            let touched = |it: &&(i64, i64, i64)| it.2 >= first.0 && it.1 < end.0;
-            let mut touched: Vec<_> = expect.iter().filter(touched).map(|it| it.1).collect();
+            let returned: Vec<_> = returned.iter().map(|transaction| transaction.first_offset.0).collect();
+            let touched = |transaction: &&(i64, i64, i64)| transaction.2 >= first.0 && transaction.1 < end.0;
+            let mut touched: Vec<_> =
+                expect.iter().filter(touched).map(|transaction| transaction.1).collect();
             if returned != touched {
                 // The partial batch at the end of the read counts too.
                 touched.push(returned[returned.len() - 1]);

@@ -47,7 +47,8 @@ fn lookups(log: &Log) -> String {
     let (reader, end) = (log.reader(), log.ends().log_end);
     let aborted =
         (1..=end.0).flat_map(|up_to| reader.aborted_transactions(Offset::ZERO, Offset(up_to)).unwrap());
-    let aborted: Vec<_> = aborted.map(|one| (one.producer_id, one.first_offset, one.last_offset)).collect();
+    let aborted: Vec<_> =
+        aborted.map(|entry| (entry.producer_id, entry.first_offset, entry.last_offset)).collect();
     let by_time: Vec<_> = (0..1_000).step_by(37).map(|at| reader.offset_for_timestamp(at).unwrap()).collect();
     format!("{aborted:?} {by_time:?} {:?}", reader.offset_of_max_timestamp().unwrap())
 }

@@ -191,10 +191,10 @@ impl World {
         let recovery = Recovery {
             clean: false,
             kept: crash == Crash::KeepAll && self.rng.below(2) == 0,
-            recovery_point: checkpoint.map_or(Offset::ZERO, |it| it.recovery_point),
-            log_start: checkpoint.and_then(|it| it.log_start).unwrap_or(Offset::ZERO),
-            high_watermark: checkpoint.map_or(Offset::ZERO, |it| it.high_watermark),
-            first_dirty: checkpoint.and_then(|it| it.first_dirty),
+            recovery_point: checkpoint.map_or(Offset::ZERO, |checkpoint| checkpoint.recovery_point),
+            log_start: checkpoint.and_then(|checkpoint| checkpoint.log_start).unwrap_or(Offset::ZERO),
+            high_watermark: checkpoint.map_or(Offset::ZERO, |checkpoint| checkpoint.high_watermark),
+            first_dirty: checkpoint.and_then(|checkpoint| checkpoint.first_dirty),
         };
         let is_lost = self.disk.metadata(&Path::new(DATA).join("t-0")).is_err();
         self.log = if is_lost {

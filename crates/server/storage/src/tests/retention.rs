@@ -142,7 +142,8 @@ fn truncation_removes_index_entries() {
     }
     log.close(now(0)).unwrap();
     let report = crate::verify::verify(&disk, Path::new(DATA)).unwrap();
-    let indexes: Vec<_> = report.wrong().filter(|it| it.path.to_string_lossy().ends_with("index")).collect();
+    let indexes: Vec<_> =
+        report.wrong().filter(|finding| finding.path.to_string_lossy().ends_with("index")).collect();
     assert_eq!(indexes, Vec::<&crate::verify::Finding>::new());
 }
 

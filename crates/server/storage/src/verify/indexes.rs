@@ -21,11 +21,14 @@ use crate::scan::BatchInfo;
 struct IndexCursor<E> {
     path: PathBuf,
     entries: Vec<E>,
+    /// The index of the next entry to compare with the batches.
     at: usize,
     severity: Severity,
 }
 
 impl<E: Entry> IndexCursor<E> {
+    /// Reads an index and checks its length, padding and order. A fault counts as corruption only if the index is
+    /// `trusted`, which means that the next startup would not rebuild it.
     fn read(
         disk: &dyn Disk,
         dir: &Path,
@@ -37,6 +40,7 @@ impl<E: Entry> IndexCursor<E> {
         let severity = Severity::wrong_if(trusted);
         let bytes = read_file(disk, &path).context("read", &path)?.unwrap_or_default();
         let mut cursor = Self { path, entries: Vec::new(), at: 0, severity };
+
         if !bytes.len().is_multiple_of(E::SIZE) {
             cursor.fault(
                 report,
@@ -45,6 +49,7 @@ impl<E: Entry> IndexCursor<E> {
             );
             return Ok(cursor);
         }
+
         let mut entries: Vec<&[u8]> = bytes.chunks_exact(E::SIZE).collect();
         // Kafka preallocates the active segment's index with zeros, and trims it at shutdown.
         let is_padding = |entry: &&[u8]| entry.iter().all(|byte| *byte == 0);
@@ -64,6 +69,7 @@ impl<E: Entry> IndexCursor<E> {
                 entries.clear();
             }
         }
+
         cursor.entries = entries.into_iter().map(|entry| E::decode(base, entry)).collect();
         let is_out_of_order = |pair: &[E]| pair[0].key() >= pair[1].key();
         if let Some(at) = cursor.entries.windows(2).position(is_out_of_order) {
@@ -76,6 +82,7 @@ impl<E: Entry> IndexCursor<E> {
         self.entries.get(self.at).copied()
     }
 
+    /// Reports a fault at the entry with the index `at`, and skips the remaining entries.
     fn fault(&mut self, report: &mut Report, at: usize, what: String) {
         report.add(Fault::Derived, self.severity, &self.path, Some((at * E::SIZE) as u64), what);
         self.at = self.entries.len();
@@ -111,6 +118,7 @@ impl Indexes {
     /// Checks the index entries for the next batch.
     pub(super) fn on_batch(&mut self, batch: &BatchInfo, report: &mut Report) {
         self.offset_entry(batch, report);
+
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);
         while let Some(entry) = self.times.next().filter(|entry| entry.offset <= batch.last_offset) {
             if entry.timestamp != self.max_timestamp {
@@ -124,6 +132,8 @@ impl Indexes {
         }
     }
 
+    /// Checks that the next offset index entry points at the start of a batch, and that some batch ends at the entry's
+    /// offset.
     fn offset_entry(&mut self, batch: &BatchInfo, report: &mut Report) {
         if let Some(entry) = self.offsets.next() {
             let position = u64::from(entry.position);
@@ -140,6 +150,7 @@ impl Indexes {
                 self.offsets.at += 1;
             }
         }
+
         match self.expected_last_offset {
             Some(offset) if offset < batch.last_offset => {
                 let what =
@@ -172,7 +183,7 @@ impl Indexes {
     }
 }
 
-/// Verifies the transaction index. Its markers must be in order and within the segment's offsets.
+/// Verifies the transaction index. The entries' markers must be in order and within the segment's offsets.
 pub(super) fn aborted(
     disk: &dyn Disk,
     dir: &Path,
@@ -184,6 +195,7 @@ pub(super) fn aborted(
     let path = FileKind::TransactionIndex.path(dir, base);
     let Some(bytes) = read_file(disk, &path).context("read", &path)? else { return Ok(()) };
     let severity = Severity::wrong_if(trusted);
+
     let length = bytes.len();
     let versions = bytes.chunks(ABORTED_SIZE).map(|entry| Reader::new(Bytes::copy_from_slice(entry)).i16());
     let bad = versions.enumerate().find(|(_, version)| !matches!(version, Ok(VERSION)));
@@ -192,10 +204,11 @@ pub(super) fn aborted(
         report.add(Fault::Derived, severity, &path, Some((at * ABORTED_SIZE) as u64), "has an invalid entry");
         return Ok(());
     }
-    let mut before = base.0 - 1;
+
+    let mut previous_marker = base.0 - 1;
     for (at, entry) in AbortedTransaction::decode_all(bytes).into_iter().enumerate() {
         let marker = entry.last_offset;
-        let is_valid = entry.first_offset <= marker && before < marker.0 && marker < end;
+        let is_valid = entry.first_offset <= marker && previous_marker < marker.0 && marker < end;
         if !is_valid || entry.producer_id.0 < 0 || entry.last_stable.0 > marker.0 + 1 {
             let what = format!(
                 "has an invalid aborted transaction of producer {}, offsets {} to {marker}",
@@ -204,7 +217,7 @@ pub(super) fn aborted(
             report.add(Fault::Derived, severity, &path, Some((at * ABORTED_SIZE) as u64), what);
             return Ok(());
         }
-        before = marker.0;
+        previous_marker = marker.0;
     }
     Ok(())
 }

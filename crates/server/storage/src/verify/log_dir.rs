@@ -21,6 +21,7 @@ use crate::meta_properties::{self, MetaProperties};
 const BOOTSTRAP: &str = "bootstrap.checkpoint";
 /// The files of a Connect worker that shares the directory begin with this.
 const CONNECT_PREFIX: &str = "connect.";
+/// The files, other than the checkpoints and the journal, that belong in a log directory.
 const FILES: [&str; 7] = [
     crate::ballast::FILE_NAME,
     crate::inventory::FILE_NAME,
@@ -32,32 +33,36 @@ const FILES: [&str; 7] = [
 ];
 
 pub(super) fn verify(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<(), Error> {
-    identity(disk, dir, report)?;
+    verify_identity(disk, dir, report)?;
     let clean = clean_shutdown::read(disk, dir)?.is_some();
     let mut checkpoints = BTreeMap::new();
     for name in checkpoint::ALL {
-        checkpoints.insert(name, checkpoint(disk, &dir.join(name), report)?);
+        checkpoints.insert(name, verify_checkpoint(disk, &dir.join(name), report)?);
     }
+
     let mut decompressors = Decompressors::new();
     let mut ends = BTreeMap::new();
     for entry in disk.list(dir).context("list", dir)? {
         let path = dir.join(&entry.name);
         if !entry.is_dir {
-            file(disk, &path, &entry.name, &mut decompressors, report)?;
+            verify_file(disk, &path, &entry.name, &mut decompressors, report)?;
             continue;
         }
         if [REMOTE_INDEX_CACHE, LOST_AND_FOUND, journal::WITNESS_DIR].contains(&entry.name.as_str()) {
             continue;
         }
+
         let Some(topic_partition) = partition_of(&path, &entry.name, report) else { continue };
-        let at = |name| checkpoints[name].get(&topic_partition).copied();
+        let checkpointed = |name| checkpoints[name].get(&topic_partition).copied();
         let hints = RecoveryHints {
             clean,
-            recovery_point: at(RECOVERY_POINTS),
-            log_start: at(LOG_STARTS),
-            is_compacted: at(checkpoint::FIRST_DIRTY).is_some(),
+            recovery_point: checkpointed(RECOVERY_POINTS),
+            log_start: checkpointed(LOG_STARTS),
+            is_compacted: checkpointed(checkpoint::FIRST_DIRTY).is_some(),
         };
         let found = partition::verify(disk, &path, hints, &mut decompressors, report)?;
+
+        // All partitions of a topic must have the same topic id as the first partition that was found.
         if let Some(id) = found.topic_id
             && topic_partition.topic != METADATA_TOPIC
         {
@@ -70,13 +75,14 @@ pub(super) fn verify(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result
         }
         ends.extend(found.end.map(|end| (topic_partition, end)));
     }
+
     for (name, offsets) in &checkpoints {
-        compare(&dir.join(name), offsets, &ends, report);
+        check_checkpoint_against_ends(&dir.join(name), offsets, &ends, report);
     }
     Ok(())
 }
 
-fn identity(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<(), Error> {
+fn verify_identity(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<(), Error> {
     let path = dir.join(meta_properties::FILE_NAME);
     match MetaProperties::read(disk, dir) {
         Ok(None) => report.add(
@@ -99,8 +105,8 @@ fn identity(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<(), Erro
     Ok(())
 }
 
-/// Returns a checkpoint's offsets, or none if it is corrupt.
-fn checkpoint(disk: &dyn Disk, path: &Path, report: &mut Report) -> Result<Offsets, Error> {
+/// Verifies a checkpoint and returns its offsets, or no offsets if the file is corrupt.
+fn verify_checkpoint(disk: &dyn Disk, path: &Path, report: &mut Report) -> Result<Offsets, Error> {
     match read_offsets(disk, path) {
         Ok(offsets) => {
             for (partition, offset) in offsets.iter().filter(|(_, offset)| offset.0 < 0) {
@@ -123,7 +129,8 @@ fn checkpoint(disk: &dyn Disk, path: &Path, report: &mut Report) -> Result<Offse
     }
 }
 
-fn file(
+/// Verifies a file at the top level of the log directory, or reports it as unknown.
+fn verify_file(
     disk: &dyn Disk,
     path: &Path,
     name: &str,
@@ -166,7 +173,7 @@ fn partition_of(path: &Path, name: &str, report: &mut Report) -> Option<TopicPar
 }
 
 /// Reports checkpoint entries above their log's end offset.
-fn compare(path: &Path, offsets: &Offsets, ends: &Offsets, report: &mut Report) {
+fn check_checkpoint_against_ends(path: &Path, offsets: &Offsets, ends: &Offsets, report: &mut Report) {
     for (partition, offset) in offsets {
         let Some(end) = ends.get(partition) else { continue };
         if offset > end {

@@ -19,13 +19,13 @@ use crate::scan::BatchInfo;
 /// The clean shutdown marker and checkpoint entries, which determine what recovery would trust.
 #[derive(Clone, Copy)]
 pub(super) struct RecoveryHints {
-    /// The last shutdown was clean.
+    /// Whether the last shutdown was clean.
     pub(super) clean: bool,
     /// The checkpointed recovery point.
     pub(super) recovery_point: Option<Offset>,
     /// The checkpointed log start offset.
     pub(super) log_start: Option<Offset>,
-    /// The cleaner checkpoint lists the log.
+    /// Whether the cleaner checkpoint lists the log.
     pub(super) is_compacted: bool,
 }
 
@@ -54,14 +54,16 @@ pub(super) fn verify(
     report: &mut Report,
 ) -> Result<VerifiedPartition, Error> {
     report.partitions += 1;
-    let files = files(disk, dir, decompressors, report)?;
-    let epochs = LeaderEpochCache::read(disk, dir, report)?;
+    let files = list_files(disk, dir, decompressors, report)?;
+    let epochs = CheckpointedEpochs::read(disk, dir, report)?;
     if files.segments.is_empty() {
         // The directory is created first, so a crash can leave it empty.
         let had_any = hints.clean || hints.recovery_point.is_some() || !epochs.starts.is_empty();
         report.add(Fault::NoSegment, Severity::wrong_if(had_any), dir, None, "has no segment");
     }
-    let end = segments(disk, dir, &files, hints, &epochs, decompressors, report)?;
+
+    let end = verify_segments(disk, dir, &files, hints, &epochs, decompressors, report)?;
+
     for (kind, bases) in &files.indexes {
         for base in bases.difference(&files.segments) {
             // The `.log` is renamed before its indexes, so a crash can orphan them.
@@ -69,8 +71,9 @@ pub(super) fn verify(
             report.add(Fault::Derived, severity, &kind.path(dir, *base), None, "has no segment");
         }
     }
+
     for at in &files.snapshots {
-        snapshot(disk, dir, *at, hints, end, report)?;
+        verify_producer_snapshot(disk, dir, *at, hints, end, report)?;
     }
     if let (Some(last), Some(end)) = (epochs.starts.last(), end)
         && last.start > end
@@ -79,12 +82,14 @@ pub(super) fn verify(
             format!("epoch {} starts at offset {}, above the log end offset {end}", last.epoch, last.start);
         report.add(Fault::Derived, Severity::Wrong, &dir.join(leader_epochs::FILE_NAME), None, what);
     }
+
     let has_records = end.is_some_and(|end| files.segments.first().is_some_and(|first| end > *first));
-    let topic_id = topic_id(disk, dir, has_records, report)?;
+    let topic_id = verify_topic_id(disk, dir, has_records, report)?;
     Ok(VerifiedPartition { end, topic_id })
 }
 
-fn files(
+/// Sorts a partition's files by kind. Leftover and unknown files are reported, and metadata snapshots are verified.
+fn list_files(
     disk: &dyn Disk,
     dir: &Path,
     decompressors: &mut Decompressors,
@@ -99,6 +104,7 @@ fn files(
         crate::log_start_file::OffsetFile::DELETED.name,
         crate::log_start_file::OffsetFile::TIERED.name,
     ];
+
     let mut files = PartitionFiles::default();
     for entry in disk.list(dir).context("list", dir)? {
         let (path, name) = (dir.join(&entry.name), entry.name.as_str());
@@ -109,8 +115,10 @@ fn files(
             Some((base, kind)) => drop(files.indexes.entry(kind).or_default().insert(base)),
             None if name.ends_with(".checkpoint") => segment::snapshot(disk, &path, decompressors, report)?,
             None if KNOWN.contains(&name) => {}
-            None if let Some(whole) = suffixes.iter().find_map(|suffix| name.strip_suffix(suffix)) => {
-                if let Some((base, FileKind::Log)) = FileKind::parse(whole) {
+            None if let Some(original_name) =
+                suffixes.iter().find_map(|suffix| name.strip_suffix(suffix)) =>
+            {
+                if let Some((base, FileKind::Log)) = FileKind::parse(original_name) {
                     files.temporary.insert(base);
                 }
                 report.add(
@@ -127,34 +135,40 @@ fn files(
     Ok(files)
 }
 
-/// Verifies all segments. Returns the log end offset if all are readable.
-fn segments(
+/// Verifies all segments. Returns the log end offset if all segments are readable.
+fn verify_segments(
     disk: &dyn Disk,
     dir: &Path,
     files: &PartitionFiles,
     hints: RecoveryHints,
-    epochs: &LeaderEpochCache,
+    epochs: &CheckpointedEpochs,
     decompressors: &mut Decompressors,
     report: &mut Report,
 ) -> Result<Option<Offset>, Error> {
     let bases: Vec<Offset> = files.segments.iter().copied().collect();
-    let (mut end, mut whole) = (None, true);
+    let mut end = None;
+    let mut are_all_readable = true;
     let mut checker = EpochChecker::default();
     let mut gaps = Vec::new();
-    // A follower can have a compacted log that it has not cleaned itself.
+    // A follower can have a compacted log that it has not cleaned itself, so an offset gap inside a segment also marks
+    // the log as compacted.
     let mut is_compacted = hints.is_compacted;
     for (at, base) in bases.iter().enumerate() {
         let next = bases.get(at + 1).copied();
         let synced = hints.recovery_point.zip(next).is_some_and(|(point, next)| next <= point);
         let synced_end = hints.recovery_point.unwrap_or(Offset::ZERO);
         let bounds = Bounds { base: *base, next, trusted: hints.clean || synced, synced_end };
+
         let has = |kind| files.indexes.get(&kind).is_some_and(|bases| bases.contains(base));
         let path = FileKind::Log.path(dir, *base);
         let mut next_offset = *base;
         let mut on_batch = |batch: &BatchInfo, report: &mut Report| {
-            is_compacted |= std::mem::replace(&mut next_offset, batch.next_offset()) < batch.base_offset;
+            is_compacted |= next_offset < batch.base_offset;
+            next_offset = batch.next_offset();
+
             let start = hints.log_start.unwrap_or(batch.base_offset).max(batch.base_offset);
-            // The checkpoint gets a new epoch only before its batches are flushed. A start adds the others.
+            // A new epoch need not be in the checkpoint until its batches are flushed, because startup adds the epochs
+            // of unflushed batches.
             let is_pending = !bounds.trusted
                 && batch.base_offset >= synced_end
                 && epochs.starts.last().is_none_or(|last| batch.leader_epoch > last.epoch);
@@ -163,21 +177,28 @@ fn segments(
             }
         };
         let segment_end = segment::verify(disk, dir, bounds, &has, decompressors, &mut on_batch, report)?;
-        whole &= segment_end.is_some();
+
+        are_all_readable &= segment_end.is_some();
         end = segment_end;
-        // A power loss can take the end of a segment that was not synced.
-        gaps.extend(segment_end.zip(next).filter(|(end, next)| bounds.trusted && end < next));
+        // Only a trusted segment can prove a gap, because a power loss can take the end of an unsynced segment.
+        if bounds.trusted
+            && let (Some(segment_end), Some(next)) = (segment_end, next)
+            && segment_end < next
+        {
+            gaps.push((segment_end, next));
+        }
     }
+
     for (start, end) in gaps.into_iter().filter(|(_, end)| !is_compacted && Some(*end) > hints.log_start) {
         let what =
             format!("follows a gap: the segment with the offsets {start} to {} is missing", end.plus(-1));
         report.add(Fault::NoSegment, Severity::Wrong, &FileKind::Log.path(dir, end), Some(0), what);
     }
     checker.finish(&dir.join(leader_epochs::FILE_NAME), report);
-    Ok(end.filter(|_| whole))
+    Ok(end.filter(|_| are_all_readable))
 }
 
-fn snapshot(
+fn verify_producer_snapshot(
     disk: &dyn Disk,
     dir: &Path,
     at: Offset,
@@ -206,7 +227,7 @@ fn snapshot(
     Ok(())
 }
 
-fn topic_id(
+fn verify_topic_id(
     disk: &dyn Disk,
     dir: &Path,
     has_records: bool,
@@ -229,12 +250,13 @@ fn topic_id(
 }
 
 /// The leader epoch checkpoint's entries, which may be out of order.
-struct LeaderEpochCache {
+struct CheckpointedEpochs {
     starts: Vec<EpochStart>,
+    /// Whether the checkpoint was parsed and is in order.
     readable: bool,
 }
 
-impl LeaderEpochCache {
+impl CheckpointedEpochs {
     fn read(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<Self, Error> {
         let path = dir.join(leader_epochs::FILE_NAME);
         let starts = match leader_epochs::read_entries(disk, &path) {
@@ -245,6 +267,7 @@ impl LeaderEpochCache {
             }
             Err(error) => return Err(error),
         };
+
         let is_out_of_order =
             |pair: &&[EpochStart]| pair[0].epoch >= pair[1].epoch || pair[0].start >= pair[1].start;
         let fault = starts.windows(2).find(is_out_of_order);
@@ -283,10 +306,11 @@ struct EpochChecker {
     agreed: Option<LeaderEpoch>,
     /// The previous batch, if it contradicts the checkpoint.
     pending: Option<EpochMismatch>,
-    /// The first of the most severe faults of the checkpoint.
+    /// The checkpoint's most severe fault. Among faults of equal severity, this is the first.
     checkpoint: Option<(Severity, String)>,
 }
 
+/// A batch whose leader epoch contradicts the checkpoint. The next batch decides which of the two is wrong.
 struct EpochMismatch {
     epoch: LeaderEpoch,
     /// The epoch according to the checkpoint.
@@ -306,6 +330,9 @@ impl EpochChecker {
     ) {
         let (epoch, offset) = (batch.leader_epoch, batch.base_offset);
         let Some(expected) = expected.filter(|_| epoch.0 >= 0) else { return };
+
+        // If this batch has a lower epoch than the pending batch, the pending batch's epoch is corrupt. Otherwise the
+        // checkpoint is wrong.
         match self.pending.take() {
             Some(before) if epoch < before.epoch => {
                 Self::report_batch(before.epoch, before.expected, &before.path, before.position, report);
@@ -313,6 +340,7 @@ impl EpochChecker {
             Some(before) => self.record_checkpoint_fault(Severity::Wrong, before.what),
             None => {}
         }
+
         let of_batch = format!("the batch at offset {offset} has epoch {epoch}");
         match expected {
             EpochLookup::Epoch(expected) if expected == epoch => self.agreed = self.agreed.max(Some(epoch)),

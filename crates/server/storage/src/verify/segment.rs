@@ -24,16 +24,17 @@ pub(super) struct Bounds {
     pub(super) base: Offset,
     /// The next segment's base offset; `None` for the active segment.
     pub(super) next: Option<Offset>,
-    /// The next startup would not rebuild its indexes.
+    /// Whether the next startup would trust the segment, and so would not rebuild its indexes.
     pub(super) trusted: bool,
-    /// The recovery point. No crash can tear a batch below it.
+    /// The recovery point. No crash can tear a batch below this offset.
     pub(super) synced_end: Offset,
 }
 
 /// A callback for each batch.
 pub(super) type OnBatch<'a> = dyn FnMut(&BatchInfo, &mut Report) + 'a;
 
-/// Verifies a segment. Returns its end offset, or `None` if it cannot be read to the end.
+/// Verifies a segment. Returns its end offset, or `None` if the segment cannot be read to the end. `has` tells whether
+/// the segment has an index file of the given kind.
 pub(super) fn verify(
     disk: &dyn Disk,
     dir: &Path,
@@ -48,6 +49,7 @@ pub(super) fn verify(
     let length = file.len().context("stat", &path)?;
     report.segments += 1;
     report.bytes += length;
+
     for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
         if !has(kind) {
             report.add(
@@ -59,51 +61,42 @@ pub(super) fn verify(
             );
         }
     }
+
     let mut indexes = Indexes::read(disk, dir, bounds.base, bounds.trusted, report)?;
     let mut scan = Scan::new(file.clone(), 0, length);
     let mut end = bounds.base;
     loop {
-        match scan.next_verified().context("read", &path)? {
+        // A fault of this kind makes the repair truncate the segment at `end`.
+        let fault = Fault::Batch { base: bounds.base, end };
+        let (batch, bytes) = match scan.next_verified().context("read", &path)? {
             Step::End => break,
+            Step::Batch(found) => found,
             Step::Bad(bad) => {
-                let severity = match end < bounds.synced_end {
-                    true => Severity::Wrong,
-                    false => severity_of(&*file, &bad, bounds, length).context("read", &path)?,
+                let severity = if end < bounds.synced_end {
+                    Severity::Wrong
+                } else {
+                    severity_of(&*file, &bad, bounds, length).context("read", &path)?
                 };
-                report.add(
-                    Fault::Batch { base: bounds.base, end },
-                    severity,
-                    &path,
-                    Some(bad.position),
-                    bad.reason,
-                );
+                report.add(fault, severity, &path, Some(bad.position), bad.reason);
                 return Ok(None);
             }
-            Step::Batch((batch, bytes)) => {
-                report.batches += 1;
-                if let Some(what) = check_offsets(&batch, end, bounds.next) {
-                    report.add(
-                        Fault::Batch { base: bounds.base, end },
-                        Severity::Wrong,
-                        &path,
-                        Some(batch.position),
-                        what,
-                    );
-                    return Ok(None);
-                }
-                match records(&batch, bytes, decompressors) {
-                    Ok(count) => report.records += count,
-                    Err(what) => {
-                        let fault = Fault::Batch { base: bounds.base, end };
-                        report.add(fault, Severity::Wrong, &path, Some(batch.position), what);
-                    }
-                }
-                indexes.on_batch(&batch, report);
-                on_batch(&batch, report);
-                end = batch.next_offset();
-            }
+        };
+
+        report.batches += 1;
+        if let Some(what) = check_offsets(&batch, end, bounds.next) {
+            report.add(fault, Severity::Wrong, &path, Some(batch.position), what);
+            return Ok(None);
         }
+        match verify_records(&batch, bytes, decompressors) {
+            Ok(count) => report.records += count,
+            Err(what) => report.add(fault, Severity::Wrong, &path, Some(batch.position), what),
+        }
+
+        indexes.on_batch(&batch, report);
+        on_batch(&batch, report);
+        end = batch.next_offset();
     }
+
     indexes.on_end(report);
     indexes::aborted(disk, dir, (bounds.base, bounds.next.unwrap_or(end)), bounds.trusted, report)?;
     Ok(Some(end))
@@ -119,7 +112,9 @@ pub(super) fn snapshot(
     let file = disk.open(path, OpenMode::Read).context("open", path)?;
     let length = file.len().context("stat", path)?;
     let mut scan = Scan::new(file, 0, length);
-    let (mut end, mut has_footer) = (Offset(0), false);
+
+    let mut end = Offset(0);
+    let mut has_footer = false;
     loop {
         match scan.next_verified().context("read", path)? {
             Step::End => break,
@@ -128,8 +123,8 @@ pub(super) fn snapshot(
                 return Ok(());
             }
             Step::Batch((batch, bytes)) => {
-                let control = Batch::parse(bytes).is_ok_and(|it| it.attributes().is_control());
-                if batch.position == 0 && !control {
+                let is_control = Batch::parse(bytes).is_ok_and(|parsed| parsed.attributes().is_control());
+                if batch.position == 0 && !is_control {
                     report.add(
                         Fault::MetadataSnapshot,
                         Severity::Wrong,
@@ -141,13 +136,15 @@ pub(super) fn snapshot(
                 if let Some(what) = check_offsets(&batch, end, None) {
                     report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(batch.position), what);
                 }
-                if let Err(what) = records(&batch, bytes, decompressors) {
+                if let Err(what) = verify_records(&batch, bytes, decompressors) {
                     report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(batch.position), what);
                 }
-                (end, has_footer) = (batch.next_offset(), control);
+                end = batch.next_offset();
+                has_footer = is_control;
             }
         }
     }
+
     if !has_footer {
         report.add(Fault::MetadataSnapshot, Severity::Wrong, path, Some(length), "has no snapshot footer");
     }
@@ -168,14 +165,16 @@ fn check_offsets(batch: &BatchInfo, end: Offset, next: Option<Offset>) -> Option
 }
 
 /// Verifies a batch's records and returns their number.
-fn records(at: &BatchInfo, bytes: &[u8], decompressors: &mut Decompressors) -> Result<u64, String> {
+fn verify_records(at: &BatchInfo, bytes: &[u8], decompressors: &mut Decompressors) -> Result<u64, String> {
     if at.magic < 2 {
         return Ok(1);
     }
     let wrong = |what: String| format!("batch at offset {}: {what}", at.base_offset);
     let batch = Batch::parse(bytes).map_err(|error| wrong(error.to_string()))?;
+
     let all = Records::new(&Bytes::copy_from_slice(bytes), decompressors, RECORDS_LIMIT);
-    let (mut count, mut after) = (0, batch.base_offset());
+    let mut count = 0;
+    let mut after = batch.base_offset();
     for record in all.map_err(|error| wrong(error.to_string()))? {
         let record = record.map_err(|error| wrong(error.to_string()))?;
         if record.offset < after || record.offset > batch.last_offset() {
@@ -190,6 +189,7 @@ fn records(at: &BatchInfo, bytes: &[u8], decompressors: &mut Decompressors) -> R
         after = record.offset.next();
         count += 1;
     }
+
     match i64::from(batch.record_count()) {
         declared if declared == count => Ok(count as u64),
         declared => Err(wrong(format!("{declared} records declared, {count} found"))),
@@ -202,6 +202,7 @@ fn severity_of(file: &dyn File, bad: &BadBatch, bounds: Bounds, length: u64) -> 
     if bounds.trusted || bounds.next.is_some() {
         return Ok(Severity::Wrong);
     }
+
     let mut head = [0; 17];
     let filled = read_full(file, &mut head, bad.position)?;
     let declared_end = match wire::batch::LogEntry::peek(&head[..filled]) {
@@ -212,6 +213,8 @@ fn severity_of(file: &dyn File, bad: &BadBatch, bounds: Bounds, length: u64) -> 
     if declared_end >= length {
         return Ok(Severity::Left);
     }
+
+    // The batch does not reach the end of the file, so it is harmless only if the rest of the file is zeros.
     let mut rest = vec![0; 64 * 1024];
     let mut position = bad.position;
     while position < length {

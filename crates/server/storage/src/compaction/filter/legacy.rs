@@ -1,8 +1,8 @@
 //! Compaction of message formats v0 and v1, which old logs may still hold.
 //!
-//! They have no delete horizon: a tombstone is retained while its segment's modification time is within
-//! `delete.retention.ms` of the last clean segment's. A wrapper that loses messages is rewritten as a v2
-//! batch with the same codec; like Apache Kafka since 4.0, Ottla never writes the old formats.
+//! These formats have no delete horizon: a tombstone is retained while its segment's modification time is within
+//! `delete.retention.ms` of the last clean segment's. A wrapper that loses messages is rewritten as a v2 batch with
+//! the same codec; like Apache Kafka since 4.0, Ottla never writes the old formats.
 
 use base::ids::Offset;
 use bytes::Bytes;
@@ -24,8 +24,12 @@ impl Filter<'_> {
         let retain_tombstones = self.retain_legacy_tombstones;
         let kept: Vec<LegacyMessage> = messages
             .into_iter()
-            .filter(|it| {
-                self.retains_record(it.offset, it.key.as_deref(), it.value.is_some() || retain_tombstones)
+            .filter(|message| {
+                self.retains_record(
+                    message.offset,
+                    message.key.as_deref(),
+                    message.value.is_some() || retain_tombstones,
+                )
             })
             .collect();
         if kept.len() == count {
@@ -34,6 +38,8 @@ impl Filter<'_> {
         if kept.is_empty() && entry.offset().next() != self.limit {
             return Ok(FilterResult::Deleted);
         }
+
+        // Some messages remain, or the entry ends the cleaned range and must leave an empty batch.
         let compression = Attributes(i16::from(bytes[ATTRIBUTES])).compression();
         let compression = compression.map_err(|id| format!("unknown compression type id: {id}"))?;
         let base = kept.first().map_or(entry.offset(), |first| first.offset);
@@ -51,6 +57,7 @@ impl Filter<'_> {
                 &[],
             );
         }
+
         if kept.is_empty() {
             out.extend_from_slice(&empty_batch(builder, entry.timestamp()));
         } else {
@@ -77,7 +84,8 @@ pub(crate) fn messages_of(
         entry.messages(decompressors, records_bytes_max(bytes)).map_err(|error| error.to_string())?;
     let messages: Vec<LegacyMessage> =
         messages.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
-    let ascend = messages.is_sorted_by(|one, next| one.offset < next.offset);
+
+    let ascend = messages.is_sorted_by(|previous, next| previous.offset < next.offset);
     let fits = messages.last().is_none_or(|last| last.offset <= entry.offset());
     if !ascend || !fits || messages.first().is_some_and(|first| first.offset < Offset::ZERO) {
         return Err("message offsets do not increase".into());

@@ -65,16 +65,17 @@ pub enum Fault {
     },
     /// The disk becomes full after this many more bytes.
     Full {
-        /// Bytes left.
+        /// The number of bytes that can still be written.
         left: usize,
     },
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Faults {
+    /// The number of operations so far.
     count: u64,
     planned: Option<Fault>,
-    /// Only paths below this one are affected.
+    /// Only paths below this directory are affected.
     below: PathBuf,
 }
 
@@ -106,8 +107,8 @@ impl Faults {
         }
     }
 
-    /// Returns how many of `length` bytes a failed write still writes. It varies with the operation count, so
-    /// that a scripted run covers none, half and all.
+    /// Returns how many of `length` bytes a failed write still writes. The result varies with the operation count, so
+    /// that a scripted run covers none, half and all of the bytes.
     pub(super) fn part_of_failed_write(&self, length: usize) -> usize {
         length * (self.count % 3) as usize / 2
     }

@@ -44,6 +44,7 @@ struct DirContent {
     changes: Vec<Change>,
 }
 
+/// One atomic change of a directory. A rename within the directory both removes and adds a name.
 #[derive(Clone)]
 struct Change {
     removed: Option<String>,
@@ -59,7 +60,7 @@ impl Default for Tree {
 impl Tree {
     pub(super) fn open(&mut self, path: &Path, mode: OpenMode, wall: WallTime) -> io::Result<InodeId> {
         let (dir, name) = self.parent(path)?;
-        if let Some(&id) = self.names(dir)?.current.get(&name) {
+        if let Some(&id) = self.dir_content(dir)?.current.get(&name) {
             if mode == OpenMode::Truncate {
                 self.set_len(id, 0, wall)?;
             }
@@ -68,21 +69,23 @@ impl Tree {
                 Inode::Dir(_) => Err(io::ErrorKind::IsADirectory.into()),
             };
         }
+
         if matches!(mode, OpenMode::Read | OpenMode::Write) {
             return Err(io::ErrorKind::NotFound.into());
         }
         let id = self.add(Inode::File(FileContent { modified: wall, ..FileContent::default() }));
-        self.names(dir)?.change(Change { removed: None, added: Some((name, id)) });
+        self.dir_content(dir)?.change(Change { removed: None, added: Some((name, id)) });
         Ok(id)
     }
 
     /// Returns the total size of all linked files.
     pub(super) fn used_bytes(&self) -> u64 {
-        let (mut used, mut pending) = (0, vec![ROOT]);
+        let mut used = 0;
+        let mut pending = vec![ROOT];
         while let Some(id) = pending.pop() {
             match &self.inodes[id.0] {
                 Inode::File(content) => used += content.current.len() as u64,
-                Inode::Dir(names) => pending.extend(names.current.values()),
+                Inode::Dir(dir_content) => pending.extend(dir_content.current.values()),
             }
         }
         used
@@ -91,34 +94,34 @@ impl Tree {
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let (from_dir, from_name) = self.parent(from)?;
         let (to_dir, to_name) = self.parent(to)?;
-        let id = *self.names(from_dir)?.current.get(&from_name).ok_or(io::ErrorKind::NotFound)?;
+        let id = *self.dir_content(from_dir)?.current.get(&from_name).ok_or(io::ErrorKind::NotFound)?;
         if from_dir == to_dir {
-            self.names(to_dir)?.change(Change { removed: Some(from_name), added: Some((to_name, id)) });
+            self.dir_content(to_dir)?.change(Change { removed: Some(from_name), added: Some((to_name, id)) });
         } else {
-            self.names(to_dir)?.change(Change { removed: None, added: Some((to_name, id)) });
-            self.names(from_dir)?.change(Change { removed: Some(from_name), added: None });
+            self.dir_content(to_dir)?.change(Change { removed: None, added: Some((to_name, id)) });
+            self.dir_content(from_dir)?.change(Change { removed: Some(from_name), added: None });
         }
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, path: &Path, dir: bool) -> io::Result<()> {
+    pub(super) fn remove(&mut self, path: &Path, expects_dir: bool) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
-        let id = *self.names(parent)?.current.get(&name).ok_or(io::ErrorKind::NotFound)?;
+        let id = *self.dir_content(parent)?.current.get(&name).ok_or(io::ErrorKind::NotFound)?;
         match &self.inodes[id.0] {
-            Inode::Dir(names) if dir && !names.current.is_empty() => {
+            Inode::Dir(dir_content) if expects_dir && !dir_content.current.is_empty() => {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
-            Inode::Dir(_) if !dir => return Err(io::ErrorKind::IsADirectory.into()),
-            Inode::File(_) if dir => return Err(io::ErrorKind::NotADirectory.into()),
+            Inode::Dir(_) if !expects_dir => return Err(io::ErrorKind::IsADirectory.into()),
+            Inode::File(_) if expects_dir => return Err(io::ErrorKind::NotADirectory.into()),
             _ => {}
         }
-        self.names(parent)?.change(Change { removed: Some(name), added: None });
+        self.dir_content(parent)?.change(Change { removed: Some(name), added: None });
         Ok(())
     }
 
     pub(super) fn list(&mut self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let id = self.find(dir)?;
-        let current = self.names(id)?.current.clone();
+        let current = self.dir_content(id)?.current.clone();
         let is_dir = |id: InodeId| matches!(self.inodes[id.0], Inode::Dir(_));
         Ok(current
             .into_iter()
@@ -139,24 +142,24 @@ impl Tree {
 
     pub(super) fn create_dir_all(&mut self, dir: &Path) -> io::Result<()> {
         let mut at = ROOT;
-        for name in parts(dir)? {
-            at = match self.names(at)?.current.get(&name) {
+        for name in path_components(dir)? {
+            at = match self.dir_content(at)?.current.get(&name) {
                 Some(&id) => id,
                 None => {
                     let id = self.add(Inode::Dir(DirContent::default()));
-                    self.names(at)?.change(Change { removed: None, added: Some((name, id)) });
+                    self.dir_content(at)?.change(Change { removed: None, added: Some((name, id)) });
                     id
                 }
             };
         }
-        self.names(at).map(|_| ())
+        self.dir_content(at).map(|_| ())
     }
 
     pub(super) fn sync_dir(&mut self, dir: &Path) -> io::Result<()> {
         let id = self.find(dir)?;
-        let names = self.names(id)?;
-        names.synced = names.current.clone();
-        names.changes.clear();
+        let dir_content = self.dir_content(id)?;
+        dir_content.synced = dir_content.current.clone();
+        dir_content.changes.clear();
         Ok(())
     }
 
@@ -181,12 +184,12 @@ impl Tree {
         let content = self.content_mut(id);
         let start = usize::try_from(position).expect("a test's files are small");
         let end = start + bytes.len();
-        let old = content.current.len();
-        if end > old {
+        let old_length = content.current.len();
+        if end > old_length {
             content.current.resize(end, 0);
         }
         content.current[start..end].copy_from_slice(bytes);
-        content.touch(start.min(old)..end, wall);
+        content.touch(start.min(old_length)..end, wall);
     }
 
     /// Returns the number of bytes by which a write would extend the file.
@@ -228,24 +231,30 @@ impl Tree {
             Crash::Torn(seed) => seed,
             _ => 0,
         });
+
+        // First move the changes that survive into the synced state.
         for inode in &mut self.inodes {
             match (crash, inode) {
                 (Crash::KeepAll, Inode::File(content)) => content.synced.clone_from(&content.current),
-                (Crash::KeepAll, Inode::Dir(names)) => names.synced.clone_from(&names.current),
+                (Crash::KeepAll, Inode::Dir(dir_content)) => {
+                    dir_content.synced.clone_from(&dir_content.current)
+                }
                 (Crash::LoseUnsynced, _) => {}
                 (Crash::Torn(_), Inode::File(content)) => content.tear(&mut rng),
-                (Crash::Torn(_), Inode::Dir(names)) => names.tear(&mut rng),
+                (Crash::Torn(_), Inode::Dir(dir_content)) => dir_content.tear(&mut rng),
             }
         }
+
+        // Then replace the current state with the synced state.
         for inode in &mut self.inodes {
             match inode {
                 Inode::File(content) => {
                     content.current.clone_from(&content.synced);
                     content.dirty = 0..0;
                 }
-                Inode::Dir(names) => {
-                    names.current.clone_from(&names.synced);
-                    names.changes.clear();
+                Inode::Dir(dir_content) => {
+                    dir_content.current.clone_from(&dir_content.synced);
+                    dir_content.changes.clear();
                 }
             }
         }
@@ -256,9 +265,11 @@ impl Tree {
         let mut hasher = DefaultHasher::new();
         let mut dirs = vec![ROOT];
         while let Some(dir) = dirs.pop() {
-            let Inode::Dir(names) = &self.inodes[dir.0] else { unreachable!("only directories are pushed") };
-            names.current.len().hash(&mut hasher);
-            for (name, id) in &names.current {
+            let Inode::Dir(dir_content) = &self.inodes[dir.0] else {
+                unreachable!("only directories are pushed")
+            };
+            dir_content.current.len().hash(&mut hasher);
+            for (name, id) in &dir_content.current {
                 name.hash(&mut hasher);
                 match &self.inodes[id.0] {
                     Inode::File(content) => content.current.hash(&mut hasher),
@@ -276,25 +287,26 @@ impl Tree {
 
     fn find(&mut self, path: &Path) -> io::Result<InodeId> {
         let mut at = ROOT;
-        for name in parts(path)? {
-            at = *self.names(at)?.current.get(&name).ok_or(io::ErrorKind::NotFound)?;
+        for name in path_components(path)? {
+            at = *self.dir_content(at)?.current.get(&name).ok_or(io::ErrorKind::NotFound)?;
         }
         Ok(at)
     }
 
+    /// Returns the directory that holds `path`, and the last component of `path`.
     fn parent(&mut self, path: &Path) -> io::Result<(InodeId, String)> {
-        let mut names = parts(path)?;
-        let name = names.pop().ok_or(io::ErrorKind::InvalidInput)?;
+        let mut components = path_components(path)?;
+        let name = components.pop().ok_or(io::ErrorKind::InvalidInput)?;
         let mut at = ROOT;
-        for name in names {
-            at = *self.names(at)?.current.get(&name).ok_or(io::ErrorKind::NotFound)?;
+        for name in components {
+            at = *self.dir_content(at)?.current.get(&name).ok_or(io::ErrorKind::NotFound)?;
         }
         Ok((at, name))
     }
 
-    fn names(&mut self, id: InodeId) -> io::Result<&mut DirContent> {
+    fn dir_content(&mut self, id: InodeId) -> io::Result<&mut DirContent> {
         match &mut self.inodes[id.0] {
-            Inode::Dir(names) => Ok(names),
+            Inode::Dir(dir_content) => Ok(dir_content),
             Inode::File(_) => Err(io::ErrorKind::NotADirectory.into()),
         }
     }
@@ -315,6 +327,7 @@ impl Tree {
 }
 
 impl FileContent {
+    /// Records that `range` of the file was modified at the time `wall`.
     fn touch(&mut self, range: Range<usize>, wall: WallTime) {
         self.modified = wall;
         self.dirty = if self.dirty.is_empty() {
@@ -331,18 +344,20 @@ impl FileContent {
         if self.dirty.is_empty() && old == new {
             return;
         }
+
         let length = match rng.below(4) {
             0 => old,
             1 | 2 => new,
             _ => old.min(new) + rng.below(old.abs_diff(new) as u64 + 1) as usize,
         };
+
         // Half of the crashes lose few sectors, so that damage near the end of a file is often the first.
-        let odds = [2, 16][rng.below(2) as usize];
+        let loss_one_in = [2, 16][rng.below(2) as usize];
         self.synced.resize(length, 0);
         let mut sector = self.dirty.start / SECTOR_SIZE * SECTOR_SIZE;
         while sector < length.min(new) {
             let end = (sector + SECTOR_SIZE).min(length).min(new);
-            if rng.below(odds) != 0 {
+            if rng.below(loss_one_in) != 0 {
                 self.synced[sector..end].copy_from_slice(&self.current[sector..end]);
             }
             sector += SECTOR_SIZE;
@@ -356,6 +371,7 @@ impl DirContent {
         self.changes.push(change);
     }
 
+    /// Makes a random prefix of the unsynced changes durable.
     fn tear(&mut self, rng: &mut SplitMix) {
         let kept = rng.below(self.changes.len() as u64 + 1) as usize;
         for change in &self.changes[..kept] {
@@ -365,12 +381,12 @@ impl DirContent {
 }
 
 impl Change {
-    fn apply(&self, names: &mut BTreeMap<String, InodeId>) {
+    fn apply(&self, dir_content: &mut BTreeMap<String, InodeId>) {
         if let Some(name) = &self.removed {
-            names.remove(name);
+            dir_content.remove(name);
         }
         if let Some((name, id)) = &self.added {
-            names.insert(name.clone(), *id);
+            dir_content.insert(name.clone(), *id);
         }
     }
 }
@@ -388,7 +404,7 @@ impl SplitMix {
     }
 }
 
-fn parts(path: &Path) -> io::Result<Vec<String>> {
+fn path_components(path: &Path) -> io::Result<Vec<String>> {
     path.components()
         .filter(|part| !matches!(part, Component::RootDir | Component::CurDir))
         .map(|part| match part {

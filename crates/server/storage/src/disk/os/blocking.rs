@@ -1,9 +1,9 @@
 //! Keeps file system calls that may wait for the disk from stalling a network thread.
 //!
-//! A shard usually runs on the network thread that submitted to it. Before such a call, that thread hands its
-//! other connections to another one. Appends are the exception: they go to the page cache, and the handover
-//! would cost more than they do. Closing a removed file frees its blocks, which takes longest, so that has its
-//! own thread.
+//! A shard usually runs on the network thread that submitted work to it. Before a call that may wait, that thread
+//! hands its other connections to another thread. Appends are the exception: they go to the page cache, and the
+//! handover would cost more than the append. Closing a removed file frees its blocks, which takes longest, so a
+//! dedicated thread closes those files.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,15 +20,17 @@ use rustix::fs::{Mode, OFlags};
 const CLOSING_MAX: usize = 32;
 
 /// Runs a blocking call, after handing the calling thread's other work to another thread.
-pub type Aside = fn(&mut dyn FnMut());
+pub type BlockingRunner = fn(&mut dyn FnMut());
 
-/// Global, because the threads belong to the process rather than to a disk.
-static ASIDE: OnceLock<Aside> = OnceLock::new();
+/// The function that runs blocking calls. This is a global, because the threads belong to the process rather than to a
+/// disk.
+static BLOCKING_RUNNER: OnceLock<BlockingRunner> = OnceLock::new();
 
-/// How many more reads may wait for the disk now, and the signal that one has ended.
+/// How many more reads may wait for the disk now, and the signal that such a read has ended.
 static COLD_READS: (Mutex<usize>, Condvar) = (Mutex::new(usize::MAX), Condvar::new());
 
-/// If its thread cannot be spawned, every send fails, and the caller closes the file.
+/// The queue of the thread that closes removed files. If that thread cannot be spawned, every send fails, and the
+/// sender closes the file itself.
 static CLOSER: LazyLock<Sender<File>> = LazyLock::new(|| {
     let (sender, files) = channel::<File>();
     let close_all = move || {
@@ -46,20 +48,21 @@ static CLOSING: AtomicUsize = AtomicUsize::new(0);
 
 /// Routes every call of this process that may wait for the disk through `aside`: reads that miss the page
 /// cache, fsyncs, and operations on directories. Only the first call has effect.
-pub fn read_aside(aside: Aside) {
-    let _ = ASIDE.set(aside);
+pub fn read_aside(runner: BlockingRunner) {
+    let _ = BLOCKING_RUNNER.set(runner);
 }
 
-/// Limits how many reads that miss the page cache run at once. It must be called before any of them.
-pub fn limit_cold_reads(most: usize) {
-    *COLD_READS.0.lock() = most.max(1);
+/// Limits how many reads that miss the page cache run at once. Call this before the first such read.
+pub fn limit_cold_reads(limit: usize) {
+    *COLD_READS.0.lock() = limit.max(1);
 }
 
-/// Runs a read that misses the page cache. It waits for its turn only after the handover.
+/// Runs a read that misses the page cache. The thread hands over its other work before it waits for a permit.
 pub(super) fn cold_read<T>(read: impl FnOnce() -> T) -> T {
     blocking(|| with_permit(&COLD_READS, read))
 }
 
+/// Runs `call` while holding one permit of a counting semaphore.
 fn with_permit<T>((permits, released): &(Mutex<usize>, Condvar), call: impl FnOnce() -> T) -> T {
     let mut free = permits.lock();
     while *free == 0 {
@@ -67,21 +70,24 @@ fn with_permit<T>((permits, released): &(Mutex<usize>, Condvar), call: impl FnOn
     }
     *free -= 1;
     drop(free);
+
     let result = call();
     *permits.lock() += 1;
     released.notify_one();
     result
 }
 
+/// Returns whether blocking calls are routed through a runner.
 pub(super) fn is_enabled() -> bool {
-    ASIDE.get().is_some()
+    BLOCKING_RUNNER.get().is_some()
 }
 
 /// Runs a call that may wait for the disk.
 pub(super) fn blocking<T>(call: impl FnOnce() -> T) -> T {
-    let Some(aside) = ASIDE.get() else { return call() };
-    let (mut call, mut result) = (Some(call), None);
-    aside(&mut || result = call.take().map(|call| call()));
+    let Some(runner) = BLOCKING_RUNNER.get() else { return call() };
+    let mut call = Some(call);
+    let mut result = None;
+    runner(&mut || result = call.take().map(|call| call()));
     result.expect("`aside` runs the call once")
 }
 
@@ -91,21 +97,25 @@ pub(super) fn open(path: &Path, flags: OFlags) -> io::Result<File> {
 }
 
 fn open_with(cached: fn(&Path, OFlags) -> Option<File>, path: &Path, flags: OFlags) -> io::Result<File> {
-    if let Some(file) = (!flags.contains(OFlags::CREATE)).then(|| cached(path, flags)).flatten() {
+    if !flags.contains(OFlags::CREATE)
+        && let Some(file) = cached(path, flags)
+    {
         return Ok(file);
     }
     let open = || rustix::fs::open(path, flags, Mode::from_bits_truncate(0o666));
     Ok(blocking(|| rustix::io::retry_on_intr(open))?.into())
 }
 
-/// Returns `None` for any failure: the lookup needs I/O, Linux is older than 5.12, or seccomp forbids the call.
+/// Opens a file if the kernel can resolve its path without I/O. Returns `None` for any failure: the lookup needs I/O,
+/// Linux is older than 5.12, or seccomp forbids the call.
 #[cfg(target_os = "linux")]
 fn open_cached(path: &Path, flags: OFlags) -> Option<File> {
     use rustix::fs::{CWD, ResolveFlags, openat2};
 
-    (is_enabled() && !base::platform::is_portable())
-        .then(|| openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok())?
-        .map(File::from)
+    if !is_enabled() || base::platform::is_portable() {
+        return None;
+    }
+    openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok().map(File::from)
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -113,14 +123,17 @@ fn open_cached(_: &Path, _: OFlags) -> Option<File> {
     None
 }
 
-/// Removes a file. It is open meanwhile, so that its blocks are freed only by [`close`].
+/// Removes a file. The file is held open during the unlink, so that its blocks are freed only by [`close`].
 pub(super) fn remove_file(path: &Path) -> io::Result<()> {
     blocking(|| {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let may_hold = is_enabled() && CLOSING.load(Ordering::Relaxed) < CLOSING_MAX;
-        let held = may_hold.then(|| rustix::fs::open(path, flags, Mode::empty()).ok()).flatten();
+        let held = if may_hold { rustix::fs::open(path, flags, Mode::empty()).ok() } else { None };
+
         fs::remove_file(path)?;
-        held.map(File::from).into_iter().for_each(close);
+        if let Some(descriptor) = held {
+            close(File::from(descriptor));
+        }
         Ok(())
     })
 }

@@ -9,7 +9,7 @@ pub(super) enum FileSystem {
     Ext4,
     Xfs,
     Tmpfs,
-    /// Any other, and all of them with `OTTLA_PORTABLE`.
+    /// Any other file system. With `OTTLA_PORTABLE`, every file system counts as this.
     Other,
 }
 
@@ -32,13 +32,15 @@ impl FileSystem {
         Self::Other
     }
 
-    /// A store into a mapping that fails ends the process with SIGBUS. On a copy-on-write or network file system, a full
-    /// disk would be enough.
+    /// Returns whether overwriting a file needs no new blocks, which makes a writable mapping safe. A store into a
+    /// mapping that fails ends the process with SIGBUS, and on a copy-on-write or network file system a full disk
+    /// would be enough to cause that.
     pub(super) fn overwrites_in_place(self) -> bool {
         self != Self::Other
     }
 
-    /// Elsewhere it can do harm: btrfs does not compress what is written into preallocated blocks.
+    /// Returns whether preallocating segments helps. On other file systems preallocation can do harm: btrfs does not
+    /// compress what is written into preallocated blocks.
     #[cfg(target_os = "linux")]
     pub(super) fn gains_from_preallocation(self) -> bool {
         matches!(self, Self::Ext4 | Self::Xfs)

@@ -1,8 +1,8 @@
-//! Frees the blocks of a large file in steps. With `discard`, one unlink of a full segment keeps every read and fsync of
-//! the disk waiting for about a second.
+//! Frees the blocks of a large file in steps. On a volume mounted with `discard`, one unlink of a full segment keeps
+//! every read and fsync of the disk waiting for about a second.
 //!
-//! Invariant: a file shrinks only after it has lost its last name, and if it has no other descriptor. A fetch, an upload or
-//! a backup therefore reads all of it (`a_file_that_others_can_read_stays_whole`).
+//! Invariant: a file shrinks only after it has lost its last name, and only if no other descriptor refers to it. A
+//! fetch, an upload or a backup therefore reads the whole file (`a_file_that_others_can_read_stays_whole`).
 
 use std::fs::{self, File};
 use std::io;
@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{Mode, OFlags};
 
-/// Lengths are multiples of this, so that no truncation zeroes a part of a page that `sendfile` has left in a socket.
+/// The size of a step. The file is truncated only to multiples of this, so that no truncation zeroes a part of a page
+/// that `sendfile` has left in a socket.
 const STEP_BYTES: u64 = 16 << 20;
 
 /// See [`crate::disk::Disk::free_file`].
@@ -28,6 +29,7 @@ pub(super) fn free(path: &Path, after_step: &dyn Fn(Duration)) -> io::Result<()>
     Ok(())
 }
 
+/// Runs one step of the work, and reports its duration to `after_step`.
 fn step<T>(after_step: &dyn Fn(Duration), call: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     let result = call();
@@ -46,8 +48,9 @@ fn open_if_large(path: &Path) -> Option<File> {
 /// Truncates the file that was just unlinked from `path`, down to its last step.
 fn shrink(file: &File, path: &Path, after_step: &dyn Fn(Duration)) -> io::Result<()> {
     let Some(dir) = path.parent() else { return Ok(()) };
-    // A power loss must not bring back a shortened segment.
+    // The unlink is made durable first, because a power loss must not bring back a shortened segment.
     super::sync(&File::open(dir)?, File::sync_all)?;
+
     let metadata = file.metadata()?;
     if metadata.nlink() > 0 || !is_only_descriptor(file) {
         return Ok(());
@@ -58,7 +61,8 @@ fn shrink(file: &File, path: &Path, after_step: &dyn Fn(Duration)) -> io::Result
     Ok(())
 }
 
-/// Linux grants a write lease only if no process has another descriptor of the file.
+/// Returns whether no other descriptor of the file is open in any process, because only then does Linux grant a write
+/// lease.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "leases have no safe form")]
 fn is_only_descriptor(file: &File) -> bool {
@@ -68,7 +72,9 @@ fn is_only_descriptor(file: &File) -> bool {
 
     // SAFETY: these commands take only integers, and the descriptor is open as long as `file` is borrowed.
     let set = |command: i32, value: i32| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
-    // An open during the lease sends a signal. Unlike the default, SIGIO, this one is ignored.
+
+    // If the file is opened during the lease, this process gets a signal. SIGURG is ignored by default, whereas
+    // the usual SIGIO would end the process.
     !base::platform::is_portable()
         && set(F_SETSIG, libc::SIGURG)
         && set(libc::F_SETLEASE, libc::F_WRLCK)

@@ -1,8 +1,7 @@
 //! Identifies the boot and the mount, to detect whether unsynced writes may have been lost.
 //!
-//! Dirty pages are lost only if the kernel stops or the file system is remounted, as after a disk failure.
-//! The boot id detects the former, and unique mount ids (Linux 6.8) the latter. Without them the result is
-//! `None`.
+//! Dirty pages are lost only if the kernel stops or the file system is remounted, as after a disk failure. The boot id
+//! detects the former, and unique mount ids (Linux 6.8) detect the latter. Without these ids there is no incarnation.
 
 use std::io;
 use std::path::Path;
@@ -16,12 +15,15 @@ pub(super) fn of(dir: &Path) -> io::Result<Option<String>> {
 
     /// `STATX_MNT_ID_UNIQUE`
     const UNIQUE_MOUNT: StatxFlags = StatxFlags::from_bits_retain(0x4000);
+
     let Some(boot) = read(BOOT_ID)? else { return Ok(None) };
     let found = match statx(CWD, dir, AtFlags::empty(), StatxFlags::INO | UNIQUE_MOUNT) {
         Ok(found) if found.stx_mask & UNIQUE_MOUNT.bits() != 0 => found,
         Ok(_) | Err(rustix::io::Errno::NOSYS) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
+
+    // A mount inside the directory could be remounted without a change of the directory's own mount id.
     let Some(mounts) = read("/proc/self/mountinfo")? else { return Ok(None) };
     if has_mount_below(&mounts, &dir.canonicalize()?) {
         return Ok(None);
@@ -34,6 +36,7 @@ pub(super) fn of(_dir: &Path) -> io::Result<Option<String>> {
     Ok(None)
 }
 
+/// Reads a file of `/proc`. Returns `None` if the file does not exist, or in portable mode.
 pub(super) fn read(path: &str) -> io::Result<Option<String>> {
     if base::platform::is_portable() {
         return Ok(None);
@@ -45,7 +48,7 @@ pub(super) fn read(path: &str) -> io::Result<Option<String>> {
     }
 }
 
-/// Returns whether a mount point lies inside `dir`. It is the fifth field of a `mountinfo` line, with
+/// Returns whether a mount point lies inside `dir`. The mount point is the fifth field of a `mountinfo` line, with
 /// whitespace and backslashes escaped in octal.
 #[cfg(target_os = "linux")]
 fn has_mount_below(mounts: &str, dir: &Path) -> bool {

@@ -1,4 +1,4 @@
-//! A shared memory mapping of a file, through which it changes without a system call.
+//! A shared memory mapping of a file, through which the file is changed without a system call.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -14,10 +14,10 @@ pub(super) struct OsMapping {
 }
 
 #[expect(unsafe_code, reason = "the memory is only accessed through atomics")]
-// SAFETY: see the reason.
+// SAFETY: the mapped memory is only accessed through atomics.
 unsafe impl Send for OsMapping {}
 #[expect(unsafe_code, reason = "the memory is only accessed through atomics")]
-// SAFETY: see the reason.
+// SAFETY: the mapped memory is only accessed through atomics.
 unsafe impl Sync for OsMapping {}
 
 impl OsMapping {

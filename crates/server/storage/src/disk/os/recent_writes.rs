@@ -1,18 +1,21 @@
-//! Remembers where a file was just written. That part is in the page cache, so a fetch need not ask the kernel.
+//! Remembers where a file was just written. That part of the file is in the page cache, so a fetch need not ask the
+//! kernel whether it is.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::time::MonoTime;
 
-/// A write starts a new window if the current one is this old, or this long.
+/// A write starts a new window of recent writes if the current window is this old.
 const WINDOW_MS: i64 = 1_000;
+/// A write also starts a new window if it lies this far beyond the start of the current window.
 const WINDOW_BYTES: u64 = 16 << 20;
 
-/// The start of the current window. A wrong answer costs only time, so the two fields need no lock.
+/// The current window of recent writes. A wrong answer costs only time, so the two fields need no lock.
 #[derive(Default)]
 pub(super) struct RecentWrites {
+    /// The file position at which the window starts.
     from: AtomicU64,
-    /// The [`MonoTime`] at which it stops counting as recent.
+    /// The [`MonoTime`] at which the window stops counting as recent.
     until: AtomicU64,
 }
 

@@ -71,13 +71,17 @@ fn write(log: &mut Log, round: i32) {
             *sequence += 2;
         }
         let filling = format!("{round} {n} {}", "value ".repeat((n * 31 % 700) as usize));
-        let (one, two) = (format!("k{}", n * 17 % 40), format!("k{}", n * 7 % 1300));
+        let (first_key, second_key) = (format!("k{}", n * 17 % 40), format!("k{}", n * 7 % 1300));
         let value = (n % 6 != 0).then_some(filling.as_str());
         append_as(
             log,
             at,
             epoch,
-            keyed(builder, at.wall.0 - 1000 + n, &[(Some(&one), value), (Some(&two), Some("2"))]),
+            keyed(
+                builder,
+                at.wall.0 - 1000 + n,
+                &[(Some(&first_key), value), (Some(&second_key), Some("2"))],
+            ),
         );
         if n % 45 == 44 {
             for id in sequences.keys() {
@@ -160,7 +164,7 @@ fn await_compaction(data: &Path, end: i64) {
     let line = format!("{NAME} 0 {end}");
     loop {
         let text = std::fs::read_to_string(data.join("cleaner-offset-checkpoint")).unwrap_or_default();
-        if text.lines().any(|it| it == line) {
+        if text.lines().any(|candidate| candidate == line) {
             return;
         }
         assert!(Instant::now() < deadline, "not compacted up to {end}: {text}");
@@ -211,7 +215,8 @@ fn kafka_and_ottla_compact_alike() {
         });
         with_log(&own, small, |log| {
             let at = clock();
-            let mut names: Vec<_> = std::fs::read_dir(&fresh).unwrap().map(|it| it.unwrap().path()).collect();
+            let mut names: Vec<_> =
+                std::fs::read_dir(&fresh).unwrap().map(|entry| entry.unwrap().path()).collect();
             names.sort();
             for name in names {
                 let bytes = Bytes::from(std::fs::read(name).unwrap());
@@ -229,7 +234,7 @@ fn kafka_and_ottla_compact_alike() {
         let (mut theirs, mut ours) = (Vec::new(), Vec::new());
         with_log(&data, config(), |log| theirs = shape(log));
         with_log(&own, config(), |log| ours = shape(log));
-        let differs = theirs.iter().zip(&ours).position(|(one, other)| one != other);
+        let differs = theirs.iter().zip(&ours).position(|(left, right)| left != right);
         if let Some(at) = differs {
             let near = at.saturating_sub(6)..at + 3;
             let part = |lines: &[String]| lines[near.start..near.end.min(lines.len())].join("\n");

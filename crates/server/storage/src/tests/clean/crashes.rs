@@ -151,7 +151,11 @@ fn check(disk: &MemoryDisk, durable: Offset, what: &str) {
     check(&log, "opened");
     for id in 0..2i64.min(end.0) {
         let last = (0..end.0).rev().find(|offset| offset % 2 == id).unwrap();
-        let entry = log.producers().entries().find(|(it, _)| it.0 == id).map(|(_, entry)| entry.last_batch());
+        let entry = log
+            .producers()
+            .entries()
+            .find(|(producer, _)| producer.0 == id)
+            .map(|(_, entry)| entry.last_batch());
         let last_sequence = entry.flatten().map(|batch| batch.last_sequence.0);
         assert_eq!(last_sequence, Some((last / 2) as i32), "{what}: producer {id}");
     }

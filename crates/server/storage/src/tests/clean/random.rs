@@ -172,7 +172,12 @@ impl World {
             let last = |entry: &crate::producers::ProducerEntry| {
                 entry.last_batch().map(|batch| (batch.last_sequence, batch.last_offset, entry.epoch()))
             };
-            let known = self.log.producers().entries().find(|(it, _)| *it == id).map(|(_, it)| last(it));
+            let known = self
+                .log
+                .producers()
+                .entries()
+                .find(|(producer, _)| *producer == id)
+                .map(|(_, entry)| last(entry));
             assert_eq!(known, Some(last(entry)), "producer {id}");
         }
         self.check();

@@ -44,7 +44,8 @@ impl Transcript {
 
     fn end(&mut self, id: i64, commit: bool) {
         self.time += 1;
-        let epoch = self.log.producers().entries().find(|(it, _)| it.0 == id).unwrap().1.epoch().0;
+        let epoch =
+            self.log.producers().entries().find(|(producer, _)| producer.0 == id).unwrap().1.epoch().0;
         self.append(marker(id, epoch, commit, self.time), Origin::Coordinator);
     }
 
@@ -159,11 +160,11 @@ fn the_last_batch_of_a_live_producer_stays() {
 
 #[test]
 fn aborted_records_are_deleted_before_their_markers() {
-    let one = "p7/0/0 t a=1; abort 7; p8/0/0 t b=1; commit 8; c=1; roll; clean 10;";
-    check(one, &["0: 0-0() c1-1(1) 2-2(2:b=1) c3-3(3) 4-4(4:c=1)"]);
+    let script = "p7/0/0 t a=1; abort 7; p8/0/0 t b=1; commit 8; c=1; roll; clean 10;";
+    check(script, &["0: 0-0() c1-1(1) 2-2(2:b=1) c3-3(3) 4-4(4:c=1)"]);
     // This pass still sees producer 7's empty batch, so its marker is retained. Producer 8's last batch is
     // emptied.
-    let two = format!("{one} p7/0/1 d=1; b=2; roll; clean 20;");
+    let two = format!("{script} p7/0/1 d=1; b=2; roll; clean 20;");
     check(&two, &["0: c1-1(1) 2-2() c3-3(3) 4-4(4:c=1) 5-5(5:d=1) 6-6(6:b=2)"]);
     // A marker without data gets a delete horizon, and is deleted after it.
     let three = format!("{two} e=1; roll; clean 30;");
