@@ -1,4 +1,4 @@
-//! `defs/configs/*.def` → the static tables of `base::config` and the structs made from them.
+//! Turns `defs/configs/*.def` into the static tables of `base::config` and the structs that hold their values.
 //!
 //! `defs/configs/broker.def` explains the notation. Each table is validated before anything is emitted:
 //! defaults match their types, synonyms exist and have compatible types, and names are unique.
@@ -17,19 +17,21 @@ mod tests;
 /// One `.def` file.
 #[derive(Debug)]
 struct Table {
-    /// The struct to emit, and whether every config is a field of it or only the built ones.
+    /// The name of the struct to emit, and which configs become its fields.
     record: Option<(String, Fields)>,
-    /// In the order of the file.
+    /// The configs, in the order of the file.
     configs: Vec<Config>,
 }
 
+/// Which configs of a table become fields of its struct.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fields {
+    /// Only the configs that are marked `built`, which are those that have an effect in Ottla.
     Built,
     All,
 }
 
-/// One config as its table has it.
+/// One config, as its table defines it.
 #[derive(Debug)]
 struct Config {
     line: usize,
@@ -43,16 +45,18 @@ struct Config {
     listener: bool,
     importance: Importance,
     internal: bool,
-    /// The type of the field, where it is not the plain one.
+    /// The Rust type of the struct's field, if that is not the usual type for the config's kind.
     field: Option<String>,
+    /// Whether the config has an effect in Ottla.
     built: bool,
-    /// Whether dynamic updates have no effect.
+    /// Whether the config is read only at startup, so that dynamic updates have no effect.
     at_start: bool,
-    /// Why it has no use in Ottla.
+    /// Why the config has no use in Ottla.
     not_applicable: Option<String>,
     /// `or`: the config's synonyms in the same table.
-    stand_ins: Vec<String>,
-    /// `from`: configs of the broker table, with the factor that turns their unit into this one's.
+    synonyms: Vec<String>,
+    /// `from`: the broker configs that this config inherits from, each with the factor that converts its unit to this
+    /// config's unit.
     inherits: Vec<(String, i64)>,
     doc: String,
 }
@@ -77,6 +81,7 @@ enum Default {
     Text(String),
 }
 
+/// The rule by which a config's value is validated.
 #[derive(Clone, Debug, Default, PartialEq)]
 enum Check {
     #[default]
@@ -105,6 +110,7 @@ enum Check {
     OffsetReset,
 }
 
+/// At which level a config can be updated dynamically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Static,
@@ -130,10 +136,12 @@ pub fn generate(folder: &Path) -> Result<String, Error> {
         let table = parse::table(&file, &output::read(&file)?)?;
         tables.insert(name, (file, table));
     }
+
     for (file, table) in tables.values() {
         let broker = tables.get("broker").map(|(_, broker)| broker);
         check_references(file, table, broker.unwrap_or(table))?;
     }
+
     let mut source = String::new();
     for (name, (_, table)) in &tables {
         emit::table(&mut source, name, table);
@@ -144,9 +152,9 @@ pub fn generate(folder: &Path) -> Result<String, Error> {
 /// Checks that the configs named by `or` and `from` exist and have compatible types.
 fn check_references(file: &Path, table: &Table, broker: &Table) -> Result<(), Error> {
     for config in &table.configs {
-        let stand_ins = config.stand_ins.iter().map(|name| (name, table));
+        let synonyms = config.synonyms.iter().map(|name| (name, table));
         let inherited = config.inherits.iter().map(|(name, _)| (name, broker));
-        for (name, home) in stand_ins.chain(inherited) {
+        for (name, home) in synonyms.chain(inherited) {
             let fault = match home.configs.iter().find(|other| other.name == *name) {
                 None => format!("`{name}` is not a config"),
                 Some(other) if other.kind.is_number() != config.kind.is_number() => {

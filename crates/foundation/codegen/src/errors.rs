@@ -1,4 +1,4 @@
-//! `defs/errors.def` → the constants and the table of `base::error_code::ErrorCode`.
+//! Turns `defs/errors.def` into the constants and the table of `base::error_code::ErrorCode`.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -44,6 +44,7 @@ fn parse<'a>(file: &Path, text: &'a str) -> Result<Vec<Row<'a>>, Error> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         let row = parse_row(line).map_err(|message| Error::new(file, index + 1, message))?;
         if rows.last().is_some_and(|last| last.code >= row.code) {
             return Err(Error::new(
@@ -57,9 +58,11 @@ fn parse<'a>(file: &Path, text: &'a str) -> Result<Vec<Row<'a>>, Error> {
     Ok(rows)
 }
 
+/// Parses a line of the form `code NAME [retriable] "message"`.
 fn parse_row(line: &str) -> Result<Row<'_>, String> {
     let (head, message) = line.split_once('"').ok_or("the message must be in double quotes")?;
     let message = message.strip_suffix('"').ok_or("the closing quote of the message is missing")?;
+
     let mut words = head.split_whitespace();
     let code = words.next().unwrap_or_default();
     let code = code.parse().map_err(|_| format!("`{code}` is not an error code"))?;
@@ -67,6 +70,7 @@ fn parse_row(line: &str) -> Result<Row<'_>, String> {
     if !name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_') {
         return Err(format!("`{name}` is not a name in capitals"));
     }
+
     let retriable = match words.next() {
         None => false,
         Some("retriable") => true,

@@ -1,4 +1,4 @@
-//! `defs/messages` and `defs/records` → structs, codecs and tables.
+//! Turns `defs/messages` and `defs/records` into structs, codecs and schema tables.
 //!
 //! One struct per message serves all its versions. The generated code calls `protocol::codec` for common
 //! operations, so that it stays small and compiles quickly.
@@ -46,38 +46,39 @@ impl Definitions {
         Ok(Self { messages })
     }
 
-    /// One module per message, with its structs, codecs and table.
+    /// Emits one module per message, with the message's structs, codecs and schema.
     pub fn emit_messages(&self) -> String {
         self.messages.iter().map(emit_message).collect()
     }
 
-    /// The table of apis.
+    /// Emits the table of APIs.
     pub fn emit_apis(&self) -> String {
         emit_api::emit_keys(&self.messages)
     }
 
-    /// The closed enums over all requests and over all responses.
+    /// Emits one enum over all requests and one over all responses.
     pub fn emit_requests(&self) -> String {
         let requests = emit_api::emit_enum(&self.messages, Kind::Request, "Request");
         requests + "\n" + &emit_api::emit_enum(&self.messages, Kind::Response, "Response")
     }
 
-    /// The closed enum over the keyed records of one coordinator's log.
+    /// Emits the enum `name` over the keyed records of one coordinator's log.
     pub fn emit_keyed_records(&self, family: &str, name: &str) -> String {
         emit_api::emit_keyed_records(&self.messages, family, name)
     }
 
-    /// The closed enum over the framed records of one family.
+    /// Emits the enum `name` over the framed records of one family.
     pub fn emit_records(&self, family: &str, name: &str) -> String {
         emit_api::emit_records(&self.messages, family, name)
     }
 
-    /// A table `ALL` of the records with keys, by log and type.
+    /// Emits the table `ALL` of the records with keys, by log and type.
     pub fn emit_coordinator_records(&self) -> String {
         emit_api::emit_coordinator_records(&self.messages)
     }
 
-    /// A macro `name!(visit)` that calls `visit!(path)` with the path of every message, these being in `module`.
+    /// Emits a macro `name!(visit)` that calls `visit!(path)` with the path of every message. `module` is the module
+    /// that contains the messages.
     pub fn emit_each(&self, name: &str, module: &str) -> String {
         let mut source = format!(
             "/// Calls `$visit!(path)` for every message of [`{module}`].\n#[macro_export]\n\
@@ -94,13 +95,14 @@ impl Definitions {
 
 fn emit_message(message: &Message) -> String {
     let mut body = String::new();
-    for one in &message.structs {
-        body.push_str(&emit_type::emit(message, one));
-        let _ = writeln!(body, "impl Struct for {} {{", one.name);
-        body.push_str(&emit_read::emit(message, one));
-        body.push_str(&emit_write::emit(message, one));
+    for definition in &message.structs {
+        body.push_str(&emit_type::emit(message, definition));
+        let _ = writeln!(body, "impl Struct for {} {{", definition.name);
+        body.push_str(&emit_read::emit(message, definition));
+        body.push_str(&emit_write::emit(message, definition));
         body.push_str("}\n\n");
     }
+
     body.push_str(&emit_table::emit(message));
     format!(
         "/// {0}\npub mod {1} {{\nuse crate::generated::*;\n\n{body}}}\n\n",

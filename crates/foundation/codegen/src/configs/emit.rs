@@ -1,6 +1,7 @@
 //! Emits a table's `static` and its struct.
 //!
-//! The emitted text uses the debug names of the enums here: `base::config` has enums with the same variants.
+//! The emitted text uses the `Debug` names of this module's enums, because `base::config` has enums with the same
+//! variants.
 
 use std::fmt::Write;
 
@@ -10,6 +11,7 @@ use super::{Check, Config, Default, Fields, Kind, Table};
 pub(super) fn table(out: &mut String, name: &str, table: &Table) {
     let mut by_name: Vec<usize> = (0..table.configs.len()).collect();
     by_name.sort_by_key(|&index| &table.configs[index].name);
+
     let upper = name.to_uppercase();
     let _ = writeln!(
         out,
@@ -20,11 +22,13 @@ pub(super) fn table(out: &mut String, name: &str, table: &Table) {
         definition(out, config, table);
     }
     let _ = writeln!(out, "], by_name: &{by_name:?} }};\n");
+
     if let Some((name, fields)) = &table.record {
         record(out, name, *fields, &upper, table);
     }
 }
 
+/// Appends the `Definition` of one config.
 fn definition(out: &mut String, config: &Config, table: &Table) {
     let Config { name, section, doc, listener, internal, built, at_start, not_applicable, .. } = config;
     let doc = not_applicable
@@ -35,17 +39,19 @@ fn definition(out: &mut String, config: &Config, table: &Table) {
         Default::Null => "Null".to_owned(),
         Default::Text(text) => format!("Text({text:?})"),
     };
-    let stand_ins = chain(config, table);
+
+    let synonyms = chain(config, table);
     let inherits: Vec<String> = config
         .inherits
         .iter()
         .map(|(name, factor)| format!("Inherited {{ name: {name:?}, factor: {factor} }}"))
         .collect();
+
     let _ = writeln!(
         out,
         "    Definition {{ name: {name:?}, section: {section:?}, kind: Kind::{:?}, default: Default::{default}, \
          check: {}, mode: Mode::{:?}, listener: {listener}, importance: Importance::{:?}, internal: {internal}, \
-         built: {built}, at_start: {at_start}, chain: &{stand_ins:?}, inherits: &[{}], doc: {doc:?} }},",
+         built: {built}, at_start: {at_start}, chain: &{synonyms:?}, inherits: &[{}], doc: {doc:?} }},",
         config.kind,
         check(&config.check),
         config.mode,
@@ -57,10 +63,10 @@ fn definition(out: &mut String, config: &Config, table: &Table) {
 /// Returns a config's synonym chain in order of precedence. All members of a chain have the same list.
 fn chain<'a>(config: &'a Config, table: &'a Table) -> Vec<&'a str> {
     let head = table.configs.iter().find(|head| {
-        head.name == config.name && !head.stand_ins.is_empty() || head.stand_ins.contains(&config.name)
+        head.name == config.name && !head.synonyms.is_empty() || head.synonyms.contains(&config.name)
     });
     match head {
-        Some(head) => std::iter::once(&head.name).chain(&head.stand_ins).map(String::as_str).collect(),
+        Some(head) => std::iter::once(&head.name).chain(&head.synonyms).map(String::as_str).collect(),
         None => vec![&config.name],
     }
 }
@@ -84,6 +90,7 @@ fn check(check: &Check) -> String {
     }
 }
 
+/// Appends the struct `name`, with a field for each chosen config, and its constructor from checked values.
 fn record(out: &mut String, name: &str, fields: Fields, table_name: &str, table: &Table) {
     let chosen: Vec<(usize, &Config)> = table
         .configs
@@ -91,6 +98,7 @@ fn record(out: &mut String, name: &str, fields: Fields, table_name: &str, table:
         .enumerate()
         .filter(|(_, config)| fields == Fields::All || config.built)
         .collect();
+
     let _ = writeln!(
         out,
         "/// The fields of [`{table_name}`]{}, as checked values.",
@@ -99,6 +107,7 @@ fn record(out: &mut String, name: &str, fields: Fields, table_name: &str, table:
             Fields::Built => " that have an effect",
         }
     );
+
     let _ = writeln!(out, "#[derive(Clone, Debug, PartialEq)]\npub struct {name} {{");
     for (_, config) in &chosen {
         let _ = writeln!(
@@ -110,6 +119,7 @@ fn record(out: &mut String, name: &str, fields: Fields, table_name: &str, table:
             rust_type(config)
         );
     }
+
     let _ = writeln!(out, "}}\n\nimpl {name} {{");
     let _ = writeln!(
         out,

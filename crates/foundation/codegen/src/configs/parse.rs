@@ -19,22 +19,27 @@ pub(super) fn table(file: &Path, text: &str) -> Result<Table, Error> {
             table.record = Some(record(rest).map_err(fail)?);
         } else if line.starts_with(' ') {
             let config = table.configs.last_mut();
-            below(config.ok_or_else(|| fail("no config precedes this line".into()))?, line.trim())
-                .map_err(fail)?;
+            continuation_line(
+                config.ok_or_else(|| fail("no config precedes this line".into()))?,
+                line.trim(),
+            )
+            .map_err(fail)?;
         } else {
-            let config = head(index + 1, &section, line).map_err(fail)?;
+            let config = first_line(index + 1, &section, line).map_err(fail)?;
             if table.configs.iter().any(|other| other.name == config.name) {
                 return Err(fail(format!("`{}` is defined twice", config.name)));
             }
             table.configs.push(config);
         }
     }
+
     match table.configs.iter().find(|config| config.doc.is_empty()) {
         Some(config) => Err(Error::new(file, config.line, format!("`{}` has no text", config.name))),
         None => Ok(table),
     }
 }
 
+/// Parses the rest of a line that begins with `struct`.
 fn record(rest: &str) -> Result<(String, Fields), String> {
     match rest.split_once(" of ").map(|(name, fields)| (name.trim(), fields.trim())) {
         Some((name, "built")) => Ok((name.to_owned(), Fields::Built)),
@@ -44,12 +49,12 @@ fn record(rest: &str) -> Result<(String, Fields), String> {
 }
 
 /// Parses a continuation line of a config: synonyms, inherited configs, or documentation.
-fn below(config: &mut Config, line: &str) -> Result<(), String> {
+fn continuation_line(config: &mut Config, line: &str) -> Result<(), String> {
     if config.doc.is_empty() && line.starts_with("or ") {
-        config.stand_ins = line[3..].split(',').map(|name| name.trim().to_owned()).collect();
+        config.synonyms = line[3..].split(',').map(|name| name.trim().to_owned()).collect();
     } else if config.doc.is_empty() && line.starts_with("from ") {
-        for one in line[5..].split(',') {
-            let (name, factor) = one.split_once('*').unwrap_or((one, "1"));
+        for inherited in line[5..].split(',') {
+            let (name, factor) = inherited.split_once('*').unwrap_or((inherited, "1"));
             let factor = factor.trim().parse().map_err(|_| format!("`{factor}` is not a factor"))?;
             config.inherits.push((name.trim().to_owned(), factor));
         }
@@ -62,8 +67,8 @@ fn below(config: &mut Config, line: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// `name: type = default; clause; …`
-fn head(line: usize, section: &str, text: &str) -> Result<Config, String> {
+/// Parses the first line of a config: `name: type = default; clause; …`.
+fn first_line(line: usize, section: &str, text: &str) -> Result<Config, String> {
     let (name, rest) = text.split_once(": ").ok_or("expected `name: type = default`")?;
     let mut clauses = rest.split("; ").map(str::trim);
     let first = clauses.next().unwrap_or_default();
@@ -77,6 +82,7 @@ fn head(line: usize, section: &str, text: &str) -> Result<Config, String> {
             text.strip_prefix("= ").ok_or("expected `= default` or `required`")?,
         )?),
     };
+
     let mut config = Config {
         line,
         section: section.to_owned(),
@@ -92,10 +98,11 @@ fn head(line: usize, section: &str, text: &str) -> Result<Config, String> {
         built: false,
         at_start: false,
         not_applicable: None,
-        stand_ins: Vec::new(),
+        synonyms: Vec::new(),
         inherits: Vec::new(),
         doc: String::new(),
     };
+
     for text in clauses {
         clause(&mut config, text)?;
     }
@@ -117,7 +124,7 @@ fn kind_of(word: &str) -> Result<Kind, String> {
     })
 }
 
-/// The default as Kafka prints it: numbers in full, entries of a list without blanks between them.
+/// Returns the default as Kafka prints it: numbers without units, and list entries without spaces between them.
 fn default_of(kind: Kind, text: &str) -> Result<String, String> {
     Ok(match kind {
         Kind::Boolean if text != "true" && text != "false" => {
@@ -131,6 +138,7 @@ fn default_of(kind: Kind, text: &str) -> Result<String, String> {
     })
 }
 
+/// Applies one clause of a config's first line, such as `at least 1` or `per broker`.
 fn clause(config: &mut Config, text: &str) -> Result<(), String> {
     let (word, rest) = text.split_once(' ').unwrap_or((text, ""));
     match (word, rest) {
@@ -183,6 +191,7 @@ fn words(list: &str) -> Vec<String> {
     list.split(',').map(|word| word.trim().to_owned()).collect()
 }
 
+/// Parses a range check. `most` may end in `or N`, which allows one more value outside the range.
 fn bounds(kind: Kind, least: &str, most: Option<&str>) -> Result<Check, String> {
     if kind == Kind::Double {
         return Ok(Check::Double { least: double(least)?, most: most.map(double).transpose()? });
@@ -195,7 +204,7 @@ fn bounds(kind: Kind, least: &str, most: Option<&str>) -> Result<Check, String> 
     Ok(Check::Integer { least: integer(kind, least)?, most, or })
 }
 
-/// A whole number with an optional unit, or `max`; it must fit the type.
+/// Parses a whole number with an optional unit, or `max`. The value must fit the config's type.
 fn integer(kind: Kind, text: &str) -> Result<i64, String> {
     let most = match kind {
         Kind::Short => i64::from(i16::MAX),
@@ -206,6 +215,7 @@ fn integer(kind: Kind, text: &str) -> Result<i64, String> {
     if text == "max" {
         return Ok(most);
     }
+
     let (number, unit) = text.split_once(' ').unwrap_or((text, ""));
     let unit = match unit {
         "" => 1,
@@ -218,6 +228,7 @@ fn integer(kind: Kind, text: &str) -> Result<i64, String> {
         "d" => 86_400_000,
         _ => return Err(format!("`{unit}` is not a unit")),
     };
+
     let number: i64 = number.parse().map_err(|_| format!("`{number}` is not a number"))?;
     number
         .checked_mul(unit)

@@ -5,18 +5,19 @@ use std::fmt::Write;
 use super::model::{Kind, Message};
 use super::names::snake;
 
-/// `impl ApiKey { pub const … }` and the table of apis, sorted by key.
+/// Emits `impl ApiKey { pub const … }` and the table of APIs, sorted by key.
 pub(crate) fn emit_keys(messages: &[Message]) -> String {
     let mut requests: Vec<&Message> =
         messages.iter().filter(|message| message.kind == Kind::Request).collect();
     requests.sort_by_key(|message| message.key);
+
     let mut consts = String::new();
     let mut table = String::new();
     for message in &requests {
         let key = message.key.unwrap_or_default();
         let name = snake(&message.base).to_uppercase();
         let _ = writeln!(consts, "    /// {}\n    pub const {name}: Self = Self({key});", message.about);
-        let on = |listener: &str| message.listeners.iter().any(|one| one == listener);
+        let on = |listener: &str| message.listeners.iter().any(|candidate| candidate == listener);
         let _ = writeln!(
             table,
             "    Api {{ key: ApiKey({key}), name: {:?}, min: {}, max: {}, latest: {}, flexible: {}, broker: {}, controller: {} }},",
@@ -29,13 +30,15 @@ pub(crate) fn emit_keys(messages: &[Message]) -> String {
             on("controller"),
         );
     }
+
     format!("impl ApiKey {{\n{consts}}}\n\nstatic APIS: [Api; {}] = [\n{table}];\n", requests.len())
 }
 
-/// One enum over all messages of a kind; `name` is `Request` or `Response`.
+/// Emits one enum over all messages of a kind; `name` is `Request` or `Response`.
 pub(crate) fn emit_enum(messages: &[Message], kind: Kind, name: &str) -> String {
     let mut chosen: Vec<&Message> = messages.iter().filter(|message| message.kind == kind).collect();
     chosen.sort_by_key(|message| message.key);
+
     let mut variants = String::new();
     let mut read = String::new();
     let mut write = String::new();
@@ -48,6 +51,7 @@ pub(crate) fn emit_enum(messages: &[Message], kind: Kind, name: &str) -> String 
         let _ = writeln!(write, "            Self::{base}(message) => message.encode(version, out),");
         let _ = writeln!(keys, "            Self::{base}(_) => ApiKey({key}),");
     }
+
     format!(
         "/// Any {lower}.\n#[derive(Clone, Debug, PartialEq)]\npub enum {name} {{\n{variants}}}\n\n\
          impl {name} {{\n    /// Reads the body of a {lower}, which follows the header.\n    ///\n    /// # Errors\n    \
@@ -61,17 +65,18 @@ pub(crate) fn emit_enum(messages: &[Message], kind: Kind, name: &str) -> String 
     )
 }
 
-/// One enum over the framed records of a family, with their type numbers.
+/// Emits one enum over the framed records of a family, with their type numbers.
 pub(crate) fn emit_records(messages: &[Message], family: &str, name: &str) -> String {
     let mut chosen: Vec<&Message> =
         messages.iter().filter(|message| message.kind == Kind::Record && message.family == family).collect();
     chosen.sort_by_key(|message| message.key);
+
     let mut variants = String::new();
     let mut read = String::new();
     let mut write = String::new();
     let mut kinds = String::new();
     let mut from = String::new();
-    let mut visit = String::new();
+    let mut schemas = String::new();
     for message in chosen {
         let (full, key) = (&message.name, message.key.unwrap_or_default());
         let base = full.strip_suffix("Record").unwrap_or(full);
@@ -80,26 +85,28 @@ pub(crate) fn emit_records(messages: &[Message], family: &str, name: &str) -> St
         let _ = writeln!(read, "            {key} => Self::{base}({path}::decode(input, version)?),");
         let _ = writeln!(write, "            Self::{base}(record) => record.encode(version, out),");
         let _ = writeln!(kinds, "            Self::{base}(_) => {key},");
-        let _ = writeln!(visit, "            Self::{base}(_) => {path}::SCHEMA,");
+        let _ = writeln!(schemas, "            Self::{base}(_) => {path}::SCHEMA,");
         let _ = writeln!(
             from,
             "impl From<{path}> for {name} {{\n    fn from(record: {path}) -> Self {{\n        Self::{base}(record)\n    }}\n}}\n"
         );
     }
+
     format!(
         "/// Any record of this log.\n#[derive(Clone, Debug, PartialEq)]\npub enum {name} {{\n{variants}}}\n\n\
          impl {name} {{\n    fn read(key: i16, version: i16, input: &mut Reader) -> Result<Self, DecodeError> {{\n        \
          Ok(match key {{\n{read}            _ => return Err(DecodeError::UnknownKey {{ kind: \"record type\", key: key.into() }}),\n        }})\n    }}\n\n    \
          fn write(&self, version: i16, out: &mut Output) -> Result<(), EncodeError> {{\n        match self {{\n{write}        }}\n    }}\n\n    \
          /// Returns its record type.\n    pub fn record_type(&self) -> i16 {{\n        match self {{\n{kinds}        }}\n    }}\n\n    \
-         /// Its definition: name, versions and fields.\n    pub fn schema(&self) -> &'static Schema {{\n        match self {{\n{visit}        }}\n    }}\n}}\n\n{from}"
+         /// Its definition: name, versions and fields.\n    pub fn schema(&self) -> &'static Schema {{\n        match self {{\n{schemas}        }}\n    }}\n}}\n\n{from}"
     )
 }
 
-/// A table of the records with keys, by log and type.
+/// Emits a table of the records with keys, by log and type.
 pub(crate) fn emit_coordinator_records(messages: &[Message]) -> String {
     let mut keys: Vec<&Message> = messages.iter().filter(|message| message.kind == Kind::Key).collect();
     keys.sort_by_key(|message| (&message.family, message.key));
+
     let mut rows = String::new();
     for key in keys {
         let base = key.name.strip_suffix("Key").unwrap_or(&key.name);
@@ -122,6 +129,7 @@ pub(crate) fn emit_keyed_records(messages: &[Message], family: &str, name: &str)
     let mut keys: Vec<&Message> =
         messages.iter().filter(|message| message.kind == Kind::Key && message.family == family).collect();
     keys.sort_by_key(|message| message.key);
+
     let mut variants = String::new();
     let mut read = String::new();
     let mut write = String::new();
@@ -131,10 +139,11 @@ pub(crate) fn emit_keyed_records(messages: &[Message], family: &str, name: &str)
         let path = |end: &str| format!("{}::{base}{end}", snake(&format!("{base}{end}")));
         let (key_path, value_path) = (path("Key"), path("Value"));
         let inline = messages.iter().any(|message| message.inline && message.name == format!("{base}Value"));
-        let (value, boxed, plain) = match inline {
+        let (value, boxed, borrow) = match inline {
             true => (value_path, "", "as_ref"),
             false => (format!("Box<{value_path}>"), ".map(Box::new)", "as_deref"),
         };
+
         let _ = writeln!(variants, "    /// {}\n    {base}({key_path}, Option<{value}>),", key.about);
         let _ = writeln!(
             read,
@@ -142,9 +151,10 @@ pub(crate) fn emit_keyed_records(messages: &[Message], family: &str, name: &str)
         );
         let _ = writeln!(
             write,
-            "            Self::{base}(key, value) => write_keyed({number}, key, value.{plain}(), version, out),"
+            "            Self::{base}(key, value) => write_keyed({number}, key, value.{borrow}(), version, out),"
         );
     }
+
     format!(
         "/// Any record of this log.\n#[derive(Clone, Debug, PartialEq)]\npub enum {name} {{\n{variants}}}\n\n\
          impl {name} {{\n    fn read(record_type: i16, key: &mut Reader, value: Option<Bytes>) -> Result<Option<Self>, DecodeError> {{\n        \

@@ -1,4 +1,4 @@
-//! A struct's `read`: bytes → struct.
+//! Emits a struct's `read` function, which decodes the struct from bytes.
 
 use std::fmt::Write;
 
@@ -6,19 +6,21 @@ use super::emit_type::{UNKNOWN_TAGS, default, keeps_tags};
 use super::model::{Field, Message, Struct, Type};
 use super::names::{flexible, flexible_local, snake, within};
 
-/// `const MIN` and `fn read` of `impl Struct`.
-pub(crate) fn emit(message: &Message, one: &Struct) -> String {
-    let mut source = format!("    const MIN: usize = {};\n\n", minimum(message, one));
+/// Emits `const MIN` and `fn read` of `impl Struct`.
+pub(crate) fn emit(message: &Message, definition: &Struct) -> String {
+    let mut source = format!("    const MIN: usize = {};\n\n", minimum(message, definition));
     source.push_str("    fn read(input: &mut Reader, v: i16) -> Result<Self, DecodeError> {\n");
-    source.push_str(&flexible_local(message, one));
-    for field in &one.fields {
+    source.push_str(&flexible_local(message, definition));
+
+    // Each field gets a local variable. A tagged field starts with its default, and is set if its tag is read.
+    for field in &definition.fields {
         let name = snake(&field.name);
         if field.tag.is_some() {
             let _ = writeln!(source, "        let mut {name} = {};", default(field));
             continue;
         }
-        let value = value(message, one, field);
-        let _ = match within(field.versions, one.versions) {
+        let value = value(message, definition, field);
+        let _ = match within(field.versions, definition.versions) {
             None => writeln!(source, "        let {name} = {value};"),
             Some(condition) => {
                 writeln!(
@@ -29,9 +31,10 @@ pub(crate) fn emit(message: &Message, one: &Struct) -> String {
             }
         };
     }
-    source.push_str(&read_tags(message, one));
+    source.push_str(&read_tags(message, definition));
+
     source.push_str("        Ok(Self {");
-    for field in &one.fields {
+    for field in &definition.fields {
         let _ = write!(source, " {},", snake(&field.name));
     }
     if keeps_tags(message) {
@@ -41,28 +44,31 @@ pub(crate) fn emit(message: &Message, one: &Struct) -> String {
     source
 }
 
-fn read_tags(message: &Message, one: &Struct) -> String {
+/// Emits the loop that reads a struct's tagged fields, or nothing if the struct has no flexible version.
+fn read_tags(message: &Message, definition: &Struct) -> String {
     let mut source = String::new();
     let keep = keeps_tags(message);
     if keep {
         let _ = writeln!(source, "        let mut {UNKNOWN_TAGS} = UnknownTags::default();");
     }
-    let (open, close) = match flexible(message, one) {
+    let (open, close) = match flexible(message, definition) {
         "false" => return source,
         "true" => ("        {\n", "        }\n"),
         _ => ("        if flex {\n", "        }\n"),
     };
-    let tagged: Vec<&Field> = one.fields.iter().filter(|field| field.tag.is_some()).collect();
+
+    let tagged: Vec<&Field> = definition.fields.iter().filter(|field| field.tag.is_some()).collect();
     if tagged.is_empty() && !keep {
         return format!("{open}            codec::skip_tags(input)?;\n{close}");
     }
+
     source.push_str(open);
     source.push_str("            for _ in 0..codec::tag_count(input)? {\n");
     source.push_str("                let (tag, end) = codec::tag(input)?;\n                match tag {\n");
     for field in &tagged {
         let (name, tag) = (snake(&field.name), field.tag.unwrap_or_default());
-        let value = value(message, one, field);
-        let condition = within(field.versions, one.versions).filter(|condition| {
+        let value = value(message, definition, field);
+        let condition = within(field.versions, definition.versions).filter(|condition| {
             // Tagged fields are read only in flexible versions, so that condition is redundant.
             message.flexible.is_none_or(|first| *condition != format!("v >= {first}"))
         });
@@ -73,6 +79,7 @@ fn read_tags(message: &Message, one: &Struct) -> String {
                 writeln!(source, "                    {tag} => return Err(codec::misplaced_tag(tag, v)),");
         }
     }
+
     let other = if keep {
         format!("{UNKNOWN_TAGS}.keep(input, tag, end)?")
     } else {
@@ -85,8 +92,8 @@ fn read_tags(message: &Message, one: &Struct) -> String {
 }
 
 /// Returns the expression that reads a field that is present.
-fn value(message: &Message, one: &Struct, field: &Field) -> String {
-    let flex = if field.classic { "false" } else { flexible(message, one) };
+fn value(message: &Message, definition: &Struct, field: &Field) -> String {
+    let flex = if field.classic { "false" } else { flexible(message, definition) };
     let name = &field.name;
     let optional = field.optional();
     let value = match (&field.r#type, field.array) {
@@ -107,6 +114,8 @@ fn value(message: &Message, one: &Struct, field: &Field) -> String {
         (Type::Error, _) => "ErrorCode(input.i16()?)".to_owned(),
         (r#type, _) => format!("input.{}()?", primitive(r#type)),
     };
+
+    // Arrays and nullable values are read as an `Option`, so null is rejected here where it is not allowed.
     match field.nullable {
         None if field.array => format!("codec::required({value}, {name:?})?"),
         Some(nullable) => match within(nullable, field.versions) {
@@ -136,13 +145,16 @@ pub(crate) fn primitive(r#type: &Type) -> &'static str {
     }
 }
 
-/// The fewest bytes that the struct takes in any of its versions, as a constant expression.
-fn minimum(message: &Message, one: &Struct) -> String {
-    let flex = flexible(message, one);
+/// Returns the fewest bytes that the struct takes in any of its versions, as a constant expression.
+fn minimum(message: &Message, definition: &Struct) -> String {
+    let flex = flexible(message, definition);
+
+    // A struct that is flexible in all its versions has at least the count of its tagged fields.
     let mut bytes = usize::from(flex == "true");
     let mut terms = String::new();
-    for field in &one.fields {
-        if field.tag.is_some() || field.versions != one.versions {
+
+    for field in &definition.fields {
+        if field.tag.is_some() || field.versions != definition.versions {
             continue;
         }
         let compact = flex != "false" && !field.classic;

@@ -4,16 +4,17 @@ use std::fmt::Write;
 
 use super::model::{Field, Kind, Message, Type};
 
-/// The constants `…_FIELDS`, one per struct, and `impl Message`.
+/// Emits one constant `…_FIELDS` per struct, and `impl Message`.
 pub(crate) fn emit(message: &Message) -> String {
     let mut source = String::new();
-    for one in &message.structs {
-        let _ = writeln!(source, "const {}: &[Field] = &[", constant(&one.name));
-        for field in &one.fields {
+    for definition in &message.structs {
+        let _ = writeln!(source, "const {}: &[Field] = &[", constant(&definition.name));
+        for field in &definition.fields {
             source.push_str(&row(field));
         }
         source.push_str("];\n\n");
     }
+
     let kind = match message.kind {
         Kind::Request => "Request",
         Kind::Response => "Response",
@@ -65,7 +66,7 @@ fn row(field: &Field) -> String {
     )
 }
 
-/// The default as text: `null`, a number, `true`, or nothing for zero, false and empty.
+/// Returns the default as text: `null`, a number, `true`, or nothing for zero, false and empty.
 fn default(field: &Field) -> &str {
     if field.defaults_to_null() { "null" } else { field.default.as_deref().unwrap_or("") }
 }

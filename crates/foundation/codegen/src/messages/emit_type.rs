@@ -1,4 +1,4 @@
-//! A struct's declaration and its default.
+//! Emits a struct's declaration and its default.
 
 use std::fmt::Write;
 
@@ -8,35 +8,38 @@ use super::names::snake;
 /// The name of the field that keeps unknown tags.
 pub(crate) const UNKNOWN_TAGS: &str = "unknown_tags";
 
-/// `pub struct …` and its `Default`.
-pub(crate) fn emit(message: &Message, one: &Struct) -> String {
+/// Emits `pub struct …`, and an implementation of `Default` if that cannot be derived.
+pub(crate) fn emit(message: &Message, definition: &Struct) -> String {
     let mut source = String::new();
-    let root = one.name == message.name;
+    let root = definition.name == message.name;
     let doc = if root { message.about.as_str() } else { "" };
-    let plain = one.fields.iter().all(default_is_rusts);
-    let derive = if plain { "Clone, Debug, Default, PartialEq" } else { "Clone, Debug, PartialEq" };
+    let can_derive_default = definition.fields.iter().all(has_rust_default);
+    let derive =
+        if can_derive_default { "Clone, Debug, Default, PartialEq" } else { "Clone, Debug, PartialEq" };
+
     if root {
         let (from, to) = (message.versions.0, message.versions.1);
         let _ = writeln!(source, "/// {doc}\n///\n/// Versions {from} to {to}.");
     }
-    let _ = writeln!(source, "#[derive({derive})]\npub struct {} {{", one.name);
-    for field in &one.fields {
-        source.push_str(&field_doc(one, field));
+    let _ = writeln!(source, "#[derive({derive})]\npub struct {} {{", definition.name);
+    for field in &definition.fields {
+        source.push_str(&field_doc(definition, field));
         let _ = writeln!(source, "    pub {}: {},", snake(&field.name), rust_type(field));
     }
     if keeps_tags(message) {
         let _ = writeln!(source, "    pub {UNKNOWN_TAGS}: UnknownTags,");
     }
     source.push_str("}\n\n");
-    if !plain {
-        source.push_str(&emit_default(message, one));
+
+    if !can_derive_default {
+        source.push_str(&emit_default(message, definition));
     }
     source
 }
 
-fn field_doc(one: &Struct, field: &Field) -> String {
+fn field_doc(definition: &Struct, field: &Field) -> String {
     let mut words = Vec::new();
-    match (field.versions.0 > one.versions.0, field.versions.1 < one.versions.1) {
+    match (field.versions.0 > definition.versions.0, field.versions.1 < definition.versions.1) {
         (false, false) => {}
         (true, false) => words.push(format!("From version {} on.", field.versions.0)),
         (false, true) => words.push(format!("Up to version {}.", field.versions.1)),
@@ -48,10 +51,10 @@ fn field_doc(one: &Struct, field: &Field) -> String {
     if words.is_empty() { String::new() } else { format!("    /// {}\n", words.join(" ")) }
 }
 
-fn emit_default(message: &Message, one: &Struct) -> String {
+fn emit_default(message: &Message, definition: &Struct) -> String {
     let mut source =
-        format!("impl Default for {} {{\n    fn default() -> Self {{\n        Self {{\n", one.name);
-    for field in &one.fields {
+        format!("impl Default for {} {{\n    fn default() -> Self {{\n        Self {{\n", definition.name);
+    for field in &definition.fields {
         let _ = writeln!(source, "            {}: {},", snake(&field.name), default(field));
     }
     if keeps_tags(message) {
@@ -114,11 +117,11 @@ pub(crate) fn default(field: &Field) -> String {
 }
 
 /// Whether `#[derive(Default)]` gives the field its default.
-fn default_is_rusts(field: &Field) -> bool {
+fn has_rust_default(field: &Field) -> bool {
     if field.optional() { field.defaults_to_null() } else { field.default.is_none() }
 }
 
-/// An expression that is true when the field is not the default.
+/// Returns an expression that is true when the field does not have its default value.
 pub(crate) fn differs(field: &Field) -> String {
     let name = format!("self.{}", snake(&field.name));
     if field.optional() {
@@ -132,6 +135,7 @@ pub(crate) fn differs(field: &Field) -> String {
             _ => format!("{name} != {}", default(field)),
         };
     }
+
     match (&field.r#type, field.array) {
         (_, true) | (Type::String | Type::Bytes | Type::Records, _) => format!("!{name}.is_empty()"),
         (Type::Bool, _) if field.default.as_deref() == Some("true") => format!("!{name}"),

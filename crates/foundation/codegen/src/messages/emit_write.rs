@@ -1,4 +1,4 @@
-//! A struct's `write`: struct → bytes.
+//! Emits a struct's `write` function, which encodes the struct as bytes.
 
 use std::fmt::Write;
 
@@ -7,15 +7,18 @@ use super::emit_type::{UNKNOWN_TAGS, differs, keeps_tags};
 use super::model::{Field, Message, Struct, Type};
 use super::names::{flexible, flexible_local, snake, within};
 
-/// `fn write` of `impl Struct`.
-pub(crate) fn emit(message: &Message, one: &Struct) -> String {
+/// Emits `fn write` of `impl Struct`.
+pub(crate) fn emit(message: &Message, definition: &Struct) -> String {
     let mut source =
         "    fn write(&self, out: &mut Output, v: i16) -> Result<(), EncodeError> {\n".to_owned();
-    source.push_str(&flexible_local(message, one));
-    for field in &one.fields {
-        let check = (!field.ignorable).then(|| absent(one, field));
-        let write = field.tag.is_none().then(|| value(message, one, field));
-        let lines = match (within(field.versions, one.versions), write, check) {
+    source.push_str(&flexible_local(message, definition));
+
+    // In a version that has the field, the field is written. In any other version, the field must have its default
+    // value, unless it is ignorable.
+    for field in &definition.fields {
+        let check = (!field.ignorable).then(|| absent(definition, field));
+        let write = field.tag.is_none().then(|| value(message, definition, field));
+        let lines = match (within(field.versions, definition.versions), write, check) {
             (None, write, _) => write.unwrap_or_default(),
             (Some(condition), Some(write), Some(check)) => {
                 format!("if {condition} {{ {write} }} else {{ {check} }}")
@@ -28,28 +31,34 @@ pub(crate) fn emit(message: &Message, one: &Struct) -> String {
             let _ = writeln!(source, "        {lines}");
         }
     }
-    source.push_str(&write_tags(message, one));
+
+    source.push_str(&write_tags(message, definition));
     source.push_str("        Ok(())\n    }\n");
     source
 }
 
-fn absent(one: &Struct, field: &Field) -> String {
-    format!("codec::absent({}, {:?}, {:?}, v)?;", differs(field), one.name, field.name)
+/// Returns the statement that fails if a field has a value in a version that lacks the field.
+fn absent(definition: &Struct, field: &Field) -> String {
+    format!("codec::absent({}, {:?}, {:?}, v)?;", differs(field), definition.name, field.name)
 }
 
-fn write_tags(message: &Message, one: &Struct) -> String {
-    let (open, close) = match flexible(message, one) {
+/// Emits the statements that write a struct's tagged fields, or nothing if the struct has no flexible version.
+fn write_tags(message: &Message, definition: &Struct) -> String {
+    let (open, close) = match flexible(message, definition) {
         "false" => return String::new(),
         "true" => ("", ""),
         _ => ("        if flex {\n", "        }\n"),
     };
+
     let mut source = open.to_owned();
-    let mut tagged: Vec<&Field> = one.fields.iter().filter(|field| field.tag.is_some()).collect();
+    let mut tagged: Vec<&Field> = definition.fields.iter().filter(|field| field.tag.is_some()).collect();
     tagged.sort_by_key(|field| field.tag);
+
+    // The count comes first. A tagged field is written only if it differs from its default.
     let mut counts = Vec::new();
     for field in &tagged {
         let tag = field.tag.unwrap_or_default();
-        let condition = match within(field.versions, one.versions) {
+        let condition = match within(field.versions, definition.versions) {
             None => differs(field),
             Some(condition) => format!("{condition} && {}", differs(field)),
         };
@@ -62,33 +71,36 @@ fn write_tags(message: &Message, one: &Struct) -> String {
     }
     let count = if counts.is_empty() { "0".to_owned() } else { counts.join(" + ") };
     let _ = writeln!(source, "        out.put_uvarint({count});");
-    let mut above = 0;
+
+    // Tags must ascend, so the unknown tags that were kept are written between the known tags.
+    let mut next_tag = 0;
     for field in &tagged {
         let tag = field.tag.unwrap_or_default();
-        if keep && tag > above {
-            let _ = writeln!(source, "        self.{UNKNOWN_TAGS}.put(out, {above}..={});", tag - 1);
+        if keep && tag > next_tag {
+            let _ = writeln!(source, "        self.{UNKNOWN_TAGS}.put(out, {next_tag}..={});", tag - 1);
         }
-        let write = value(message, one, field);
+        let write = value(message, definition, field);
         let _ = writeln!(
             source,
             "        if tag{tag} {{ let start = codec::begin_tag(out, {tag}); {write} codec::finish_tag(out, start); }}"
         );
-        above = tag + 1;
+        next_tag = tag + 1;
     }
     if keep {
-        let _ = writeln!(source, "        self.{UNKNOWN_TAGS}.put(out, {above}..=u32::MAX);");
+        let _ = writeln!(source, "        self.{UNKNOWN_TAGS}.put(out, {next_tag}..=u32::MAX);");
     }
     source.push_str(close);
     source
 }
 
 /// Returns the statements that write a field that is present.
-fn value(message: &Message, one: &Struct, field: &Field) -> String {
-    let flex = if field.classic { "false" } else { flexible(message, one) };
+fn value(message: &Message, definition: &Struct, field: &Field) -> String {
+    let flex = if field.classic { "false" } else { flexible(message, definition) };
     let name = &field.name;
     let place = format!("self.{}", snake(name));
     let optional = field.optional();
     let slice = if optional { format!("{place}.as_deref()") } else { format!("Some(&{place})") };
+
     let write = match (&field.r#type, field.array) {
         (Type::Struct(_), true) => format!("codec::put_array(out, {slice}, {flex}, v, {name:?})?;"),
         (r#type, true) => format!("codec::put_{}_array(out, {slice}, {flex}, {name:?})?;", primitive(r#type)),
@@ -107,10 +119,11 @@ fn value(message: &Message, one: &Struct, field: &Field) -> String {
         (Type::Error, _) => format!("out.put_error_code({place}.0);"),
         (r#type, _) => format!("out.put_{}({place});", primitive(r#type)),
     };
+
     match field.nullable.and_then(|nullable| within(nullable, field.versions)) {
         None => write,
         Some(condition) => {
-            let message = &one.name;
+            let message = &definition.name;
             format!("codec::not_null({condition} || {place}.is_some(), {message:?}, {name:?}, v)?; {write}")
         }
     }

@@ -34,22 +34,25 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     pub(crate) name: String,
-    /// The api's name without `Request` or `Response`; for others the name.
+    /// For a request or response, the API's name without `Request` or `Response`. For a key or value, the record's
+    /// name.
     pub(crate) base: String,
     pub(crate) kind: Kind,
+    /// The comment above the definition, which becomes the documentation.
     pub(crate) about: String,
-    /// Api key or record type.
+    /// The API key or the record type.
     pub(crate) key: Option<i16>,
     pub(crate) versions: Versions,
-    /// The last version that is advertised; lower than `versions.1` when that one is unstable.
+    /// The last version that is advertised. This is lower than `versions.1` if the last version is unstable.
     pub(crate) stable: i16,
     /// The first flexible version, if any.
     pub(crate) flexible: Option<i16>,
     pub(crate) listeners: Vec<String>,
+    /// The log that a record belongs to, such as `metadata` or `group`.
     pub(crate) family: String,
     /// Whether the value is stored inline in its enum variant, instead of boxed.
     pub(crate) inline: bool,
-    /// The first one is the message itself.
+    /// The message's structs. The first struct is the message itself.
     pub(crate) structs: Vec<Struct>,
 }
 
@@ -64,7 +67,7 @@ impl Message {
 #[derive(Clone, Debug)]
 pub(crate) struct Struct {
     pub(crate) name: String,
-    /// The versions in which it occurs.
+    /// The versions in which the struct occurs.
     pub(crate) versions: Versions,
     pub(crate) fields: Vec<Field>,
     pub(crate) line: usize,
@@ -100,10 +103,12 @@ pub(crate) struct Field {
     pub(crate) nullable: Option<Versions>,
     pub(crate) default: Option<String>,
     pub(crate) tag: Option<u32>,
+    /// Whether the field may be dropped silently in a version that lacks it.
     pub(crate) ignorable: bool,
     pub(crate) key: bool,
+    /// Whether the field keeps the classic length prefix in flexible versions.
     pub(crate) classic: bool,
-    /// Many values hold the same string.
+    /// Whether many values hold the same string, so that the Rust type is `Arc<str>`.
     pub(crate) shared: bool,
     pub(crate) entity: Option<String>,
     pub(crate) line: usize,

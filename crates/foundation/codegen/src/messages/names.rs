@@ -7,8 +7,8 @@ pub(crate) fn snake(name: &str) -> String {
     // In "KRaft", the inner capital is not a word boundary.
     let name = name.replace("KRaft", "Kraft");
     let mut snake = String::with_capacity(name.len() + 4);
-    for (place, letter) in name.chars().enumerate() {
-        if letter.is_ascii_uppercase() && place > 0 {
+    for (index, letter) in name.chars().enumerate() {
+        if letter.is_ascii_uppercase() && index > 0 {
             snake.push('_');
         }
         snake.push(letter.to_ascii_lowercase());
@@ -32,19 +32,19 @@ pub(crate) fn within(versions: Versions, context: Versions) -> Option<String> {
     }
 }
 
-/// Whether the compact form is used, as an expression: `true`, `false`, or the local `flex`.
-pub(crate) fn flexible(message: &Message, one: &Struct) -> &'static str {
+/// Returns an expression for whether the struct uses the compact form: `true`, `false`, or the local variable `flex`.
+pub(crate) fn flexible(message: &Message, definition: &Struct) -> &'static str {
     match message.flexible {
         None => "false",
-        Some(first) if first <= one.versions.0 => "true",
-        Some(first) if first > one.versions.1 => "false",
+        Some(first) if first <= definition.versions.0 => "true",
+        Some(first) if first > definition.versions.1 => "false",
         Some(_) => "flex",
     }
 }
 
-/// `let flex = …;` when [`flexible`] needs it.
-pub(crate) fn flexible_local(message: &Message, one: &Struct) -> String {
-    match (flexible(message, one), message.flexible) {
+/// Returns the statement `let flex = …;` if [`flexible`] refers to that variable, and otherwise nothing.
+pub(crate) fn flexible_local(message: &Message, definition: &Struct) -> String {
+    match (flexible(message, definition), message.flexible) {
         ("flex", Some(first)) => format!("        let flex = v >= {first};\n"),
         _ => String::new(),
     }

@@ -1,4 +1,5 @@
-//! The notation of `defs/messages` and `defs/records` → [`Message`]s. `defs/README.md` describes it.
+//! Parses the notation of `defs/messages` and `defs/records` into [`Message`]s. `defs/README.md` describes the
+//! notation.
 //!
 //! A file is parsed line by line. A field belongs to the closest less-indented line above it, and inherits
 //! that line's versions unless it specifies its own.
@@ -18,14 +19,17 @@ pub(crate) fn parse(file: &Path, text: &str) -> Result<Vec<Message>, Error> {
     Ok(parser.messages)
 }
 
-type Result1<T> = Result<T, String>;
+/// The result of parsing one line. The caller adds the file and line number to the message.
+type ParseResult<T> = Result<T, String>;
 
 #[derive(Default)]
 struct Parser {
     family: String,
-    /// Comment lines directly above.
+    /// The comment lines directly above the current line.
     about: Vec<String>,
+    /// The last top-level line, from which its sections copy their name and versions.
     head: Option<Message>,
+    /// The message whose fields are being parsed.
     current: Option<Message>,
     /// The enclosing lines, outermost first: their column, and the index of the struct that they open, if
     /// any.
@@ -34,7 +38,7 @@ struct Parser {
 }
 
 impl Parser {
-    fn line(&mut self, number: usize, line: &str) -> Result1<()> {
+    fn line(&mut self, number: usize, line: &str) -> ParseResult<()> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let column = line.len() - line.trim_start().len();
         match words.first() {
@@ -55,8 +59,8 @@ impl Parser {
         Ok(())
     }
 
-    /// `api 0 Produce versions 3-13 flexible 9+ on broker`
-    fn head(&mut self, number: usize, words: &[&str]) -> Result1<()> {
+    /// Parses a top-level line, such as `api 0 Produce versions 3-13 flexible 9+ on broker`.
+    fn head(&mut self, number: usize, words: &[&str]) -> ParseResult<()> {
         self.end_message();
         let mut words = words.iter().copied().peekable();
         let kind = match words.next().unwrap_or_default() {
@@ -69,6 +73,7 @@ impl Parser {
         let key = words.next_if(|word| word.starts_with(|c: char| c.is_ascii_digit()));
         let key = key.map(|key| key.parse().map_err(|_| format!("`{key}` is not a number"))).transpose()?;
         let name = words.next().ok_or("the name is missing")?.to_owned();
+
         let mut message = Message {
             base: name.clone(),
             name,
@@ -84,10 +89,14 @@ impl Parser {
             structs: Vec::new(),
         };
         self.about.clear();
+
         head_words(&mut message, &mut words)?;
         if kind == Kind::Request && (key.is_none() || message.listeners.is_empty()) {
             return Err("an api needs a key and `on` with its listeners".to_owned());
         }
+
+        // An API has fields only in its `request` and `response` sections. Any other definition may have fields at
+        // once.
         if kind == Kind::Request {
             self.head = Some(message);
         } else {
@@ -97,13 +106,15 @@ impl Parser {
         Ok(())
     }
 
-    fn section(&mut self, number: usize, words: &[&str]) -> Result1<()> {
+    /// Begins a `request`, `response`, `key` or `value` section, which is a message of its own.
+    fn section(&mut self, number: usize, words: &[&str]) -> ParseResult<()> {
         let mut message = self.head.clone().ok_or("a section before any message")?;
         let section = words[0];
         message.inline = words == ["value", "inline"];
         if !message.inline {
             one_word(words)?;
         }
+
         let api = message.kind == Kind::Request;
         (message.kind, message.name) = match section {
             "request" if api => (Kind::Request, format!("{}Request", message.base)),
@@ -112,15 +123,20 @@ impl Parser {
             "value" if message.kind == Kind::Record => (Kind::Value, format!("{}Value", message.base)),
             _ => return Err(format!("no `{section}` here")),
         };
+
         if message.kind == Kind::Key {
             // Kafka prefixes a key with the record type, not a version, so a key has a single version.
-            (message.versions, message.stable, message.flexible) = (Versions(0, 0), 0, None);
+            message.versions = Versions(0, 0);
+            message.stable = 0;
+            message.flexible = None;
         }
-        // `record` opens a message of its own, which the first section replaces.
+
+        // A `record` line opens a message of its own, which the record's first section replaces.
         if self.current.as_ref().is_some_and(|open| open.kind == Kind::Record) {
             self.current = None;
         }
-        self.end_message_but_head();
+
+        self.end_section();
         self.begin(number, message);
         Ok(())
     }
@@ -133,7 +149,8 @@ impl Parser {
         self.open = vec![(0, Some(0))];
     }
 
-    fn named_struct(&mut self, line: usize, column: usize, words: &[&str]) -> Result1<()> {
+    /// Parses a `struct NAME` line, which defines a struct that fields can refer to by name.
+    fn named_struct(&mut self, line: usize, column: usize, words: &[&str]) -> ParseResult<()> {
         let name = one_word(&words[1..])?;
         let message = self.current.as_mut().ok_or("a struct before any message")?;
         self.open.truncate(1);
@@ -147,16 +164,19 @@ impl Parser {
         Ok(())
     }
 
-    fn field(&mut self, line: usize, column: usize, words: &[&str]) -> Result1<()> {
+    fn field(&mut self, line: usize, column: usize, words: &[&str]) -> ParseResult<()> {
         while self.open.last().is_some_and(|(parent, _)| *parent >= column) {
             self.open.pop();
         }
+
         let message = self.current.as_mut().ok_or("a field before any message or section")?;
         let parent = self.open.last().and_then(|(_, parent)| *parent);
         let parent = parent.ok_or("a field is nested under one that is not a struct")?;
         let field = parse_field(line, words, message.structs[parent].versions)?;
+
         if let Type::Struct(name) = &field.r#type {
-            // Whether fields follow below is not known yet: an empty one is dropped when the message ends.
+            // Whether fields follow below is not known yet, so a struct is always opened. An empty struct is dropped
+            // when the message ends.
             message.structs.push(Struct {
                 name: name.clone(),
                 versions: field.versions,
@@ -171,31 +191,30 @@ impl Parser {
         Ok(())
     }
 
-    fn end_message_but_head(&mut self) {
+    /// Completes the current message, and keeps the head for further sections.
+    fn end_section(&mut self) {
         if let Some(mut message) = self.current.take() {
-            let mut place = 0;
-            message.structs.retain(|one| {
-                place += 1;
-                place == 1 || !one.fields.is_empty()
-            });
+            // The message's own struct stays even if it is empty.
+            message.structs.extract_if(1.., |definition| definition.fields.is_empty()).for_each(drop);
             self.messages.push(message);
         }
     }
 
     fn end_message(&mut self) {
-        self.end_message_but_head();
+        self.end_section();
         self.head = None;
     }
 }
 
-fn one_word<'a>(words: &[&'a str]) -> Result1<&'a str> {
+fn one_word<'a>(words: &[&'a str]) -> ParseResult<&'a str> {
     match words {
         [word] => Ok(word),
         _ => Err(format!("one word expected, not `{}`", words.join(" "))),
     }
 }
 
-fn head_words<'a>(message: &mut Message, words: &mut impl Iterator<Item = &'a str>) -> Result1<()> {
+/// Parses the clauses that follow the name on a top-level line.
+fn head_words<'a>(message: &mut Message, words: &mut impl Iterator<Item = &'a str>) -> ParseResult<()> {
     while let Some(word) = words.next() {
         match word {
             "versions" => {
@@ -226,8 +245,8 @@ fn head_words<'a>(message: &mut Message, words: &mut impl Iterator<Item = &'a st
     Ok(())
 }
 
-/// `3-7`, `3+` or `3`.
-fn parse_versions(text: &str, last: i16) -> Result1<Versions> {
+/// Parses `3-7`, `3` or `3+`, which ends at `last`.
+fn parse_versions(text: &str, last: i16) -> ParseResult<Versions> {
     let number = |text: &str| text.parse::<i16>().map_err(|_| format!("`{text}` is not a version"));
     let versions = match (text.strip_suffix('+'), text.split_once('-')) {
         (Some(first), _) => Versions(number(first)?, last),
@@ -240,11 +259,13 @@ fn parse_versions(text: &str, last: i16) -> Result1<Versions> {
     Ok(versions)
 }
 
-fn parse_field(line: usize, words: &[&str], parent: Versions) -> Result1<Field> {
+/// Parses a field's line: `Name type [versions] [clauses]`. `parent` has the versions of the enclosing struct.
+fn parse_field(line: usize, words: &[&str], parent: Versions) -> ParseResult<Field> {
     let [name, r#type, rest @ ..] = words else {
         return Err("a field has a name and a type".to_owned());
     };
     let mut rest = rest.iter().copied().peekable();
+
     let versions = match rest.next_if(|word| word.starts_with(|c: char| c.is_ascii_digit())) {
         None => parent,
         Some(text) => {
@@ -255,6 +276,7 @@ fn parse_field(line: usize, words: &[&str], parent: Versions) -> Result1<Field> 
             versions
         }
     };
+
     let (r#type, array, nullable) = parse_type(r#type, versions)?;
     let mut field = Field {
         name: (*name).to_owned(),
@@ -271,6 +293,7 @@ fn parse_field(line: usize, words: &[&str], parent: Versions) -> Result1<Field> 
         entity: None,
         line,
     };
+
     while let Some(word) = rest.next() {
         let mut next = || rest.next().ok_or(format!("something is missing after `{word}`"));
         match word {
@@ -289,7 +312,9 @@ fn parse_field(line: usize, words: &[&str], parent: Versions) -> Result1<Field> 
     Ok(field)
 }
 
-fn parse_type(text: &str, versions: Versions) -> Result1<(Type, bool, Option<Versions>)> {
+/// Parses `[]type?versions`, where the brackets and the question mark with its versions are optional. Returns the
+/// type, whether the field is an array, and the versions in which the field is nullable.
+fn parse_type(text: &str, versions: Versions) -> ParseResult<(Type, bool, Option<Versions>)> {
     let (text, array) = text.strip_prefix("[]").map_or((text, false), |text| (text, true));
     let (text, nullable) = match text.split_once('?') {
         None => (text, None),
@@ -302,6 +327,7 @@ fn parse_type(text: &str, versions: Versions) -> Result1<(Type, bool, Option<Ver
             (text, Some(nullable))
         }
     };
+
     let r#type = match text {
         "bool" => Type::Bool,
         "i8" => Type::I8,

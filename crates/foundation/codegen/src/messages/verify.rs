@@ -9,26 +9,27 @@ use crate::error::Error;
 /// Checks one message of `file`.
 pub(crate) fn verify(file: &Path, message: &Message) -> Result<(), Error> {
     let mut names = BTreeSet::new();
-    for one in &message.structs {
-        if !names.insert(&one.name) {
+    for definition in &message.structs {
+        if !names.insert(&definition.name) {
             return Err(Error::new(
                 file,
-                one.line,
-                format!("struct {} is defined twice in {}", one.name, message.name),
+                definition.line,
+                format!("struct {} is defined twice in {}", definition.name, message.name),
             ));
         }
-        verify_struct(message, one).map_err(|(line, text)| Error::new(file, line, text))?;
+        verify_struct(message, definition).map_err(|(line, text)| Error::new(file, line, text))?;
     }
     Ok(())
 }
 
-fn verify_struct(message: &Message, one: &Struct) -> Result<(), (usize, String)> {
+/// Checks the fields of one struct. An error is a line number and a message.
+fn verify_struct(message: &Message, definition: &Struct) -> Result<(), (usize, String)> {
     let mut names = BTreeSet::new();
     let mut tags = BTreeSet::new();
-    for field in &one.fields {
+    for field in &definition.fields {
         let fail = |text: String| Err((field.line, text));
         if !names.insert(&field.name) {
-            return fail(format!("{} is defined twice in {}", field.name, one.name));
+            return fail(format!("{} is defined twice in {}", field.name, definition.name));
         }
         if let Type::Struct(name) = &field.r#type
             && !message.structs[1..].iter().any(|other| other.name == *name)
@@ -37,7 +38,7 @@ fn verify_struct(message: &Message, one: &Struct) -> Result<(), (usize, String)>
         }
         if let Some(tag) = field.tag {
             if !tags.insert(tag) {
-                return fail(format!("tag {tag} is defined twice in {}", one.name));
+                return fail(format!("tag {tag} is defined twice in {}", definition.name));
             }
             if message.flexible.is_none_or(|flexible| field.versions.0 < flexible) {
                 return fail(format!("tagged field {} in versions that are not flexible", field.name));
@@ -50,7 +51,7 @@ fn verify_struct(message: &Message, one: &Struct) -> Result<(), (usize, String)>
     Ok(())
 }
 
-/// Null and the default must be values of the type.
+/// Checks that a nullable field's type can be null, and that the default is a value of the field's type.
 fn verify_values(field: &Field) -> Result<(), String> {
     let name = &field.name;
     let can_be_null =
@@ -58,11 +59,12 @@ fn verify_values(field: &Field) -> Result<(), String> {
     if field.optional() && !can_be_null {
         return Err(format!("{name} has a type without null"));
     }
+
     let Some(default) = &field.default else { return Ok(()) };
     if default == "null" {
         return if field.optional() { Ok(()) } else { Err(format!("{name} is never null")) };
     }
-    let good = !field.array
+    let is_valid = !field.array
         && match field.r#type {
             Type::Bool => matches!(default.as_str(), "true" | "false"),
             Type::I8 => default.parse::<i8>().is_ok(),
@@ -73,5 +75,5 @@ fn verify_values(field: &Field) -> Result<(), String> {
             Type::U32 => default.parse::<u32>().is_ok(),
             _ => false,
         };
-    if good { Ok(()) } else { Err(format!("`{default}` is not a valid default for {name}")) }
+    if is_valid { Ok(()) } else { Err(format!("`{default}` is not a valid default for {name}")) }
 }
