@@ -11,7 +11,7 @@ pub struct ApiKey(pub i16);
 impl ApiKey {
     /// Returns the API's definition, or `None` for an unknown key.
     pub fn api(self) -> Option<&'static Api> {
-        APIS.binary_search_by_key(&self, |api| api.key).ok().map(|place| &APIS[place])
+        APIS.binary_search_by_key(&self, |api| api.key).ok().map(|index| &APIS[index])
     }
 
     /// Kafka's name, such as `Produce`.
@@ -43,7 +43,7 @@ impl fmt::Debug for ApiKey {
 /// The definition of an API.
 #[derive(Debug)]
 pub struct Api {
-    /// Its key.
+    /// The API key.
     pub key: ApiKey,
     /// Kafka's name.
     pub name: &'static str,
@@ -51,13 +51,13 @@ pub struct Api {
     pub min: i16,
     /// The last version that is stable, inclusive.
     pub max: i16,
-    /// The last version that the codec knows; higher than `max` when that one is not stable.
+    /// The last version that the codec knows. This is higher than `max` if that last version is not stable.
     pub latest: i16,
-    /// The first flexible version; `i16::MAX` when there is none.
+    /// The first flexible version; `i16::MAX` if no version is flexible.
     pub flexible: i16,
-    /// Whether a broker's listeners serve it.
+    /// Whether a broker's listeners serve the API.
     pub broker: bool,
-    /// Whether a controller's listeners serve it.
+    /// Whether a controller's listeners serve the API.
     pub controller: bool,
 }
 

@@ -14,10 +14,10 @@ use wire::reader::{DecodeError, Reader};
 
 use crate::message::Struct;
 
-/// The most elements of an array.
+/// The maximum number of elements in an array.
 const MAX_ELEMENTS: usize = 1_000_000;
 
-/// The most tagged fields of one struct.
+/// The maximum number of tagged fields in one struct.
 const MAX_TAGS: u32 = 10_000;
 
 /// Charges `count` elements of `size` bytes each to the message's memory allowance.
@@ -69,14 +69,15 @@ pub(crate) fn array<T: Struct>(
     Ok(Some(elements))
 }
 
+/// Defines a reader and a writer for arrays of each primitive type.
 macro_rules! primitive_arrays {
-    ($($read:ident $put:ident $type:ty, $minimum:expr, |$input:ident, $flex:ident| $one:expr, |$out:ident, $value:ident| $write:expr;)*) => {
+    ($($read:ident $put:ident $type:ty, $minimum:expr, |$input:ident, $flex:ident| $read_element:expr, |$out:ident, $value:ident| $write:expr;)*) => {
         $(
             pub(crate) fn $read($input: &mut Reader, $flex: bool, field: &'static str) -> Result<Option<Vec<$type>>, DecodeError> {
                 let Some(count) = count($input, $flex, field, $minimum, size_of::<$type>())? else { return Ok(None) };
                 let mut elements = Vec::with_capacity(count);
                 for _ in 0..count {
-                    elements.push($one);
+                    elements.push($read_element);
                 }
                 Ok(Some(elements))
             }
@@ -345,7 +346,7 @@ pub(crate) fn put_nullable_tagged_struct<T: Struct>(
     value.map_or(Ok(()), |value| value.write(out, v))
 }
 
-/// Refuses a field that has a value in a version without it.
+/// Fails if a field `differs` from its default in a version that lacks the field.
 pub(crate) fn absent(
     differs: bool,
     message: &'static str,
@@ -357,12 +358,12 @@ pub(crate) fn absent(
 
 /// Rejects null in a version where the field is not nullable.
 pub(crate) fn not_null(
-    good: bool,
+    is_allowed: bool,
     message: &'static str,
     field: &'static str,
     version: i16,
 ) -> Result<(), EncodeError> {
-    if good { Ok(()) } else { Err(EncodeError::UnexpectedNull { message, field, version }) }
+    if is_allowed { Ok(()) } else { Err(EncodeError::UnexpectedNull { message, field, version }) }
 }
 
 /// Writes a tag and returns its field's start position.
@@ -371,7 +372,7 @@ pub(crate) fn begin_tag(out: &mut Output, tag: u32) -> usize {
     out.begin_sized()
 }
 
-/// Inserts the size of the field that starts at `start` before it.
+/// Completes the tagged field that starts at `start`, by inserting the field's size before that position.
 pub(crate) fn finish_tag(out: &mut Output, start: usize) {
     out.finish_sized(start);
 }
@@ -396,12 +397,14 @@ pub(crate) fn decode_framed<T>(
     if frame != FRAME_VERSION {
         return Err(DecodeError::UnknownKey { kind: "frame version", key: frame.into() });
     }
-    let mut small = |kind| {
+
+    let mut read_i16 = |kind| {
         let number = input.uvarint()?;
         i16::try_from(number).map_err(|_| DecodeError::UnknownKey { kind, key: number.into() })
     };
-    let (record_type, version) = (small("record type")?, small("record version")?);
+    let (record_type, version) = (read_i16("record type")?, read_i16("record version")?);
     let record = read(record_type, version, &mut input)?;
+
     if input.remaining() > 0 {
         return Err(DecodeError::Invalid(format!("{} trailing bytes after the record", input.remaining())));
     }

@@ -23,7 +23,7 @@ pub enum CoordinatorLog {
 /// A type of record with the definitions of its key and value.
 #[derive(Clone, Copy, Debug)]
 pub struct CoordinatorRecord {
-    /// The log that contains it.
+    /// The log that contains records of this type.
     pub log: CoordinatorLog,
     /// The record type, which prefixes each key.
     pub record_type: i16,

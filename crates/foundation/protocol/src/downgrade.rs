@@ -1,13 +1,13 @@
 //! Replaces error codes that older API versions do not support.
 //!
-//! Clients treat an unknown code as fatal; the replacement makes an older client react correctly. It is
-//! applied when a response is encoded, so handlers need not consider versions.
+//! Clients treat an unknown code as fatal, and the replacement makes an older client react correctly. The replacement
+//! is applied when a response is encoded, so handlers need not consider versions.
 
 use base::error_code::ErrorCode;
 
 use crate::api::ApiKey;
 
-/// A rule: responses of `api` below `version` carry `instead`.
+/// A rule: responses of `api` below `version` carry the error code `instead` in place of `code`.
 struct Downgrade {
     api: ApiKey,
     code: ErrorCode,

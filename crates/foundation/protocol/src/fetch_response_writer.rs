@@ -13,6 +13,7 @@ use crate::codec;
 use crate::message::Struct;
 use crate::messages::fetch_response::{NodeEndpoint, PartitionData};
 
+// The first version of the response that has each feature.
 const LOG_START_FROM: i16 = 5;
 const SESSIONS_FROM: i16 = 7;
 const PREFERRED_REPLICA_FROM: i16 = 11;
@@ -38,13 +39,13 @@ pub struct FetchResponseHead {
 pub struct PlainPartition {
     /// The partition's index.
     pub index: i32,
-    /// Its high watermark.
+    /// The partition's high watermark.
     pub high_watermark: i64,
-    /// Its last stable offset.
+    /// The partition's last stable offset.
     pub last_stable_offset: i64,
-    /// Its log start offset.
+    /// The partition's log start offset.
     pub log_start_offset: i64,
-    /// Whether its list of aborted transactions is empty, and not null.
+    /// Whether the fetch is `read_committed`, in which case the list of aborted transactions is empty instead of null.
     pub is_read_committed: bool,
 }
 
@@ -53,12 +54,12 @@ pub struct FetchResponseWriter<'a> {
     out: &'a mut Output,
     version: i16,
     topics_left: usize,
-    /// Of the current topic.
+    /// The number of partitions of the current topic that are still to be written.
     partitions_left: usize,
 }
 
 impl<'a> FetchResponseWriter<'a> {
-    /// Writes the head.
+    /// Writes the fields that precede the topics, and returns the writer.
     ///
     /// # Errors
     /// There are too many topics.
@@ -80,6 +81,7 @@ impl<'a> FetchResponseWriter<'a> {
         assert!(self.partitions_left == 0 && partition_count > 0, "a topic has the partitions it announces");
         self.topics_left -= 1;
         self.partitions_left = partition_count;
+
         let is_flexible = self.version >= FLEXIBLE_FROM;
         if self.version >= TOPIC_IDS_FROM {
             self.out.put_uuid(id);
@@ -92,14 +94,14 @@ impl<'a> FetchResponseWriter<'a> {
     /// Writes the next partition of the current topic.
     ///
     /// # Errors
-    /// The version cannot express one of its fields.
+    /// The version cannot express one of the partition's fields.
     pub fn partition(&mut self, data: &PartitionData) -> Result<(), EncodeError> {
         data.write(self.out, self.version)?;
         self.end_partition();
         Ok(())
     }
 
-    /// Like [`FetchResponseWriter::partition`], for nearly all partitions of nearly all responses.
+    /// Like [`FetchResponseWriter::partition`], but faster. This covers nearly all partitions of nearly all responses.
     ///
     /// # Errors
     /// The records are too long.
@@ -110,7 +112,8 @@ impl<'a> FetchResponseWriter<'a> {
         records: Option<Piece>,
     ) -> Result<(), EncodeError> {
         let is_flexible = self.version >= FLEXIBLE_FROM;
-        // The error code at 4 stays 0.
+
+        // The fixed fields are written in one piece. The error code, in bytes 4 and 5, stays 0.
         let mut head = [0; 30];
         head[..4].copy_from_slice(&plain.index.to_be_bytes());
         head[6..14].copy_from_slice(&plain.high_watermark.to_be_bytes());
@@ -121,10 +124,13 @@ impl<'a> FetchResponseWriter<'a> {
         } else {
             self.out.put_slice(&head[..22]);
         }
+
         codec::put_count(self.out, plain.is_read_committed.then_some(0), is_flexible, "AbortedTransactions")?;
         if self.version >= PREFERRED_REPLICA_FROM {
+            // There is no preferred read replica.
             self.out.put_i32(-1);
         }
+
         codec::put_count(self.out, Some(records.as_ref().map_or(0, Piece::len)), is_flexible, "Records")?;
         if let Some(records) = records {
             self.out.put_piece(records);
@@ -132,10 +138,12 @@ impl<'a> FetchResponseWriter<'a> {
         if is_flexible {
             self.out.put_u8(NO_TAGGED_FIELDS);
         }
+
         self.end_partition();
         Ok(())
     }
 
+    /// Counts a written partition. After a topic's last partition, writes the topic's empty tagged fields.
     #[inline]
     fn end_partition(&mut self) {
         self.partitions_left -= 1;

@@ -25,7 +25,8 @@ impl GroupRecord {
         Self::read(record_type, &mut key, value)
     }
 
-    /// Encodes the key, then the value at `version`. Returns the position of the value, if there is one.
+    /// Encodes the key, then the value at `version`. Returns the position at which the value starts, or `None` for a
+    /// tombstone.
     ///
     /// # Errors
     /// When the version is unknown or cannot carry the value.
@@ -45,6 +46,8 @@ pub(crate) fn read_value<V: Message>(value: Option<Bytes>) -> Result<Option<V>, 
     V::decode(&mut value, version).map(Some)
 }
 
+/// Writes a record's type and key, then its version and value. Returns the position at which the value starts, or
+/// `None` for a tombstone.
 pub(crate) fn write_keyed<K: Message, V: Message>(
     record_type: i16,
     key: &K,

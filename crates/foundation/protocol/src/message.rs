@@ -44,8 +44,8 @@ pub trait Message: Struct {
         self.write(out, version)
     }
 
-    /// How many bytes [`Message::encode`] writes. It costs as much as writing them, except that large `records` are
-    /// neither copied nor read.
+    /// Returns how many bytes [`Message::encode`] writes. This costs as much as encoding the message, except that
+    /// large `records` are neither copied nor read.
     ///
     /// # Errors
     /// Those of [`Message::encode`].

@@ -29,8 +29,7 @@ pub struct RequestHeader {
 }
 
 impl RequestHeader {
-    /// Decodes a header. For an unknown API or version it stops after the client id, and the body cannot be
-    /// decoded.
+    /// Decodes a header. For an unknown API, decoding stops after the client id, and the body cannot be decoded.
     ///
     /// # Errors
     /// The header is malformed.

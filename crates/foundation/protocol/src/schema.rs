@@ -3,17 +3,17 @@
 /// The definition of a message.
 #[derive(Debug)]
 pub struct Schema {
-    /// Its name, such as `ProduceRequest`.
+    /// The message's name, such as `ProduceRequest`.
     pub name: &'static str,
-    /// What kind of message it is.
+    /// The kind of the message.
     pub kind: MessageKind,
-    /// The api key, or the number of a record's type.
+    /// The API key, or the number of a record's type.
     pub key: Option<i16>,
     /// The first version.
     pub min: i16,
     /// The last version, inclusive.
     pub max: i16,
-    /// The first version with compact lengths and tagged fields; `i16::MAX` when there is none.
+    /// The first version with compact lengths and tagged fields; `i16::MAX` if no version has them.
     pub flexible: i16,
     /// The fields, in the order in which they are written.
     pub fields: &'static [Field],
@@ -24,6 +24,7 @@ impl Schema {
     pub fn of_api(key: crate::api::ApiKey, kind: MessageKind) -> Option<&'static Self> {
         crate::find_schema(|schema| schema.key == Some(key.0) && schema.kind == kind)
     }
+
     /// Whether the message has this version.
     pub fn has_version(&self, version: i16) -> bool {
         (self.min..=self.max).contains(&version)
@@ -35,7 +36,7 @@ impl Schema {
     }
 }
 
-/// What kind of message it is.
+/// The kind of a message, which determines how the message is framed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
     /// A request's body.
@@ -61,19 +62,19 @@ pub struct Field {
     pub name: &'static str,
     /// The type, or that of the elements.
     pub kind: Kind,
-    /// Whether it is an array.
+    /// Whether the field is an array.
     pub array: bool,
-    /// The first and last version that have it.
+    /// The first and last version that have the field.
     pub versions: (i16, i16),
-    /// The first and last version in which it may be null.
+    /// The first and last version in which the field may be null.
     pub nullable: Option<(i16, i16)>,
     /// The default as text: `null`, a number, `true`; empty for zero, false and empty values.
     pub default: &'static str,
-    /// Its tag, when it is a tagged field.
+    /// The tag, if this is a tagged field.
     pub tag: Option<u32>,
-    /// Whether it may be dropped silently where a version has no such field.
+    /// Whether the field may be dropped silently in a version that lacks it.
     pub ignorable: bool,
-    /// Whether it keeps the classic form in flexible versions.
+    /// Whether the field keeps the classic length prefix in flexible versions.
     pub classic: bool,
 }
 

@@ -20,7 +20,7 @@ impl ShareRecord {
         Self::read(record_type, &mut key, value)
     }
 
-    /// Encodes the key, then the value. Returns the position of the value, if there is one.
+    /// Encodes the key, then the value. Returns the position at which the value starts, or `None` for a tombstone.
     ///
     /// # Errors
     /// A field is too long.

@@ -9,26 +9,27 @@ use wire::reader::{DecodeError, Reader};
 
 use crate::codec;
 
-/// The unknown tagged fields of one struct of a record, in ascending order of tags. Empty ones cost one pointer.
+/// The unknown tagged fields of one struct of a record, in ascending order of tags. Without any field, this takes only
+/// one pointer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnknownTags(Option<Box<Tags>>);
 
-/// The fields themselves.
+/// The tag and the bytes of each field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Tags(Vec<(u32, Bytes)>);
 
 impl UnknownTags {
-    /// The fields: tag and bytes.
+    /// Returns the tag and the bytes of each field.
     pub fn fields(&self) -> &[(u32, Bytes)] {
         self.0.as_ref().map_or(&[], |tags| &tags.0)
     }
 
-    /// Adds a field whose tag must not be in the schema. It replaces an earlier field with the same tag.
+    /// Adds a field, whose tag must not be in the schema. An earlier field with the same tag is replaced.
     pub fn set(&mut self, tag: u32, bytes: Bytes) {
         let fields = &mut self.0.get_or_insert_default().0;
         match fields.binary_search_by_key(&tag, |(tag, _)| *tag) {
-            Ok(place) => fields[place].1 = bytes,
-            Err(place) => fields.insert(place, (tag, bytes)),
+            Ok(index) => fields[index].1 = bytes,
+            Err(index) => fields.insert(index, (tag, bytes)),
         }
     }
 
@@ -38,7 +39,7 @@ impl UnknownTags {
 
     /// Keeps the field that ends at position `end` of `input`.
     pub(crate) fn keep(&mut self, input: &mut Reader, tag: u32, end: usize) -> Result<(), DecodeError> {
-        // Twice the size of an element, because the list grows by doubling.
+        // The allowance is charged twice the size of an element, because the list grows by doubling.
         codec::charge(input, "tagged fields", 1, 2 * size_of::<(u32, Bytes)>())?;
         let bytes = input.take(end - input.position())?;
         self.set(tag, bytes);

@@ -3,7 +3,7 @@
 use ::base64::Engine;
 use ::base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 
-/// Like Java's decoder, it ignores unused bits of the last digit.
+/// The base64 engine. Like Java's decoder, this engine ignores unused bits of the last digit.
 const ENGINE: GeneralPurpose = GeneralPurpose::new(
     &::base64::alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),

@@ -16,16 +16,18 @@ pub(super) fn fields(fields: &[Field], v: i16, flex: bool, input: &mut Reader) -
             *slot = Some(value(field, v, flex, input)?);
         }
     }
+
     if flex {
         for _ in 0..codec::tag_count(input)? {
             let (tag, end) = codec::tag(input)?;
             match fields.iter().position(|field| field.is_in(v) && field.tag == Some(tag)) {
-                Some(place) => values[place] = Some(value(&fields[place], v, flex, input)?),
+                Some(index) => values[index] = Some(value(&fields[index], v, flex, input)?),
                 None => codec::skip_to(input, end)?,
             }
             codec::end_of_tag(input, tag, end)?;
         }
     }
+
     let mut object = Map::new();
     for (field, value) in fields.iter().zip(values) {
         object.extend(value.map(|value| (name(field), value)));
@@ -33,16 +35,18 @@ pub(super) fn fields(fields: &[Field], v: i16, flex: bool, input: &mut Reader) -
     Ok(Value::Object(object))
 }
 
+/// Reads a field: an array, or a single value.
 fn value(field: &Field, v: i16, flex: bool, input: &mut Reader) -> Result<Value, DecodeError> {
     let compact = flex && !field.classic;
     if !field.array {
-        let value = one(field, v, flex, compact, input)?;
+        let value = element(field, v, flex, compact, input)?;
         return if value.is_null() && !field.is_nullable_in(v) {
             Err(DecodeError::UnexpectedNull(field.name))
         } else {
             Ok(value)
         };
     }
+
     let count = if compact { input.compact_length()? } else { input.length(field.name)? };
     let Some(count) = count else {
         return if field.is_nullable_in(v) {
@@ -51,15 +55,23 @@ fn value(field: &Field, v: i16, flex: bool, input: &mut Reader) -> Result<Value,
             Err(DecodeError::UnexpectedNull(field.name))
         };
     };
+
     // Do not preallocate: an element may take one byte on the wire but much more as JSON.
     let mut elements = Vec::new();
     for _ in 0..count {
-        elements.push(one(field, v, flex, compact, input)?);
+        elements.push(element(field, v, flex, compact, input)?);
     }
     Ok(Value::Array(elements))
 }
 
-fn one(field: &Field, v: i16, flex: bool, compact: bool, input: &mut Reader) -> Result<Value, DecodeError> {
+/// Reads one value of the field's type, which for an array is one element.
+fn element(
+    field: &Field,
+    v: i16,
+    flex: bool,
+    compact: bool,
+    input: &mut Reader,
+) -> Result<Value, DecodeError> {
     Ok(match field.kind {
         Kind::Bool => input.bool()?.into(),
         Kind::I8 => input.i8()?.into(),
@@ -70,7 +82,7 @@ fn one(field: &Field, v: i16, flex: bool, compact: bool, input: &mut Reader) -> 
         Kind::U32 => input.u32()?.into(),
         Kind::F64 => {
             let number = input.f64()?;
-            // JSON has no number for these; Kafka's tools print their names.
+            // JSON has no number for NaN and the infinities, so Kafka's tools print their names.
             if number.is_finite() { number.into() } else { java_name(number).into() }
         }
         Kind::Uuid => input.uuid()?.to_string().into(),
@@ -78,14 +90,14 @@ fn one(field: &Field, v: i16, flex: bool, compact: bool, input: &mut Reader) -> 
         Kind::Bytes | Kind::Records => {
             codec::nullable_bytes(input, compact)?.map(|bytes: Bytes| base64::encode(&bytes)).into()
         }
-        Kind::Struct(below) => {
+        Kind::Struct(nested_fields) => {
             if !field.array && field.is_nullable_in(v) {
                 let null = if field.tag.is_some() { input.uvarint()? == 0 } else { input.i8()? < 0 };
                 if null {
                     return Ok(Value::Null);
                 }
             }
-            fields(below, v, flex, input)?
+            fields(nested_fields, v, flex, input)?
         }
     })
 }

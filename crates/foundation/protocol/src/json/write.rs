@@ -27,6 +27,7 @@ pub(super) fn fields(
             (Some(_), Some(_)) => {}
         }
     }
+
     if flex {
         tagged.sort_by_key(|(tag, ..)| *tag);
         out.put_uvarint(tagged.len() as u32);
@@ -43,14 +44,16 @@ fn shape(field: &Field, expected: &'static str) -> JsonError {
     JsonError::Shape { field: name(field), expected }
 }
 
+/// Writes a field: an array, or a single value.
 fn value(field: &Field, v: i16, flex: bool, value: &Value, out: &mut Output) -> Result<(), JsonError> {
     let compact = flex && !field.classic;
     if value.is_null() && !field.is_nullable_in(v) {
         return Err(shape(field, "a value that is not null"));
     }
     if !field.array {
-        return one(field, v, flex, compact, value, out);
+        return element_value(field, v, flex, compact, value, out);
     }
+
     let elements = match value {
         Value::Null => None,
         Value::Array(elements) => Some(elements),
@@ -58,12 +61,13 @@ fn value(field: &Field, v: i16, flex: bool, value: &Value, out: &mut Output) -> 
     };
     codec::put_count(out, elements.map(Vec::len), compact, field.name).map_err(JsonError::Encode)?;
     for element in elements.into_iter().flatten() {
-        one(field, v, flex, compact, element, out)?;
+        element_value(field, v, flex, compact, element, out)?;
     }
     Ok(())
 }
 
-fn one(
+/// Writes one value of the field's type, which for an array is one element.
+fn element_value(
     field: &Field,
     v: i16,
     flex: bool,
@@ -98,7 +102,7 @@ fn one(
             };
             codec::put_bytes(out, bytes.as_deref(), compact, field.name).map_err(JsonError::Encode)?;
         }
-        Kind::Struct(below) => {
+        Kind::Struct(nested_fields) => {
             if !field.array && field.is_nullable_in(v) {
                 match (value.is_null(), field.tag) {
                     (false, _) => out.put_i8(1),
@@ -109,7 +113,7 @@ fn one(
                     return Ok(());
                 }
             }
-            fields(below, v, flex, value, out)?;
+            fields(nested_fields, v, flex, value, out)?;
         }
     }
     Ok(())
