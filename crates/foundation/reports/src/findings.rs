@@ -1,7 +1,7 @@
-//! What is wrong, since when, why, and what to do about it.
+//! Findings: what is wrong, since when, why, and what to do about it.
 //!
-//! The part that knows a cause makes a [`Finding`] of it. `ottla status`, the console and the metrics only show the list.
-//! This crate reads no clock: times are arguments, in milliseconds since the Unix epoch.
+//! The component that knows a cause creates a [`Finding`] for it. `ottla status`, the console and the metrics only
+//! show the list. This crate reads no clock: times are arguments, in milliseconds since the Unix epoch.
 //!
 //! Brokers and services send these types as JSON, and Connect stores them in its status topic. Fields can be added, but not renamed.
 
@@ -15,10 +15,12 @@ pub use finding::{Finding, Kind, Onsets, Subject};
 pub use lineage::{Part, Report};
 pub use progress::{PATIENCE_MS, Progress, Rejections, Skips};
 
-/// A read-only broker config that DescribeConfigs returns only when it is requested by name: a row of JSON for each finding.
+/// A read-only broker config whose value has one row of JSON for each finding. DescribeConfigs returns this config
+/// only when it is requested by name.
 pub const BROKER_CONFIG: &str = "ottla.health.findings";
 
-/// Like `ottla.services.urls`, but a service that has never been used has no address, because a request would start it.
+/// A broker config like `ottla.services.urls`, but without the address of any service that has never been used,
+/// because a request to that address would start the service.
 pub const USED_SERVICES_CONFIG: &str = "ottla.services.used";
 
 /// The route at which Connect and SQL respond with a [`Report`].

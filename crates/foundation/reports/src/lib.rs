@@ -1,6 +1,7 @@
 //! What brokers and services report about themselves, as types that both the sender and the tools use.
 //!
-//! All of it travels as JSON, so fields can be added, but not renamed. The three modules are independent:
+//! All these types travel as JSON, so fields can be added, but not renamed. The three modules are independent, and can
+//! be read in any order:
 //!
 //! - [`findings`]: problems and warnings, as `ottla status` lists them.
 //! - [`mirrors`]: the stored state, commands and reports of cluster mirrors.

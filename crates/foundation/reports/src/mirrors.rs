@@ -27,11 +27,12 @@ pub use state::{Definition, PartitionMirror, Skipped, State, Stop, TopicMirror, 
 pub const PREFIX: &str = "ottla.mirror";
 /// The prefix of the configs that carry commands.
 pub const COMMAND: &str = "ottla.mirror-command.";
-/// The broker config that returns its reports.
+/// The broker config whose value is the broker's [`Report`]s.
 pub const STATUS: &str = "ottla.mirror-status";
-/// The topic config that returns its [`TopicMirror::truncation`].
+/// The topic config whose value is the topic's [`TopicMirror::truncation`].
 pub const TRUNCATION: &str = "ottla.mirror-truncation";
-/// A hidden config of a topic that was failed over, and so may lack its last records. Each failover has another value.
+/// A hidden config of a topic that was failed over, and so may lack its last records. Each failover sets a different
+/// value.
 pub const FAILOVER: &str = "ottla.mirror-failover";
 /// The client id of a mirror's requests.
 pub const CLIENT_ID: &str = "ottla-mirror";
@@ -39,7 +40,7 @@ pub const CLIENT_ID: &str = "ottla-mirror";
 /// The topic config that turns tiered storage on.
 pub const TIERED: &str = "remote.storage.enable";
 
-/// Returns whether a topic config is one of tiered storage. A mirror copies these only from a tiered topic.
+/// Returns whether a topic config belongs to tiered storage. A mirror copies such configs only from a tiered topic.
 pub fn is_tiering_config(name: &str) -> bool {
     name.starts_with("remote.") || name.starts_with("local.retention.")
 }
@@ -49,12 +50,12 @@ pub fn key(of: impl std::fmt::Display) -> String {
     format!("{PREFIX}.{of}")
 }
 
-/// Returns a config's value.
+/// Encodes a value as the JSON text of a config.
 pub fn encode(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).expect("all map keys are strings or numbers")
 }
 
-/// Parses a config's value. It returns no error message, which could quote a secret.
+/// Parses the JSON text of a config. No error message is returned, because a message could quote a secret.
 pub fn decode<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
     serde_json::from_str(text).ok()
 }

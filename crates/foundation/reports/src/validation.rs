@@ -1,7 +1,7 @@
-//! What a broker reports about the records of a topic that had no positive verdict of schema validation.
+//! What a broker reports about the records of a topic that failed schema validation or could not be checked.
 //!
-//! [`BrokerReport`] is the JSON of the topic config [`base::config::schema_validation::REPORT`]. Tools of other releases read
-//! it, so its names stay.
+//! [`BrokerReport`] is the JSON of the topic config [`base::config::schema_validation::REPORT`]. Tools of other
+//! releases read that JSON, so the field names must not change.
 
 use base::config::schema_validation::ValidationAction;
 use serde::{Deserialize, Serialize};
@@ -22,13 +22,13 @@ pub struct BrokerReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FaultCount {
-    /// Whether they were refused or appended.
+    /// Whether the records were refused or appended.
     #[serde(with = "ActionName")]
     pub action: ValidationAction,
     /// The kind of fault.
     #[serde(rename = "reason")]
     pub fault: Fault,
-    /// Their number.
+    /// The number of records.
     pub records: u64,
 }
 
@@ -36,12 +36,12 @@ pub struct FaultCount {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Incident {
-    /// When the last one arrived.
+    /// When the last of the records arrived.
     pub time_ms: i64,
-    /// What they have in common.
+    /// The cause that the records have in common.
     #[serde(flatten)]
     pub cause: Cause,
-    /// Their number.
+    /// The number of records.
     pub records: u64,
 }
 
@@ -63,23 +63,23 @@ pub struct Cause {
     pub principal: String,
 }
 
-/// Why a record has no positive verdict.
+/// Why a record did not pass schema validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Fault {
-    /// It names no schema.
+    /// The record names no schema.
     NoId,
-    /// Its schema is not a live version of its subject.
+    /// The record's schema is not a live version of its subject.
     NotRegistered,
-    /// Its data does not match its schema.
+    /// The record's data does not match its schema.
     InvalidBody,
-    /// It could not be checked.
+    /// The record could not be checked.
     Unchecked,
 }
 
 impl Fault {
-    /// Returns its label in the metrics.
+    /// Returns the fault's label in the metrics.
     pub fn label(self) -> &'static str {
         match self {
             Self::NoId => "no_id",

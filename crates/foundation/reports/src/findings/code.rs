@@ -1,6 +1,6 @@
 //! The stable name of each kind of finding, with its severity and its usual remedy.
 //!
-//! Invariant: the manual's troubleshooting page has an entry for each, which a test of the binary checks.
+//! Invariant: the manual's troubleshooting page has an entry for each code, which a test of the binary checks.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,9 +25,10 @@ impl Severity {
     }
 }
 
+/// Defines [`Code`] from rows of a variant, its name, its severity and its usual remedy.
 macro_rules! codes {
     ($($(#[$attribute:meta])* $variant:ident $name:literal $severity:ident $remedy:literal,)*) => {
-        /// The kind of a finding. Its name never changes.
+        /// The kind of a finding. The name of a code never changes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[non_exhaustive]
         pub enum Code {
@@ -43,12 +44,12 @@ macro_rules! codes {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// Returns how bad it is.
+            /// Returns the severity of findings with this code.
             pub fn severity(self) -> Severity {
                 match self { $(Self::$variant => Severity::$severity,)* }
             }
 
-            /// `NAME` stands for the subject's name.
+            /// Returns the usual remedy, in which `NAME` stands for the subject's name.
             pub(crate) fn remedy(self) -> &'static str {
                 match self { $(Self::$variant => $remedy,)* }
             }

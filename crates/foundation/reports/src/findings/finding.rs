@@ -1,4 +1,4 @@
-//! One problem or warning, and the memory of when each began.
+//! One problem or warning, and a record of when each finding began.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::findings::code::{Code, Severity};
 
-/// A cause may quote a record or a response of any size.
+/// The length to which a cause is cut, because a cause may quote a record or a response of any size.
 const CAUSE_BYTES_MAX: usize = 2000;
 
-/// What kind of thing a finding is about. Causes come before their effects in this order.
+/// What kind of thing a finding is about. The variants are ordered so that causes sort before their effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Kind {
-    /// The cluster as a whole. It has no name.
+    /// The cluster as a whole, whose subject has no name.
     Cluster,
     /// A broker, by its id.
     Broker,
@@ -62,9 +62,9 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Subject {
-    /// What it is.
+    /// What kind of thing the subject is.
     pub kind: Kind,
-    /// Its name or id.
+    /// The subject's name or id.
     pub name: String,
 }
 
@@ -84,7 +84,7 @@ impl Subject {
         let name = &self.name;
         let has_only = |is_plain: fn(u8) -> bool| !name.is_empty() && name.bytes().all(is_plain);
         match self.kind {
-            // It is an SQL name already.
+            // A view's name is already an SQL identifier.
             Kind::View => name.clone(),
             Kind::Query if has_only(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_')) => name.clone(),
             Kind::Query => format!("\"{}\"", name.replace('"', "\"\"")),
@@ -94,7 +94,7 @@ impl Subject {
     }
 }
 
-/// `connector orders`
+/// Formats the subject for a sentence, such as `connector orders`.
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
@@ -105,29 +105,29 @@ impl fmt::Display for Subject {
     }
 }
 
-/// A problem or a warning. It ends when its cause does.
+/// A problem or a warning. A finding ends when its cause ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// What it is about.
+    /// What the finding is about.
     pub subject: Subject,
-    /// Its kind.
+    /// The kind of the finding.
     pub code: Code,
-    /// That of its code.
+    /// The severity, which is that of `code`.
     pub severity: Severity,
-    /// When it began, if that is known.
+    /// When the finding began, if that is known.
     pub since_ms: Option<i64>,
-    /// Why, on one line.
+    /// The cause, on one line.
     pub cause: String,
     /// What the operator can do.
     pub remedy: String,
-    /// When the subject tries again by itself.
+    /// When the subject retries without the operator's help.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_at_ms: Option<i64>,
-    /// The topics that it concerns, if its subject writes the others as it should.
+    /// The topics that the finding concerns, if the subject still writes its other topics as it should.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topics: Vec<String>,
-    /// What gets no new data because of it.
+    /// The subjects that get no new data because of this finding.
     #[serde(default)]
     pub stale: Vec<Subject>,
 }
@@ -150,7 +150,7 @@ impl Finding {
         }
     }
 
-    /// Sets when it began.
+    /// Sets when the finding began.
     pub fn since(self, since_ms: i64) -> Self {
         Self { since_ms: Some(since_ms), ..self }
     }
@@ -160,24 +160,25 @@ impl Finding {
         Self { remedy: remedy.into(), ..self }
     }
 
-    /// Returns whether it is more than a warning.
+    /// Returns whether the finding is a problem rather than a warning.
     pub fn is_problem(&self) -> bool {
         self.severity == Severity::Problem
     }
 
-    /// Returns whether it began at least so long ago.
+    /// Returns whether the finding began at least `duration_ms` ago.
     pub fn has_lasted(&self, duration_ms: i64, now_ms: i64) -> bool {
         self.since_ms.is_some_and(|since_ms| now_ms - since_ms >= duration_ms)
     }
 
-    /// Returns whether it is a problem of the brokers, the controllers or the copying of a mirror. Only those make plain
-    /// `ottla status` fail, for which rolling restarts wait.
+    /// Returns whether this is a problem of the brokers, the controllers or the copying of a mirror. Only those
+    /// problems make plain `ottla status` fail, and rolling restarts wait for that command to succeed.
     pub fn makes_cluster_unhealthy(&self) -> bool {
         let is_of_nodes = matches!(self.subject.kind, Kind::Cluster | Kind::Broker | Kind::Controller);
         self.is_problem() && (is_of_nodes || self.code == Code::MirrorFailing)
     }
 
-    /// Returns the cause, after the subject unless it names that itself.
+    /// Returns the cause as a sentence. The subject is put in front, unless the cause already begins with it or the
+    /// subject is the cluster.
     pub fn sentence(&self) -> String {
         let subject = self.subject.to_string();
         if self.subject.kind == Kind::Cluster || self.cause.starts_with(&format!("{subject} ")) {
@@ -186,7 +187,7 @@ impl Finding {
         format!("{subject}: {}", self.cause)
     }
 
-    /// Returns the labels of [`crate::findings::METRIC`]. The cause is none, because it can quote records.
+    /// Returns the labels of [`crate::findings::METRIC`]. The cause is not a label, because it can quote records.
     pub fn labels(&self) -> [(&'static str, &str); 4] {
         [
             ("kind", self.subject.kind.name()),
@@ -202,7 +203,8 @@ impl Finding {
 pub struct Onsets(BTreeMap<(Subject, Code), i64>);
 
 impl Onsets {
-    /// Takes all current findings, and dates those that have no time. One that is missing has ended.
+    /// Sets `since_ms` of each finding that has none, to the time when the finding was first passed here. `findings`
+    /// must be all current findings, because a finding that is missing counts as ended and is forgotten.
     pub fn date<'a>(&mut self, findings: impl IntoIterator<Item = &'a mut Finding>, now_ms: i64) {
         let known = std::mem::take(&mut self.0);
         for finding in findings.into_iter().filter(|finding| finding.since_ms.is_none()) {

@@ -1,4 +1,5 @@
-//! Puts causes first, and finds what is stale because of them.
+//! Follows topics from writers to readers, to sort causes before their effects and to find what is stale because of
+//! each cause.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +12,18 @@ use crate::findings::finding::{Finding, Subject};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Part {
-    /// What it is.
+    /// Which connector, query, view or mirror this is.
     pub subject: Subject,
-    /// The topics that it reads.
+    /// The topics that the part reads.
     pub reads: BTreeSet<String>,
-    /// The topics that it writes.
+    /// The topics that the part writes.
     pub writes: BTreeSet<String>,
-    /// Whether a user has paused or stopped it.
+    /// Whether a user has paused or stopped the part.
     pub is_paused: bool,
-    /// Whether it reads only committed records, so that an open transaction holds it back.
+    /// Whether the part reads only committed records, so that an open transaction holds it back.
     #[serde(default)]
     pub reads_committed: bool,
-    /// Those of `writes` that it has written only with earlier settings or tables.
+    /// The topics among `writes` that the part wrote only with earlier settings or tables, and no longer writes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub abandoned: BTreeSet<String>,
 }
@@ -52,11 +53,13 @@ pub struct Report {
 }
 
 impl Report {
-    /// Adds the report of another service, or of another server of the same one. What both have is kept once.
+    /// Adds the report of another service, or of another server of the same service. Findings and parts that both
+    /// reports have are kept once.
     pub fn merge(&mut self, other: Self) {
         let key = |finding: &Finding| (finding.subject.clone(), finding.code);
         let found = BTreeSet::from_iter(self.findings.iter().map(key));
         self.findings.extend(other.findings.into_iter().filter(|finding| !found.contains(&key(finding))));
+
         let known = BTreeSet::from_iter(self.parts.iter().map(|part| part.subject.clone()));
         self.parts.extend(other.parts.into_iter().filter(|part| !known.contains(&part.subject)));
     }
@@ -67,15 +70,20 @@ impl Report {
         lineage.reach(lineage.running_readers(topics).filter(|reader| reader.reads_committed))
     }
 
-    /// Warns of each source that has left a topic which others still read, and which no other part writes.
+    /// Adds a warning for each source that has stopped writing a topic which other parts still read, and which no
+    /// other part writes.
     pub fn find_abandoned_topics(&mut self) {
         let lineage = Lineage::of(&self.parts);
         let written =
             BTreeSet::from_iter(self.parts.iter().flat_map(|part| part.writes.difference(&part.abandoned)));
-        // Such a problem already lists the readers as stale.
+        // A source that has a problem gets no warning, because that problem already lists the readers as stale.
         let failing = BTreeSet::from_iter(
-            self.findings.iter().filter(|one| one.is_problem()).map(|one| one.subject.clone()),
+            self.findings
+                .iter()
+                .filter(|finding| finding.is_problem())
+                .map(|finding| finding.subject.clone()),
         );
+
         for source in self.parts.iter().filter(|part| !part.is_paused && !failing.contains(&part.subject)) {
             let unwritten =
                 source.abandoned.iter().filter(|topic| !written.contains(topic)).map(String::as_str);
@@ -84,6 +92,7 @@ impl Report {
             if topics.is_empty() {
                 continue;
             }
+
             let cause = format!("it no longer writes to {}", topics.join(", "));
             let mut finding = Finding::new(source.subject.clone(), Code::TopicAbandoned, cause);
             finding.stale = lineage.reach(lineage.running_readers(&topics));
@@ -91,11 +100,14 @@ impl Report {
         }
     }
 
-    /// Fills in [`Finding::stale`] for the problems of parts, and sorts the findings: problems before warnings, and each after those upstream of it.
+    /// Fills in [`Finding::stale`] for the problems of parts, and sorts the findings: problems before warnings, and
+    /// each finding after the findings upstream of it.
     pub fn put_causes_first(&mut self) {
         let lineage = Lineage::of(&self.parts);
-        // The part upstream of another has fewer causes above it.
+
+        // Count the problems that make each subject stale. A part has a lower count than the parts downstream of it.
         let mut causes_above = BTreeMap::<Subject, usize>::new();
+
         for finding in self.findings.iter_mut().filter(|finding| finding.is_problem()) {
             if !finding.topics.is_empty() {
                 let topics = Vec::from_iter(finding.topics.iter().map(String::as_str));
@@ -107,22 +119,31 @@ impl Report {
                 *causes_above.entry(subject.clone()).or_default() += 1;
             }
         }
-        // A sink waits for the topic of a source that has failed from the start.
+
+        // A sink that waits for the topic of a source that has failed from the start needs no finding of its own.
         self.findings.retain(|finding| {
             finding.code != Code::TopicAwaited || !causes_above.contains_key(&finding.subject)
         });
+
         self.findings.sort_by_key(|finding| {
             let depth = causes_above.get(&finding.subject).copied().unwrap_or(0);
-            // A disk that hangs causes findings about the whole cluster.
-            let is_other = finding.code != Code::DiskStuck;
-            (finding.severity, is_other, !finding.makes_cluster_unhealthy(), depth, finding.subject.kind)
+            // A stuck disk sorts first, because it causes findings about the whole cluster.
+            let is_not_stuck_disk = finding.code != Code::DiskStuck;
+            (
+                finding.severity,
+                is_not_stuck_disk,
+                !finding.makes_cluster_unhealthy(),
+                depth,
+                finding.subject.kind,
+            )
         });
     }
 }
 
+/// The graph of parts, which are connected by the topics that they write and read.
 struct Lineage<'a> {
     parts: BTreeMap<&'a Subject, &'a Part>,
-    /// By topic.
+    /// The parts that read each topic.
     readers: BTreeMap<&'a str, Vec<&'a Part>>,
 }
 
@@ -130,7 +151,9 @@ impl<'a> Lineage<'a> {
     fn of(parts: &'a [Part]) -> Self {
         let mut readers = BTreeMap::<_, Vec<_>>::new();
         for part in parts {
-            part.reads.iter().for_each(|topic| readers.entry(topic.as_str()).or_default().push(part));
+            for topic in &part.reads {
+                readers.entry(topic.as_str()).or_default().push(part);
+            }
         }
         Self { parts: parts.iter().map(|part| (&part.subject, part)).collect(), readers }
     }
@@ -140,7 +163,7 @@ impl<'a> Lineage<'a> {
         readers.copied().filter(|reader| !reader.is_paused)
     }
 
-    /// Returns these parts, and then those downstream of them, the nearest first.
+    /// Returns the subjects of the parts `first`, followed by those of all parts downstream of them, nearest first.
     fn reach(&self, first: impl IntoIterator<Item = &'a Part>) -> Vec<Subject> {
         let mut seen = BTreeSet::new();
         let mut reached = Vec::from_iter(first.into_iter().filter(|part| seen.insert(&part.subject)));

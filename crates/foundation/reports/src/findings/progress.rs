@@ -1,35 +1,38 @@
-//! Judges progress instead of state: a part has a problem if input has waited for a minute while it made no progress, or if it
-//! has rejected all its input for that long. One that is idle or merely behind has none.
+//! Judges a connector, query, view or mirror by its progress instead of its state. Such a part has a problem if input
+//! has waited for a minute while the part made no progress, or if the part has rejected all its input for that long. A
+//! part that is idle or merely behind has no problem.
 
 /// How long input may wait without progress.
 pub const PATIENCE_MS: i64 = 60_000;
-/// A part that has accepted records before rejects "all" only from this many in a row. Fewer are just bad records.
+/// A part that has accepted records before counts as rejecting all its input only after this many rejections in a row.
+/// Fewer rejections are just bad records.
 const REJECTIONS_MIN: u64 = 5;
-/// How long skipped records are reported after the last one.
+/// How long skipped records are reported after the last record was skipped.
 const SKIPS_SHOWN_MS: i64 = 3_600_000;
 
-/// The records that were rejected since the last that was accepted.
+/// The records that were rejected since the last accepted record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rejections {
-    /// The time of the first.
+    /// The time of the first rejection.
     pub since_ms: i64,
-    /// Their number.
+    /// The number of rejected records.
     pub count: u64,
 }
 
 /// What a connector, query, view or mirror has done with its input.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
+    /// Since when input has waited without progress; `None` if no input waits.
     waiting_since_ms: Option<i64>,
     rejections: Option<Rejections>,
     has_accepted: bool,
-    /// As of the last [`Self::observe`].
+    /// The position that the last [`Self::observe`] was given.
     position: Option<i64>,
 }
 
 impl Progress {
-    /// Records progress, after which more is due.
+    /// Records that the part made progress and still has input, so that the wait for further progress starts now.
     pub fn advance(&mut self, now_ms: i64) {
         self.waiting_since_ms = Some(now_ms);
     }
@@ -57,12 +60,12 @@ impl Progress {
         }
     }
 
-    /// Returns since when input has waited, if that is too long.
+    /// Returns since when input has waited without progress, if that is at least [`PATIENCE_MS`].
     pub fn stalled_since(&self, now_ms: i64) -> Option<i64> {
         self.waiting_since_ms.filter(|since_ms| now_ms - since_ms >= PATIENCE_MS)
     }
 
-    /// Returns the rejections, if they have been all of its input for too long.
+    /// Returns the rejections, if the part has rejected all its input for at least [`PATIENCE_MS`].
     pub fn rejects_all(&self, now_ms: i64) -> Option<Rejections> {
         let run = self.rejections?;
         let is_all = run.count >= REJECTIONS_MIN || !self.has_accepted;
@@ -70,25 +73,30 @@ impl Progress {
     }
 }
 
-/// Turns a count of skipped records into a warning that ends.
+/// Turns a growing count of skipped records into a warning, which ends an hour after the count last grew.
 #[derive(Clone, Debug, Default)]
 pub struct Skips {
     count: u64,
-    /// The times of the first and the last case of the current warning.
+    /// The times of the first and the last skipped record of the current warning.
     period_ms: Option<(i64, i64)>,
 }
 
 impl Skips {
-    /// Takes the current count. Returns when the warning began, if there is one.
+    /// Records the current count of skipped records. Returns when the warning began, if there is a warning.
     pub fn observe(&mut self, count: u64, now_ms: i64) -> Option<i64> {
-        self.period_ms.take_if(|(_, last_ms)| count == 0 || now_ms - *last_ms >= SKIPS_SHOWN_MS);
-        if count > std::mem::replace(&mut self.count, count) {
-            self.period_ms.get_or_insert((now_ms, now_ms)).1 = now_ms;
+        if self.period_ms.is_some_and(|(_, last_ms)| count == 0 || now_ms - last_ms >= SKIPS_SHOWN_MS) {
+            self.period_ms = None;
         }
+
+        if count > self.count {
+            let (_, last_ms) = self.period_ms.get_or_insert((now_ms, now_ms));
+            *last_ms = now_ms;
+        }
+        self.count = count;
         self.period_ms.map(|(first_ms, _)| first_ms)
     }
 
-    /// Ends the warning until the next case.
+    /// Ends the warning until the next record is skipped.
     pub fn dismiss(&mut self) {
         self.period_ms = None;
     }

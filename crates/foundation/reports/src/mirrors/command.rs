@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mirrors::State;
 
-/// A command for the cluster default resource. It is sent as a pair with the mirror's name.
+/// A command for the cluster default resource. The command is sent as a pair with the mirror's name.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -26,7 +26,7 @@ pub enum MirrorCommand {
     AddAcl(AclEntry),
     /// Makes an ACL of this cluster one of the mirror's copies.
     AdoptAcl(AclEntry),
-    /// Removes the ACL of this mirror whose id has this second half.
+    /// Removes one of this mirror's ACLs. The number is the second half of the ACL's id.
     RemoveAcl(u64),
 }
 
@@ -38,7 +38,8 @@ pub type AclEntry = ((i8, String, i8), (String, String, i8, i8));
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum TopicCommand {
-    /// In CreateTopics only. `id` is the id of the source's topic. It replaces a topic that the mirror has reserved.
+    /// Creates the copy of a source topic, and is valid only in CreateTopics. `id` is the id of the source's topic.
+    /// The new topic replaces a topic that the mirror has reserved.
     Create {
         mirror: String,
         id: Option<String>,
@@ -52,7 +53,7 @@ pub enum TopicCommand {
     Release {
         mirror: String,
     },
-    /// Makes an existing topic a copy of the one that took over from it in `stop_epoch`.
+    /// Makes an existing topic a copy of the topic that took over from it in `stop_epoch`.
     Reverse {
         mirror: String,
         id: String,
@@ -73,14 +74,14 @@ pub enum TopicCommand {
     Act(Action),
 }
 
-/// A change of the field of [`crate::mirrors::PartitionMirror`] with that name.
+/// A change of a [`crate::mirrors::PartitionMirror`]. Each variant changes the field of the same name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum PartitionChange {
     Begin(i64),
-    /// A range below `begin` is not wanted, and is added to `skipped` instead. Any other sets `keeps_records`, until a
-    /// `Begin` passes it.
+    /// Adds a range of lost offsets. A range below `begin` is not wanted, and is added to `skipped` instead. Any other
+    /// range sets `keeps_records`, until a `Begin` passes that range.
     Lost(Range<i64>),
     MissedTombstones,
     Failure(String),
@@ -98,7 +99,7 @@ pub enum PartitionChange {
 #[non_exhaustive]
 pub enum Action {
     Pause,
-    /// Also checks failed partitions again.
+    /// Resumes mirroring, and also checks failed partitions again.
     Resume {
         truncate: bool,
         accept_loss: bool,
@@ -108,8 +109,10 @@ pub enum Action {
     Failover,
     /// Quarantines what was written since the stop, and follows the source again.
     Rejoin,
-    /// By a leader, with `mirror.unclean.leader.election.enable`.
+    /// Follows an unclean leader election in the source. A partition's leader sends this with
+    /// `mirror.unclean.leader.election.enable`.
     FollowUncleanElection,
-    /// By the coordinator, when the work of `Truncating`, `Promoting` or `Stopping` is done.
+    /// Ends the state `Truncating`, `Promoting` or `Stopping`. The coordinator sends this when the work of that state
+    /// is done.
     Complete,
 }

@@ -17,7 +17,7 @@ pub struct Report {
     pub name: String,
     /// The partitions that the broker leads.
     pub partitions: Vec<PartitionReport>,
-    /// Only from the active broker with the lowest id.
+    /// The coordinator's report, which only the active broker with the lowest id sends.
     pub coordinator: Option<CoordinatorReport>,
 }
 
@@ -36,6 +36,7 @@ pub enum PartitionState {
     Failed,
 }
 
+/// The leader's report of one mirrored partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PartitionReport {
@@ -58,7 +59,7 @@ pub struct PartitionReport {
     pub open_transaction: Option<i64>,
     /// The leader epoch of the last copied batch.
     pub last_epoch: Option<i32>,
-    /// The work of `Truncating` or `Stopping` is done and replicated.
+    /// Whether the work of the state `Truncating` or `Stopping` is done and replicated.
     pub is_ready: bool,
     pub error: Option<String>,
 }
@@ -69,7 +70,7 @@ impl PartitionReport {
         Some((self.source_offset? - self.stored.position(self.offsets.end)).max(0))
     }
 
-    /// Returns whether it should be fetching.
+    /// Returns whether the partition should be fetching from the source.
     pub fn is_active(&self) -> bool {
         matches!(
             self.state,
@@ -91,6 +92,7 @@ impl PartitionReport {
     }
 }
 
+/// The coordinator's report of a whole mirror.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CoordinatorReport {
@@ -105,7 +107,8 @@ pub struct CoordinatorReport {
     pub topics: BTreeMap<String, TopicReport>,
     /// The [`crate::mirrors::Definition::version`].
     pub version: i64,
-    /// The version under which the last comparison with the source ended, with or without success; 0 before the first.
+    /// The version under which the last comparison with the source ended, with or without success; 0 before the first
+    /// comparison.
     pub synced_version: i64,
     /// Why the source could not be reached at the last attempt.
     pub source_error: Option<String>,
@@ -118,11 +121,12 @@ pub struct CoordinatorReport {
     /// The selected topics of the source that have no copy, while the mirror is paused or stopped.
     #[serde(default)]
     pub uncopied_topics: Vec<String>,
-    /// The groups that keep an offset here which is beyond the source's.
+    /// The groups whose committed offset in this cluster is beyond their offset in the source.
     #[serde(default)]
     pub groups_ahead: Vec<String>,
 }
 
+/// The coordinator's report of one mirrored topic.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TopicReport {

@@ -5,16 +5,17 @@ use std::ops::RangeInclusive;
 
 use regex_lite::Regex;
 
-/// The setting that ties a mirror to one cluster. The first response of the source sets it.
+/// The setting that ties a mirror to one source cluster. The source's first response sets the value.
 pub const SOURCE_CLUSTER_ID: &str = "source.cluster.id";
 
+/// The default of `topic.properties.exclude`.
 const EXCLUDED_CONFIGS: &str = "(leader|follower).replication.throttled.replicas,message.timestamp.*.max.ms,\
                                 min.insync.replicas,unclean.leader.election.enable";
 
-/// The prefixes of topic configs that belong to one cluster.
+/// The prefixes of topic configs that belong to one cluster, and so are never copied.
 const NEVER_COPIED: [&str; 3] = ["remote.log.", "mirror.", "ottla."];
 
-/// The parsed settings. They have no `Debug`, because `login` holds secrets.
+/// The parsed settings of a mirror. This type has no `Debug`, because `login` holds secrets.
 #[non_exhaustive]
 pub struct Settings {
     pub bootstrap_servers: Vec<String>,
@@ -27,7 +28,7 @@ pub struct Settings {
     pub wide_acls: Patterns,
     excluded_configs: Patterns,
     pub start_at: StartAt,
-    /// -1 for the source's.
+    /// The replication factor of the copies; -1 uses that of the source's topic.
     pub replication_factor: i16,
     pub partition_max_bytes: i32,
     pub response_max_bytes: i32,
@@ -45,7 +46,7 @@ pub enum StartAt {
     Timestamp(i64),
 }
 
-/// An invalid setting. It never quotes a value of the login.
+/// An invalid setting. The message never quotes a value of the login settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name:.100}: {reason}")]
 pub struct SettingsError {
@@ -57,7 +58,8 @@ fn invalid(name: &str, reason: impl ToString) -> SettingsError {
     SettingsError { name: name.to_owned(), reason: reason.to_string() }
 }
 
-/// Names and regular expressions, separated by commas. An entry that is a valid topic name matches only itself.
+/// A list of names and regular expressions, separated by commas. An entry that is a valid topic name matches only
+/// itself.
 #[derive(Clone, Debug, Default)]
 pub struct Patterns {
     names: std::collections::BTreeSet<String>,
@@ -75,6 +77,8 @@ impl Patterns {
         list.split(is_separator).map(str::trim).filter(|entry| !entry.is_empty())
     }
 
+    /// Parses the value `list` of the setting `name`.
+    ///
     /// # Errors
     /// An invalid regular expression in the value of the setting `name`.
     pub fn parse(name: &str, list: &str) -> Result<Self, SettingsError> {
@@ -83,7 +87,7 @@ impl Patterns {
             if entry.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
                 patterns.names.insert(entry.to_owned());
             } else if entry.contains(['"', '\'', ';', '#', ' ', '\t']) {
-                // Such a list would match nothing, and so exclude nothing.
+                // A list with quotes, comments or other separators would match nothing, and so would exclude nothing.
                 let advice = r"separate entries with commas, without quotes or comments; write such a character as in \x20";
                 return Err(invalid(name, format!("{entry:.100}: {advice}")));
             } else {
@@ -95,6 +99,7 @@ impl Patterns {
         Ok(patterns)
     }
 
+    /// Returns whether any entry matches the whole of `name`.
     pub fn matches(&self, name: &str) -> bool {
         self.names.contains(name) || self.expressions.iter().any(|(_, expression)| expression.is_match(name))
     }
@@ -104,7 +109,7 @@ impl Patterns {
         let expressions = self
             .expressions
             .iter()
-            .filter(|(text, one)| text != ".*" && !names.iter().any(|name| one.is_match(name)));
+            .filter(|(text, expression)| text != ".*" && !names.iter().any(|name| expression.is_match(name)));
         self.names
             .iter()
             .filter(|name| !names.contains(name.as_str()))
@@ -118,7 +123,7 @@ impl Patterns {
     }
 }
 
-/// Patterns to include, and patterns to exclude, which win.
+/// Patterns to include, and patterns to exclude. An exclusion overrides an inclusion.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Filter {
@@ -127,14 +132,14 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Returns whether something that has these names is selected.
+    /// Returns whether an item with these names is selected: some name is included, and no name is excluded.
     pub fn selects(&self, names: &[&str]) -> bool {
         names.iter().any(|name| self.include.matches(name))
             && !names.iter().any(|name| self.exclude.matches(name))
     }
 }
 
-/// The settings that have not been read yet.
+/// The settings that have not been read yet. Any that remain at the end are unknown.
 struct Remaining(BTreeMap<String, String>);
 
 impl Remaining {
@@ -162,6 +167,8 @@ impl Settings {
         !NEVER_COPIED.iter().any(|prefix| name.starts_with(prefix)) && !self.excluded_configs.matches(name)
     }
 
+    /// Parses all settings of a mirror.
+    ///
     /// # Errors
     /// A setting is missing, unknown or invalid. The login is checked only when a broker connects.
     pub fn parse(all: &BTreeMap<String, String>) -> Result<Self, SettingsError> {
@@ -170,12 +177,14 @@ impl Settings {
         let (login, rest) = all.clone().into_iter().partition(|(name, _)| is_login(name));
         let mut rest = Remaining(rest);
         rest.0.remove(SOURCE_CLUSTER_ID);
+
         let servers = rest.0.remove("bootstrap.servers").unwrap_or_default();
         let address = |server: &str| {
             let address = server.trim().rsplit("://").next()?;
             address.rsplit_once(':')?.1.parse::<u16>().ok().map(|_| address.to_owned())
         };
         let servers: Option<_> = servers.split(',').map(address).collect();
+
         let settings = Self {
             bootstrap_servers: servers
                 .ok_or_else(|| invalid("bootstrap.servers", "expected the source as HOST:PORT,…"))?,
@@ -200,6 +209,7 @@ impl Settings {
             groups_interval_ms: rest.number("groups.sync.interval.ms", 1000, 100..=3_600_000)?.into(),
             promote_idle_ms: rest.number("promote.idle.ms", 5000, 100..=3_600_000)?.into(),
         };
+
         match rest.0.into_keys().next() {
             Some(name) => Err(invalid(&name, "not a setting of a mirror")),
             None => Ok(settings),

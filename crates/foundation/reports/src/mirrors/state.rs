@@ -6,23 +6,23 @@
 //!                    Paused           failover, from any earlier state
 //! ```
 //! Invariant: each change of a topic's state raises the leader epochs of its partitions, so an operation that names a leader
-//! epoch cannot take effect in a later state. `metadata::controller::mirrors` enforces it.
+//! epoch cannot take effect in a later state. `metadata::controller::mirrors` enforces this invariant.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-/// A mirror. It has no `Debug`, because its settings hold secrets.
+/// A mirror's stored definition. This type has no `Debug`, because the settings hold secrets.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Definition {
-    /// Random. It is also the first half of the id of each ACL that the mirror has created.
+    /// A random id, which is also the first half of the id of each ACL that the mirror has created.
     pub id: u64,
-    /// Rises with each change, from 1.
+    /// The definition's version, which starts at 1 and rises with each change.
     pub version: i64,
     pub settings: BTreeMap<String, String>,
-    /// The state of topics that it discovers. It discovers none while paused or stopped.
+    /// The state in which newly discovered topics start. A paused or stopped mirror discovers no topics.
     pub state: State,
     /// If set, only topics that also match these patterns are mirrored (`kafka-cluster-mirrors --start`).
     pub started: Option<String>,
@@ -35,7 +35,7 @@ impl Definition {
     }
 }
 
-/// The state of a mirror topic. It is read-only in all but the last.
+/// The state of a mirror topic. The topic is read-only in every state but `Stopped`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -78,18 +78,20 @@ pub fn reservation(mirror: &str) -> String {
 pub struct TopicMirror {
     pub mirror: String,
     pub state: State,
-    /// Rises with each change of the state.
+    /// A version that rises with each change of the state.
     pub version: i64,
     /// The wall clock time since which the topic is a copy.
     pub since_ms: i64,
-    /// The topic has the id of the source's topic. Kafka before 2.8 has no ids.
+    /// Whether the topic has the id of the source's topic. Kafka before 2.8 has no topic ids.
     pub has_source_id: bool,
     /// The only partition count that CreatePartitions may ask for.
     pub source_partitions: i32,
     pub stop: Option<Stop>,
-    /// The version at which the last truncation began or ended. A reader must then discard what it has replayed.
+    /// The version at which the last truncation began or ended. When this value changes, a reader must discard what it
+    /// has replayed.
     pub truncation: Option<i64>,
-    /// The current truncation undoes a stop, so it also undoes what the source's groups have read here.
+    /// Whether the current truncation undoes a stop, and so also undoes what the source's groups have read in this
+    /// cluster.
     #[serde(default)]
     pub is_rejoining: bool,
 }
@@ -105,28 +107,30 @@ impl TopicMirror {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Stop {
-    /// By a promotion, and not by a failover.
+    /// Whether a promotion stopped the mirroring, rather than a failover.
     pub is_planned: bool,
-    /// The first leader epoch of this cluster's own records, far above any that the source can reach.
+    /// The first leader epoch of this cluster's own records, which is far above any epoch that the source can reach.
     pub leader_epoch: i32,
     /// Producer ids that this cluster has not issued, and never will.
     pub skipped_producer_ids: Range<i64>,
 }
 
-/// What must be remembered about a partition. Most have the default, which is not stored.
+/// The stored state of a mirrored partition. Most partitions have the default value, which is not stored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PartitionMirror {
     /// The offset from which records are wanted.
     pub begin: i64,
-    /// Offsets that the source deleted before they were copied, and that an operator has yet to accept. In order.
+    /// The ranges of offsets that the source deleted before they were copied, and whose loss an operator has yet to
+    /// accept, in ascending order.
     pub lost: Vec<Range<i64>>,
-    /// The copy continues after the `lost` offsets and deletes nothing, as 1.0.0 promised when it reported them.
+    /// Whether the copy continues after the `lost` offsets and deletes no records, as release 1.0.0 promised when it
+    /// reported those offsets.
     #[serde(default)]
     pub keeps_records: bool,
     /// The other offsets that the source deleted before they were copied.
     pub skipped: Option<Skipped>,
-    /// The source may have removed tombstones before they were copied.
+    /// Whether the source may have removed tombstones before they were copied.
     pub missed_tombstones: bool,
     /// Why copying has stopped until an operator decides.
     pub failure: Option<String>,
@@ -136,7 +140,8 @@ pub struct PartitionMirror {
     pub stopped_at: Option<i64>,
     /// The leader epoch of the last copied batch.
     pub last_epoch: Option<i32>,
-    /// The first offset of the oldest transaction that the stop aborted. The source may have committed it.
+    /// The first offset of the oldest transaction that the stop aborted. The source may have committed that
+    /// transaction.
     pub aborted_from: Option<i64>,
 }
 
@@ -153,7 +158,7 @@ impl PartitionMirror {
     pub fn decode(text: &str) -> Option<Self> {
         let mut stored: Self = crate::mirrors::decode(text)?;
         if stored.position(0) > stored.begin {
-            // Later releases always write this field.
+            // Only the first release omits the field `skipped`; later releases always write it.
             let is_of_first_release =
                 crate::mirrors::decode::<serde_json::Value>(text)?.get("skipped").is_none();
             stored.keeps_records |= is_of_first_release;
@@ -161,7 +166,7 @@ impl PartitionMirror {
         Some(stored)
     }
 
-    /// Returns the offset at which a log restarts if it ends below it.
+    /// Returns the offset at which the log restarts if the log ends below that offset.
     pub fn restart_offset(&self) -> i64 {
         if self.keeps_records { self.begin } else { self.position(0) }
     }
@@ -184,6 +189,7 @@ impl PartitionMirror {
                         deleted; resume with --truncate for a fresh copy, or with --accept-loss";
             return self.missed_tombstones.then(|| text.to_owned());
         }
+
         let ranges: Vec<_> =
             self.lost.iter().map(|lost| format!("{}-{}", lost.start, lost.end - 1)).collect();
         let consequence = if self.keeps_records {
