@@ -4,7 +4,7 @@
 use base::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use base::time::{MonoTime, Now};
 
-/// Identifies a request. It is returned to the caller with the reply.
+/// Identifies a request. The ticket is returned to the caller with the reply.
 pub type Ticket = u64;
 
 /// A transactional producer.
@@ -49,7 +49,7 @@ pub struct Stamp {
     pub offset: Offset,
     /// The epoch of the leader that wrote it.
     pub epoch: LeaderEpoch,
-    /// The producer of a transactional record; [`ProducerId::NONE`] for all others.
+    /// The producer of a transactional record, or [`ProducerId::NONE`] for any other record.
     pub producer_id: ProducerId,
     /// The producer epoch.
     pub producer_epoch: ProducerEpoch,

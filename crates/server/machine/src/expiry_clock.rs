@@ -5,14 +5,16 @@ use base::time::{Now, WallTime};
 /// The wall clock may gain this much on the monotonic clock from one scan to the next.
 const TOLERANCE_MS: i64 = 10_000;
 
-/// Believes a wall clock that has jumped ahead only at the second scan that sees it.
+/// Keeps a forward jump of the wall clock from expiring state at once: the jump takes effect only at the second scan
+/// that sees it.
 #[derive(Debug, Default)]
 pub struct ExpiryClock {
+    /// The unadjusted time of the previous scan.
     last: Option<Now>,
 }
 
 impl ExpiryClock {
-    /// Returns the time for this scan. It must also be called when the first scan is scheduled.
+    /// Returns the time by which this scan expires state. Call this also when the first scan is scheduled.
     pub fn read(&mut self, now: Now) -> Now {
         let Some(last) = self.last.replace(now) else { return now };
         let elapsed_ms = now.mono.since(last.mono).as_millis() as i64;

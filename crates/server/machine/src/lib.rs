@@ -9,6 +9,8 @@
 //! Only replaying records changes the [`ReplicatedState`]. The [`LeaderState`] is in memory: deferred requests,
 //! session timers and heartbeats. A [`Ticket`] is a request's id. A [`Shard`] runs one state machine for one
 //! partition; it does no I/O and has no clock or thread.
+//!
+//! Read [`contract`] first, for the traits that a state machine implements, and then [`shard`], which runs one.
 
 pub mod contract;
 mod expiry_clock;

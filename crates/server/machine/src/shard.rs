@@ -85,17 +85,18 @@ pub struct Shard<S: LeaderState> {
     write_timeout_ms: Option<i64>,
 }
 
-/// An uncommitted write.
+/// A batch that was appended to the log and is not yet below the high watermark.
 struct UncommittedWrite<S: LeaderState> {
     base: Offset,
-    /// The offset after its last record.
+    /// The offset after the batch's last record.
     end: Offset,
     /// The state before the write, for committed reads and for rollback.
     before: S::Replicated,
-    /// The replies and effects that wait for its commit, in decision order.
+    /// The replies and effects that wait for this write's commit, in decision order.
     parked: Vec<DeferredReplies<S>>,
 }
 
+/// The replies and effects of one decision, held back until the writes that it may have seen are committed.
 struct DeferredReplies<S: LeaderState> {
     answers: Vec<(Ticket, S::Reply)>,
     effects: Vec<S::Effect>,
@@ -103,6 +104,7 @@ struct DeferredReplies<S: LeaderState> {
     deadline: Option<MonoTime>,
 }
 
+/// The armed timers, indexed both by deadline (`due`) and by key (`armed`).
 struct Timers<T> {
     due: BTreeSet<(MonoTime, T)>,
     armed: BTreeMap<T, MonoTime>,
@@ -195,6 +197,7 @@ impl<S: LeaderState> Shard<S> {
     ) {
         assert!(self.leading.is_none(), "a leader's state comes from its own writes");
         assert!(high_watermark <= next_offset, "the high watermark is inside the log");
+
         self.writes.clear();
         if high_watermark < next_offset {
             let write = UncommittedWrite {
@@ -205,6 +208,7 @@ impl<S: LeaderState> Shard<S> {
             };
             self.push_write(write);
         }
+
         self.replicated = replicated;
         self.high_watermark = high_watermark;
         self.next_offset = next_offset;
@@ -215,8 +219,9 @@ impl<S: LeaderState> Shard<S> {
         assert!(self.leading.is_none_or(|leading| leading < epoch), "the epoch only increases");
         assert!(self.next_offset <= next_offset, "the whole log was loaded");
         self.leading = Some(epoch);
+
         self.next_offset = next_offset;
-        let (leader_state, view) = self.split(epoch);
+        let (leader_state, view) = self.leader_state_and_view(epoch);
         let decision = leader_state.elected(view, now);
         self.apply(epoch, now, None, decision, out);
     }
@@ -226,9 +231,11 @@ impl<S: LeaderState> Shard<S> {
         if self.leading.take().is_none() {
             return;
         }
+
         self.replicated = self.committed().clone();
         self.next_offset = self.high_watermark;
         self.timers.clear();
+
         for write in std::mem::take(&mut self.writes) {
             write.fail(Failure::NotLeader, out);
         }
@@ -267,7 +274,7 @@ impl<S: LeaderState> Shard<S> {
         let Some(epoch) = self.leading else {
             return out.push(Output::Reply(ticket, Err(Failure::NotLeader)));
         };
-        let (leader_state, view) = self.split(epoch);
+        let (leader_state, view) = self.leader_state_and_view(epoch);
         let decision = leader_state.decide(view, now, ticket, request);
         self.apply(epoch, now, Some(ticket), decision, out);
     }
@@ -286,9 +293,11 @@ impl<S: LeaderState> Shard<S> {
     ) -> Result<(), <S::Replicated as ReplicatedState>::Error> {
         assert!(self.leading.is_none(), "a leader does not replicate from another node");
         assert!(self.next_offset <= base.offset, "the log only grows");
+
         let before = self.replicated.clone();
         self.replicated.replay_all(base, records)?;
         self.next_offset = base.offset.plus(records.len() as i64);
+
         let write = UncommittedWrite { base: base.offset, end: self.next_offset, before, parked: Vec::new() };
         self.push_write(write);
         Ok(())
@@ -312,16 +321,19 @@ impl<S: LeaderState> Shard<S> {
         if self.leading != Some(epoch) {
             return;
         }
+
         let Some(first) = self.writes.iter().position(|write| write.base >= base) else { return };
         let lost = self.writes.split_off(first);
         self.replicated = lost[0].before.clone();
         self.next_offset = lost[0].base;
+
         let mut failure = Failure::AppendFailed;
         for write in lost {
             write.fail(failure, out);
             failure = Failure::Undone;
         }
-        let (leader_state, view) = self.split(epoch);
+
+        let (leader_state, view) = self.leader_state_and_view(epoch);
         let decision = leader_state.restored(view, now);
         self.apply(epoch, now, None, decision, out);
     }
@@ -332,6 +344,7 @@ impl<S: LeaderState> Shard<S> {
         if self.leading != Some(epoch) || offset <= self.high_watermark {
             return;
         }
+
         self.high_watermark = offset;
         while let Some(write) = self.writes.pop_front_if(|write| write.end <= offset) {
             for parked in write.parked {
@@ -357,10 +370,11 @@ impl<S: LeaderState> Shard<S> {
             }
             parked.fail_replies(Failure::TimedOut, out);
         }
+
         while let Some(epoch) = self.leading
             && let Some(timer) = self.timers.pop_due(now.mono)
         {
-            let (leader_state, view) = self.split(epoch);
+            let (leader_state, view) = self.leader_state_and_view(epoch);
             let decision = leader_state.timer(view, now, timer);
             self.apply(epoch, now, None, decision, out);
         }
@@ -374,7 +388,8 @@ impl<S: LeaderState> Shard<S> {
         self.writes.push_back(write);
     }
 
-    fn split(&mut self, epoch: LeaderEpoch) -> (&mut S, View<'_, S::Replicated>) {
+    /// Borrows the leader's state mutably together with the read-only view that its decisions need.
+    fn leader_state_and_view(&mut self, epoch: LeaderEpoch) -> (&mut S, View<'_, S::Replicated>) {
         let view = View {
             replicated: &self.replicated,
             committed: self.writes.front().map_or(&self.replicated, |write| &write.before),
@@ -385,6 +400,7 @@ impl<S: LeaderState> Shard<S> {
         (&mut self.leader_state, view)
     }
 
+    /// Carries out a decision: changes its timers, writes its records, and releases or defers its replies.
     fn apply(
         &mut self,
         epoch: LeaderEpoch,
@@ -396,16 +412,20 @@ impl<S: LeaderState> Shard<S> {
         for change in decision.timers {
             self.timers.change(change);
         }
+
         let in_transaction = decision.in_transaction;
-        let ends = matches!(in_transaction, InTransaction::End(_));
-        assert!(!ends || decision.records.is_empty(), "a transaction marker has no records");
-        if ends || !decision.records.is_empty() {
+        let is_marker = matches!(in_transaction, InTransaction::End(_));
+        assert!(!is_marker || decision.records.is_empty(), "a transaction marker has no records");
+        if is_marker || !decision.records.is_empty() {
             self.write(epoch, decision.records, in_transaction, out);
         }
+
         let mut answers = decision.answers;
         answers.extend(ticket.zip(decision.reply));
         let deadline = self.write_timeout_ms.map(|ms| now.mono.plus_ms(ms));
         let parked = DeferredReplies { answers, effects: decision.effects, deadline };
+
+        // Even a decision without records waits for the latest write, because it may have read uncommitted state.
         match self.writes.back_mut() {
             Some(write) => write.parked.push(parked),
             None => parked.release(out),
@@ -431,10 +451,12 @@ impl<S: LeaderState> Shard<S> {
                 stamp
             }
         };
+
         // Records that fail to replay here would also fail on every replica and at every restart.
         self.replicated.replay_all(stamp, &records).expect("a decision's records can be replayed");
-        let ends = matches!(in_transaction, InTransaction::End(_));
-        self.next_offset = base.plus(records.len() as i64 + i64::from(ends));
+
+        let is_marker = matches!(in_transaction, InTransaction::End(_));
+        self.next_offset = base.plus(records.len() as i64 + i64::from(is_marker));
         self.push_write(UncommittedWrite { base, end: self.next_offset, before, parked: Vec::new() });
         out.push(Output::Append { epoch, base, records, in_transaction });
     }
