@@ -3,8 +3,8 @@
 //! ```text
 //!  append to a log ─► mark ─► wakes the parked fetch ─► take ─► these partitions are read
 //! ```
-//! A fetch therefore costs time in proportion to the changes, not to the number of its partitions. It numbers them
-//! itself, from zero.
+//! A fetch therefore costs time in proportion to the changes, not to the number of its partitions. Each fetch numbers
+//! its own partitions, from zero.
 //!
 //! Invariants, tested by `changes_are_returned_once_and_enough_bytes_wake`:
 //! - A partition that is marked is returned by the next [`ChangedPartitions::take`], once, even if the change does not
@@ -22,9 +22,10 @@ pub const WAKE: u64 = u64::MAX;
 /// What has changed in a partition. The greater change includes the lesser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// Its offsets or its records.
+    /// The partition's offsets or records.
     Log,
-    /// Its role, its ISR or anything else after which the leader must be told a follower's fetch offset again.
+    /// The partition's role, its ISR, or anything else after which the leader must record a follower's fetch offset
+    /// again.
     State,
 }
 
@@ -38,9 +39,9 @@ pub struct ChangedPartitions {
 
 #[derive(Debug, Default)]
 struct State {
-    /// By partition number.
+    /// The pending change of each partition, indexed by partition number.
     marks: Vec<Option<Change>>,
-    /// The numbers that have a mark.
+    /// The numbers of the partitions that have a pending change in `marks`.
     marked: Vec<u32>,
     /// The bytes that have become readable since the last `take`.
     bytes: u64,
@@ -49,18 +50,21 @@ struct State {
 }
 
 impl ChangedPartitions {
-    /// Marks a partition in which `bytes` more have become readable. With 0, the change goes with the next response.
+    /// Marks a partition in which `bytes` more have become readable. With 0 bytes the fetch is not woken, and the
+    /// change goes with its next response.
     #[inline]
     pub fn mark(&self, partition: u32, change: Change, bytes: u64) {
         let mut state = self.state.lock();
         if state.marks.len() <= partition as usize {
             state.marks.resize(partition as usize + 1, None);
         }
+
         let before = state.marks[partition as usize];
         state.marks[partition as usize] = before.max(Some(change));
         if before.is_none() {
             state.marked.push(partition);
         }
+
         let waker = state.add_bytes(bytes);
         drop(state);
         if let Some(waker) = waker {
@@ -76,7 +80,7 @@ impl ChangedPartitions {
         }
     }
 
-    /// Calls `changed` with each marked partition, and clears the marks. It ends the wait of a parked fetch.
+    /// Calls `changed` with each marked partition, and clears the marks. This also ends the wait of a parked fetch.
     #[inline]
     pub fn take(&self, mut changed: impl FnMut(u32, Change)) {
         let state = &mut *self.state.lock();
@@ -114,12 +118,13 @@ impl ChangedPartitions {
         self.state.lock().marks.get(partition as usize).is_some_and(Option::is_some)
     }
 
-    /// Records whether the follower's latest fetch accepts records through the store.
+    /// Records whether the follower's latest fetch accepts records through the object store.
     pub fn set_reads_store(&self, reads_store: bool) {
         self.reads_store.store(reads_store, Ordering::SeqCst);
     }
 
-    /// Returns whether the follower accepts records through the store, so that an append has nothing for it yet.
+    /// Returns whether the follower reads records through the object store, so that a local append gives it nothing to
+    /// fetch yet.
     pub fn reads_store(&self) -> bool {
         self.reads_store.load(Ordering::SeqCst)
     }
@@ -137,7 +142,7 @@ impl ChangedPartitions {
 }
 
 impl State {
-    /// Returns the waker of the parked fetch if that now has enough.
+    /// Counts newly readable bytes. Returns the waker of the parked fetch if there are now as many as it waits for.
     #[inline]
     fn add_bytes(&mut self, bytes: u64) -> Option<Waker> {
         self.bytes = self.bytes.saturating_add(bytes);

@@ -28,10 +28,10 @@ const EVICTION_MS: i64 = 120_000;
 
 /// The partitions of a fetch session.
 pub trait SessionPartitions {
-    /// Returns how many there are.
+    /// Returns the number of partitions.
     fn count(&self) -> usize;
 
-    /// Returns the set in which they report their changes. It also identifies their session.
+    /// Returns the set in which the partitions report their changes. Its address also identifies their session.
     fn changes(&self) -> &Arc<ChangedPartitions>;
 }
 
@@ -44,7 +44,7 @@ pub struct SessionRequest {
     pub epoch: i32,
     /// Whether the request uses topic ids (version 13 and later).
     pub by_id: bool,
-    /// Whether the fetcher is a follower. A consumer's session cannot evict a follower's that is in use.
+    /// Whether the fetcher is a follower. A consumer's session cannot evict a follower's session that is in use.
     pub privileged: bool,
 }
 
@@ -62,7 +62,7 @@ struct FetchSession<T> {
     last_used: MonoTime,
     partition_count: usize,
     changes: Arc<ChangedPartitions>,
-    /// `None` while a fetch has them.
+    /// The session's partitions, or `None` while a fetch has checked them out.
     partitions: Option<T>,
 }
 
@@ -99,6 +99,7 @@ impl<T: SessionPartitions> FetchSessions<T> {
     ) -> i32 {
         assert!(request.epoch <= 0, "only a full fetch opens a session");
         self.close(request.id);
+
         let partition_count = partitions.count();
         if request.epoch < 0
             || partition_count == 0
@@ -106,12 +107,14 @@ impl<T: SessionPartitions> FetchSessions<T> {
         {
             return 0;
         }
+
         let id = loop {
             let id = random();
             if id > 0 && !self.sessions.contains_key(&id) {
                 break id;
             }
         };
+
         let session = FetchSession {
             next_epoch: 1,
             by_id: request.by_id,
@@ -139,13 +142,14 @@ impl<T: SessionPartitions> FetchSessions<T> {
         if session.by_id != request.by_id {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
+
         let partitions = session.partitions.take().ok_or(ErrorCode::INVALID_FETCH_SESSION_EPOCH)?;
         session.next_epoch = if session.next_epoch == i32::MAX { 1 } else { session.next_epoch + 1 };
         session.last_used = now;
         Ok(partitions)
     }
 
-    /// Takes a session's partitions back. They are dropped if it was closed or evicted meanwhile.
+    /// Takes a session's partitions back. The partitions are dropped if the session was closed or evicted meanwhile.
     pub fn check_in(&mut self, id: i32, partitions: T) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         if Arc::ptr_eq(&session.changes, partitions.changes()) {
@@ -168,6 +172,9 @@ impl<T: SessionPartitions> FetchSessions<T> {
         if self.sessions.len() < self.slots {
             return true;
         }
+
+        // The session that has been idle longest is evicted first. Without an idle one, the victim is the least
+        // valuable old session, if the new one is worth more: a follower's counts most, then the size.
         let old = |since: MonoTime| now > since.plus_ms(EVICTION_MS);
         let stale = self.sessions.iter().filter(|(_, session)| old(session.last_used));
         let victim = stale.min_by_key(|(_, session)| session.last_used).or_else(|| {

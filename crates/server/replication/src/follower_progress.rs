@@ -53,10 +53,11 @@ struct Follower {
     epoch: BrokerEpoch,
     /// Whether the metadata shows this broker epoch as unfenced and not in controlled shutdown.
     is_alive: bool,
-    /// The last time at which it was caught up with the leader's log end offset.
+    /// The last time at which the follower was caught up with the leader's log end offset.
     caught_up_at: MonoTime,
+    /// The time of the follower's last fetch, and the leader's end offset at that time.
     last_fetch: (MonoTime, Offset),
-    /// Whether it was removed from the ISR for lag, and its fetch offset has not changed since.
+    /// Whether the follower was removed from the ISR for lag, and its fetch offset has not changed since.
     is_stalled: bool,
 }
 
@@ -72,12 +73,13 @@ impl Followers {
         let before = self.known.get(&node).filter(|before| before.epoch == epoch);
         let caught_up_at = match before {
             _ if end >= leader_end => now.mono,
-            // It reached the leader's log end offset as of its previous fetch, so it was caught up at that
-            // time.
+            // The follower reached the offset at which the leader ended during its previous fetch, so it counts as
+            // caught up at the time of that fetch.
             Some(before) if end >= before.last_fetch.1 => before.last_fetch.0.max(before.caught_up_at),
             Some(before) => before.caught_up_at,
             None => MonoTime(0),
         };
+
         let last_fetch = (now.mono, leader_end);
         let is_stalled = before.is_some_and(|before| before.is_stalled && before.end == end);
         let follower = Follower { end, log_start, epoch, is_alive, caught_up_at, last_fetch, is_stalled };
@@ -95,7 +97,9 @@ impl Followers {
     /// Marks the follower as unfenced if its fetches carry this broker epoch. Returns whether they do.
     pub fn is_alive(&mut self, node: NodeId, epoch: BrokerEpoch) -> bool {
         let follower = self.known.get_mut(&node).filter(|follower| follower.epoch == epoch);
-        follower.map(|follower| follower.is_alive = true).is_some()
+        let Some(follower) = follower else { return false };
+        follower.is_alive = true;
+        true
     }
 
     /// Returns the high watermark: the minimum of the leader's offset `own` and the log end offsets of

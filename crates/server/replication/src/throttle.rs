@@ -15,6 +15,7 @@
 
 use base::time::{MonoTime, Now};
 
+/// The longest wait that [`Throttle::next_check`] returns.
 const CHECK_INTERVAL_MS: i64 = 200;
 
 /// A byte rate limiter.
@@ -36,7 +37,11 @@ impl Throttle {
 
     /// Applies a rate to the bytes that are not paid off yet. Without a rate nothing is owed.
     pub fn set_rate(&mut self, rate: Option<i64>, now: Now) {
-        let Some(rate) = rate.map(|rate| rate.max(1)) else { return *self = Self::default() };
+        let Some(rate) = rate.map(|rate| rate.max(1)) else {
+            *self = Self::default();
+            return;
+        };
+
         let left_ns = self.paid_at.since(now.mono).as_nanos() * self.rate as u128 / rate as u128;
         self.paid_at = MonoTime(now.mono.0.saturating_add(u64::try_from(left_ns).unwrap_or(u64::MAX)));
         self.rate = rate;
