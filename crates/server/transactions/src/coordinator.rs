@@ -34,8 +34,8 @@ pub struct TransactionCoordinator {
     /// Transactions in PrepareCommit or PrepareAbort, with the partitions that still lack a marker. An entry
     /// outlives its last marker, so that the Complete record can be appended again if its append fails.
     pending_markers: BTreeMap<TransactionalId, Ending>,
-    /// For each of those, the log end offset when its markers were last requested. The request waits until that
-    /// offset is committed, so a rollback below it drops the request.
+    /// For each transaction in `pending_markers`, the log end offset when its markers were last requested. The request
+    /// waits until that offset is committed, so a rollback below it drops the request.
     markers_requested_at: HashMap<TransactionalId, Offset>,
     /// AddPartitionsToTxn requests for the next transaction, parked until the previous one completes.
     parked: BTreeMap<TransactionalId, Vec<AddPartitionsRequest>>,
@@ -46,13 +46,13 @@ pub struct TransactionCoordinator {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
     /// The periodic scan that aborts timed-out transactions.
-    Late,
+    TimeoutScan,
     /// The periodic scan that expires unused transactional ids.
     Expiry,
     /// The end of the backoff before a transaction's missing markers are sent again.
     Markers(TransactionalId),
     /// The timeout of the AddPartitionsToTxn requests that are parked on this transactional id.
-    Patience(TransactionalId),
+    ParkedTimeout(TransactionalId),
 }
 
 /// The read-only inputs of a decision.
@@ -74,8 +74,14 @@ impl<'a> Context<'a> {
 impl TransactionCoordinator {
     /// Creates a coordinator that is not the leader yet.
     pub fn new(settings: Settings) -> Self {
-        let (epoch_bumps, pending_markers, markers_requested_at, parked, expiry_clock) = Default::default();
-        Self { settings, epoch_bumps, pending_markers, markers_requested_at, parked, expiry_clock }
+        Self {
+            settings,
+            epoch_bumps: HashMap::new(),
+            pending_markers: BTreeMap::new(),
+            markers_requested_at: HashMap::new(),
+            parked: BTreeMap::new(),
+            expiry_clock: ExpiryClock::default(),
+        }
     }
 
     /// Returns the current settings.
@@ -83,7 +89,7 @@ impl TransactionCoordinator {
         &self.settings
     }
 
-    /// Sends the markers of each prepared transaction that has no marker state.
+    /// Sends the markers of each prepared transaction that has no entry in `pending_markers`.
     fn resume_ending(&mut self, context: Context<'_>, decision: &mut Decision) {
         let untracked = context.transactions.ending().filter(|id| !self.pending_markers.contains_key(*id));
         for id in untracked.cloned().collect::<Vec<_>>() {
@@ -172,15 +178,20 @@ impl LeaderState for TransactionCoordinator {
 
     fn restored(&mut self, view: View<'_, Transactions>, now: Now) -> Decision {
         let context = Context::new(&view, now);
-        // Only dropped requests are repeated: a second one in flight could end the producer's next transaction.
+
+        // Only marker requests that the rollback dropped are repeated: a second request in flight could end the
+        // producer's next transaction.
         self.pending_markers.retain(|id, _| self.markers_requested_at.get(id) <= Some(&context.log_end));
         self.prune_pending_markers(context);
+
         // Where all markers are written, the Complete record may have been rolled back: schedule it again.
         let all_written = self.pending_markers.iter().filter(|(_, ending)| ending.untold.is_empty());
         let timers = all_written.map(|(id, _)| markers::arm_retry(id, now)).collect();
+
         let parked = std::mem::take(&mut self.parked).into_values().flatten();
         let answers = parked.map(|request| request.reply_with(ErrorCode::CONCURRENT_TRANSACTIONS)).collect();
         let mut decision = Decision { timers, answers, ..Decision::nothing() };
+
         // The marker state may have been dropped or replaced while the Complete record was uncommitted.
         self.resume_ending(context, &mut decision);
         decision
@@ -189,10 +200,10 @@ impl LeaderState for TransactionCoordinator {
     fn timer(&mut self, view: View<'_, Transactions>, now: Now, timer: Timer) -> Decision {
         let context = Context::new(&view, now);
         match timer {
-            Timer::Late => self.abort_timed_out(context),
+            Timer::TimeoutScan => self.abort_timed_out(context),
             Timer::Expiry => self.expire(context),
             Timer::Markers(id) => self.retry_markers(context, &id),
-            Timer::Patience(id) => {
+            Timer::ParkedTimeout(id) => {
                 let parked = self.parked.remove(&id).unwrap_or_default().into_iter();
                 let refused = parked.map(|request| request.reply_with(ErrorCode::CONCURRENT_TRANSACTIONS));
                 Decision { answers: refused.collect(), ..Decision::nothing() }

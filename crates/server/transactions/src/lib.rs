@@ -2,12 +2,15 @@
 //! (KIP-98, KIP-890).
 //!
 //! ```text
-//!  Verb ─► TransactionCoordinator::decide ─► records of __transaction_state ─► Transactions::replay
-//!               │                                   │ committed
-//!               └ pending markers ◄────────── WriteMarkers ─► each partition ─► MarkersWritten
+//!  TransactionRequest ─► TransactionCoordinator::decide ─► records of __transaction_state ─► Transactions::replay
+//!                             │                                   │ committed
+//!                             └ pending markers ◄────────── WriteMarkers ─► each partition ─► MarkersWritten
 //! ```
 //! There is one state machine for each partition of `__transaction_state`, and a transactional id belongs to
 //! the partition that it hashes to. The crate does no I/O, reads no clock and draws no random numbers.
+//!
+//! Read [`request`] for what the coordinator is asked, [`state`] for a transaction and its transitions, and then
+//! [`coordinator`], which has one module per request. [`record`] is the format of the log.
 //!
 //! Invariants, with the tests that check them. A record is committed once it is below the high watermark of
 //! `__transaction_state`. The invariants assume that no unclean leader election loses such a record.
@@ -19,15 +22,15 @@
 //! - A transactional id's next transaction begins only after every partition of the previous one has
 //!   acknowledged its marker (asserted in `Transaction::with_partitions`, and when the Complete record is
 //!   built). A partition that was deleted, has an old message format or has a later transaction of the producer
-//!   needs no marker. An AddPartitionsToTxn
-//!   that comes earlier waits for completion, and gets CONCURRENT_TRANSACTIONS if that takes too long. If a
-//!   partition has seen a newer coordinator, the coordinator stops retrying, and the transaction stays prepared until a
-//!   new election or a rollback resends its markers.
+//!   needs no marker. An AddPartitionsToTxn that comes earlier waits for completion, and gets
+//!   CONCURRENT_TRANSACTIONS if that takes too long. If a partition has seen a newer coordinator, the coordinator
+//!   stops retrying, and the transaction stays prepared until a new election or a rollback resends its markers.
 //! - The result of a marker write counts only in the coordinator epoch that sent it
 //!   (`a_marker_result_of_an_earlier_coordinator_epoch_is_ignored`).
 //!
-//! These cover only the coordinator's markers. A partition can also get an abort marker without it: from an
-//! operator's WriteTxnMarkers, or from a leader that has lost the original marker and cannot learn the result.
+//! The invariants cover only the coordinator's markers. A partition can also get an abort marker without the
+//! coordinator: from an operator's WriteTxnMarkers, or from a leader that has lost the original marker and cannot
+//! learn the result.
 
 pub mod coordinator;
 pub mod record;

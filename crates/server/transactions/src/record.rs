@@ -17,7 +17,7 @@ use wire::reader::Reader;
 
 use crate::TransactionalId;
 
-/// The record type in the key. There is only one.
+/// The record type in the key. The transaction log has no other type.
 const TYPE: i16 = 0;
 
 /// A record of the transaction log.
@@ -42,6 +42,7 @@ impl Record {
             return Ok(None);
         }
         let id = Arc::from(TransactionLogKey::decode(&mut key, 0)?.transactional_id);
+
         let Some(value) = value else { return Ok(Some(Self { id, version: 0, value: None })) };
         let mut value = Reader::new(value);
         let version = value.i16()?;
@@ -55,6 +56,7 @@ impl Record {
     pub fn encode(&self, out: &mut Output) -> Result<Option<usize>, EncodeError> {
         out.put_i16(TYPE);
         TransactionLogKey { transactional_id: self.id.to_string() }.encode(0, out)?;
+
         let Some(value) = &self.value else { return Ok(None) };
         let begin = out.len();
         out.put_i16(self.version);

@@ -47,7 +47,7 @@ pub enum TransactionRequest {
         /// The partitions to verify.
         partitions: Vec<TopicPartition>,
     },
-    /// EndTxn.
+    /// EndTxn: commits or aborts the transaction.
     EndTxn {
         /// The transactional id.
         id: TransactionalId,
@@ -57,7 +57,7 @@ pub enum TransactionRequest {
         committed: bool,
         /// The client's transaction version: 0 or 2.
         version: i16,
-        /// As in [`TransactionRequest::InitProducerId`].
+        /// A newly allocated producer id, set when the request is resubmitted after [`Reply::WantsProducerId`].
         fresh: Option<ProducerId>,
     },
     /// The result of a [`WriteMarkers`].
@@ -80,7 +80,7 @@ pub enum TransactionRequest {
     Settings(Settings),
 }
 
-/// The configs and the feature level that the coordinator uses. They are not in the transaction log.
+/// The configs and the feature level that the coordinator uses. None of these is stored in the transaction log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The finalized level of `transaction.version`.
@@ -124,9 +124,9 @@ pub struct WriteMarkers {
 pub struct Ending {
     /// The producer id and epoch that the markers carry.
     pub producer: Producer,
-    /// A partition has a later transaction of the producer, so the coordinator has lost records.
+    /// Whether a partition has a later transaction of the producer, which means that the coordinator has lost records.
     pub is_overtaken: bool,
-    /// Whether they are commit markers. Otherwise they are abort markers.
+    /// Whether the markers commit the transaction. Otherwise they abort it.
     pub committed: bool,
     /// The transaction version with which the transaction ended.
     pub version: i16,

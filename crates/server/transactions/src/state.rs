@@ -155,6 +155,7 @@ impl ReplicatedState for Transactions {
         } else {
             self.ending.remove(&record.id);
         }
+
         match transaction {
             Some(transaction) if transaction.state != State::Dead => {
                 self.ids.insert(record.id.clone(), Arc::new(transaction));
@@ -216,6 +217,7 @@ impl Transaction {
         began.is_some_and(|began| began.plus_ms(self.timeout_ms.into()) < now)
     }
 
+    /// Returns a copy with the changes that every transition makes: the update time and the previous producer id.
     fn updated_at(&self, now: WallTime) -> Self {
         Self { previous_id: self.producer.id, changed: now, ..self.clone() }
     }
@@ -226,13 +228,20 @@ impl Transaction {
             self.state != State::Ongoing && !self.state.is_ending(),
             "InitProducerId never drops an unfinished transaction"
         );
-        let (state, partitions) = Default::default();
-        Self { state, producer, timeout_ms, partitions, began: None, ..self.updated_at(now) }
+        Self {
+            state: State::Empty,
+            producer,
+            timeout_ms,
+            partitions: BTreeMap::new(),
+            began: None,
+            ..self.updated_at(now)
+        }
     }
 
     /// Returns the transition to Ongoing with these partitions added.
     pub(crate) fn with_partitions(&self, added: &[TopicPartition], version: i16, now: WallTime) -> Self {
         assert!(!self.state.is_ending(), "a transaction begins only after the previous one has completed");
+
         let mut next = Self { state: State::Ongoing, version, ..self.updated_at(now) };
         if self.state != State::Ongoing {
             next.began = Some(now);
@@ -247,10 +256,12 @@ impl Transaction {
     /// `fenced`, so that later requests of the old epoch are rejected.
     pub(crate) fn prepared(&self, committed: bool, version: i16, fenced: bool, now: WallTime) -> Self {
         assert!(!self.state.is_ending(), "the result of a prepared transaction never changes");
+
         let mut next = Self { version, ..self.updated_at(now) };
         next.state = if committed { State::PrepareCommit } else { State::PrepareAbort };
         if fenced || version >= EPOCH_A_TRANSACTION {
-            // Only a producer that took the fencing epoch saturates. Its next id follows this transaction.
+            // The epoch saturates only for a producer that already has the epoch reserved for fencing. That producer
+            // gets a new id after this transaction.
             next.producer.epoch = ProducerEpoch(self.producer.epoch.0.saturating_add(1));
         }
         if self.state != State::Ongoing {
@@ -309,6 +320,7 @@ impl Transaction {
             partition_ids: indexes.iter().copied().collect(),
             ..PartitionsSchema::default()
         });
+
         let mut value = TransactionLogValue {
             producer_id: self.producer.id.0,
             producer_epoch: self.producer.epoch.0,
@@ -319,6 +331,7 @@ impl Transaction {
             transaction_start_timestamp_ms: self.began.map_or(-1, |began| began.0),
             ..TransactionLogValue::default()
         };
+
         let version = version.min(1);
         // Value version 0 has no tagged fields.
         if version > 0 {

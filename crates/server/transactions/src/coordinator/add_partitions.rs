@@ -25,6 +25,8 @@ impl AddPartitionsRequest {
 }
 
 impl TransactionCoordinator {
+    /// Adds partitions to the producer's transaction. With `may_wait`, a request that arrives while the previous
+    /// transaction is still ending is parked instead of refused.
     pub(super) fn add_partitions(
         &mut self,
         context: Context<'_>,
@@ -42,7 +44,7 @@ impl TransactionCoordinator {
                 let parked = self.parked.entry(id.clone()).or_default();
                 let is_first = parked.is_empty();
                 parked.push(request);
-                let timeout = arm(Timer::Patience(id.clone()), context.now, self.settings.patience_ms);
+                let timeout = arm(Timer::ParkedTimeout(id.clone()), context.now, self.settings.patience_ms);
                 let timers = if is_first { vec![timeout] } else { Vec::new() };
                 Decision { timers, ..Decision::nothing() }
             }
@@ -50,7 +52,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Replies to the requests that were parked until `transaction` completed. They begin the next
+    /// Replies to the requests that were parked until `transaction` completed. These requests begin the next
     /// transaction.
     pub(super) fn resume_parked(
         &mut self,
@@ -60,18 +62,23 @@ impl TransactionCoordinator {
         decision: &mut Decision,
     ) {
         let Some(parked) = self.parked.remove(id) else { return };
-        decision.timers.push(TimerChange::Cancel(Timer::Patience(id.clone())));
+        decision.timers.push(TimerChange::Cancel(Timer::ParkedTimeout(id.clone())));
+
         let mut changed = false;
         for request in parked {
-            let validated = validate_producer(Some(&transaction), request.producer)
-                .map(|transaction| add(transaction, &request, context));
-            let code = validated.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
-            if let Ok(Some(next)) = validated {
-                transaction = next;
-                changed = true;
-            }
+            let code = match validate_producer(Some(&transaction), request.producer) {
+                Ok(current) => {
+                    if let Some(next) = add(current, &request, context) {
+                        transaction = next;
+                        changed = true;
+                    }
+                    ErrorCode::NONE
+                }
+                Err(code) => code,
+            };
             decision.answers.push(request.reply_with(code));
         }
+
         if changed {
             decision.records.push(self.record(id, &transaction));
         }
@@ -95,7 +102,7 @@ fn validate_producer(
     producer: Producer,
 ) -> Result<&Transaction, ErrorCode> {
     let transaction = transaction.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
-    // With version 2 the client learns its next id and epoch before the markers are written.
+    // With transaction version 2, the client learns its next id and epoch before the markers are written.
     if transaction.state.is_ending() && producer == transaction.producer_after_completion() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }

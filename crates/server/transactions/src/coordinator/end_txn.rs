@@ -27,6 +27,7 @@ enum EndTxnOutcome {
 }
 
 impl TransactionCoordinator {
+    /// Commits or aborts the producer's transaction. `new_id` is used only if the producer's epochs are exhausted.
     pub(super) fn end_txn(
         &mut self,
         context: Context<'_>,
@@ -39,10 +40,13 @@ impl TransactionCoordinator {
         let Some(transaction) = context.transactions.get(id) else {
             return refuse(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
         };
-        let outcome = match version >= EPOCH_A_TRANSACTION {
-            true => validate_with_epoch_bump(transaction, producer, committed),
-            false => validate_without_epoch_bump(transaction, producer, committed),
+
+        let outcome = if version >= EPOCH_A_TRANSACTION {
+            validate_with_epoch_bump(transaction, producer, committed)
+        } else {
+            validate_without_epoch_bump(transaction, producer, committed)
         };
+
         match outcome {
             Err(code) => refuse(code),
             Ok(EndTxnOutcome::AlreadyComplete) => Decision::reply(Reply::Producer(Ok(transaction.producer))),
@@ -52,6 +56,7 @@ impl TransactionCoordinator {
                     let Some(new_id) = new_id else { return Decision::reply(Reply::WantsProducerId) };
                     prepared.next_id = new_id;
                 }
+
                 let mut decision = Decision::reply(Reply::Producer(Ok(prepared.producer_after_completion())));
                 self.write_prepare(context, id, &prepared, &mut decision);
                 decision
@@ -105,10 +110,13 @@ fn validate_with_epoch_bump(
     producer: Producer,
     committed: bool,
 ) -> Result<EndTxnOutcome, ErrorCode> {
-    // The client is ending its next transaction while this one's markers are in flight. It must retry.
+    // The client is ending its next transaction while the markers of the previous one are in flight, so the client
+    // must retry.
     if transaction.state.is_ending() && producer == transaction.producer_after_completion() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
+
+    // A retry carries the epoch from before the bump, or the previous producer id if the bump replaced the id.
     let is_current = transaction.producer.epoch == producer.epoch;
     let is_retry_after_id_change = transaction.is_retry_of_last_epoch(producer);
     let is_retry = is_retry_after_id_change
@@ -116,6 +124,7 @@ fn validate_with_epoch_bump(
     if transaction.producer.id != producer.id && !is_retry_after_id_change {
         return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
     }
+
     let is_valid = match transaction.state {
         State::Empty | State::Ongoing | State::Dead => is_current,
         State::PrepareCommit | State::PrepareAbort => is_retry,
@@ -124,6 +133,7 @@ fn validate_with_epoch_bump(
     if !is_valid {
         return Err(ErrorCode::PRODUCER_FENCED);
     }
+
     let is_same_result = transaction.is_committed() == committed;
     match transaction.state {
         State::Ongoing => Ok(EndTxnOutcome::Prepare),

@@ -32,6 +32,8 @@ pub(super) struct EpochBump {
 }
 
 impl TransactionCoordinator {
+    /// Assigns a producer id and epoch. `expected` is the pair that a recovering producer sends, and `new_id` is a
+    /// newly allocated id, which the caller provides after [`Reply::WantsProducerId`].
     pub(super) fn init_producer_id(
         &mut self,
         context: Context<'_>,
@@ -48,10 +50,11 @@ impl TransactionCoordinator {
         if expected.is_some_and(|expected| !is_valid_producer_id(transaction, expected)) {
             return refuse(ErrorCode::PRODUCER_FENCED);
         }
+
         match transaction.state {
             State::PrepareCommit | State::PrepareAbort => refuse(ErrorCode::CONCURRENT_TRANSACTIONS),
             State::Ongoing => {
-                // Abort the open transaction. The client retries until that completes, and then gets a new
+                // The open transaction is aborted. The client retries until the abort completes, and then gets a new
                 // epoch.
                 let prepared = transaction.prepared(false, self.settings.transaction_version, true, now);
                 let mut decision = refuse(ErrorCode::CONCURRENT_TRANSACTIONS);
@@ -93,9 +96,11 @@ impl TransactionCoordinator {
             }
             return Ok(next);
         };
+
         if expected.epoch == current.epoch {
             return Ok(self.bump_for(id, transaction, expected, new_id));
         }
+
         // A retry after a lost response names the epoch before the last bump.
         match self.last_epoch(id, transaction) {
             last_epoch if last_epoch != Some(expected.epoch) => Err(ErrorCode::PRODUCER_FENCED),
@@ -107,7 +112,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Bumps the epoch at the request of `holder`, and remembers that for a retry of the request.
+    /// Bumps the epoch at the request of `holder`, and remembers the bump for a retry of the request.
     fn bump_for(
         &mut self,
         id: &TransactionalId,
@@ -129,6 +134,7 @@ impl TransactionCoordinator {
             let ProducerEpoch(epoch) = transaction.producer.epoch;
             return Some(ProducerEpoch(if epoch > 0 { epoch - 1 } else { i16::MAX - 1 }));
         }
+
         let bump = self.epoch_bumps.get(id).filter(|bump| bump.producer == transaction.producer);
         bump.map(|bump| bump.last_epoch)
     }

@@ -12,7 +12,7 @@ use crate::{TopicPartition, TransactionalId};
 const RETRY_BACKOFF_MS: i64 = 100;
 
 impl TransactionCoordinator {
-    /// Schedules markers for all partitions of a transaction. They are sent once the Prepare record is
+    /// Schedules markers for all partitions of a transaction. The markers are sent once the Prepare record is
     /// committed.
     pub(super) fn send_markers(
         &mut self,
@@ -34,6 +34,8 @@ impl TransactionCoordinator {
         decision.effects.push(WriteMarkers { id: id.clone(), ending });
     }
 
+    /// Handles the result of a marker write: the partitions in `done` now have their marker. Completes the transaction
+    /// if no marker is missing, and otherwise schedules a retry.
     pub(super) fn markers_written(
         &mut self,
         context: Context<'_>,
@@ -51,6 +53,7 @@ impl TransactionCoordinator {
             self.pending_markers.remove(id);
             return Decision::nothing();
         }
+
         for partition in done {
             ending.untold.remove(partition);
         }
@@ -81,12 +84,15 @@ impl TransactionCoordinator {
         );
         let prepared = context.transactions.get(id).filter(|transaction| transaction.state.is_ending());
         let Some(prepared) = prepared else { return Decision::nothing() };
+
         let mut completed = prepared.completed(context.now.wall);
         if self.pending_markers[id].is_overtaken && completed.producer.id == prepared.producer.id {
-            // It is unknown how many epochs were lost, and the partitions reject each of them.
+            // The coordinator has lost records, so it cannot know how many epochs the producer has used, and the
+            // partitions reject each of those. Only a new producer id is safe.
             tracing::warn!(%id, producer = %completed.producer.id, "a partition has later transactions than the coordinator; the producer is fenced, and its successor gets a new id");
             completed.exhaust_epochs();
         }
+
         let mut decision = Decision { records: vec![self.record(id, &completed)], ..Decision::nothing() };
         self.resume_parked(context, id, completed, &mut decision);
         decision

@@ -12,7 +12,7 @@ const BATCH_IDS_MAX: usize = 500;
 
 impl TransactionCoordinator {
     pub(super) fn arm_timeout_scan(&self, now: Now) -> TimerChange<Timer> {
-        arm(Timer::Late, now, self.settings.abort_interval_ms)
+        arm(Timer::TimeoutScan, now, self.settings.abort_interval_ms)
     }
 
     pub(super) fn arm_expiry_scan(&self, now: Now) -> TimerChange<Timer> {
@@ -22,6 +22,7 @@ impl TransactionCoordinator {
     /// Aborts timed-out transactions, and bumps their epochs to fence the producers.
     pub(super) fn abort_timed_out(&mut self, context: Context<'_>) -> Decision {
         self.prune_pending_markers(context);
+
         let now = context.now.wall;
         let timed_out = context.transactions.iter().filter(|(_, transaction)| transaction.is_timed_out(now));
         let mut decision = Decision::nothing();
@@ -32,15 +33,18 @@ impl TransactionCoordinator {
             self.write_prepare(context, id, &prepared, &mut decision);
             count += 1;
         }
+
+        // A full batch may have left more transactions behind, so the scan then runs again at once.
         let next = if count < BATCH_IDS_MAX {
             self.arm_timeout_scan(context.now)
         } else {
-            arm(Timer::Late, context.now, 0)
+            arm(Timer::TimeoutScan, context.now, 0)
         };
         decision.timers.push(next);
         decision
     }
 
+    /// Writes tombstones for transactional ids that were not used for `transactional.id.expiration.ms`.
     pub(super) fn expire(&mut self, context: Context<'_>) -> Decision {
         let cutoff =
             self.expiry_clock.read(context.now).wall.plus_ms(-i64::from(self.settings.expiration_ms));
@@ -49,14 +53,18 @@ impl TransactionCoordinator {
         let unused = transactions
             .filter(|(_, transaction)| is_unused(transaction.state) && transaction.changed <= cutoff)
             .take(BATCH_IDS_MAX);
+
         let records: Vec<_> =
             unused.map(|(id, _)| Record { id: id.clone(), version: 0, value: None }).collect();
         for record in &records {
             self.epoch_bumps.remove(&record.id);
         }
-        let next = match records.len() < BATCH_IDS_MAX {
-            true => self.arm_expiry_scan(context.now),
-            false => arm(Timer::Expiry, context.now, 0),
+
+        // A full batch may have left more ids behind, so the scan then runs again at once.
+        let next = if records.len() < BATCH_IDS_MAX {
+            self.arm_expiry_scan(context.now)
+        } else {
+            arm(Timer::Expiry, context.now, 0)
         };
         Decision { records, timers: vec![next], ..Decision::nothing() }
     }
