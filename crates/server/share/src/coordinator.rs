@@ -94,7 +94,7 @@ pub struct ShareCoordinator {
     /// The bound that the last pruning computed. It is applied one interval later, when the snapshots above
     /// it are on disk.
     prunable: Offset,
-    /// A round of cold snapshots did not fit into one batch.
+    /// Whether a round of cold snapshots did not fit into one batch, and is still under way.
     is_snapshotting: bool,
 }
 
@@ -104,15 +104,18 @@ impl ShareCoordinator {
         Self { image, config, prunable: Offset::ZERO, is_snapshotting: false }
     }
 
+    /// Runs an operation on one share partition, and returns the record to write, if any, with the reply.
     fn run(&self, store: &Store, key: &Key, operation: Operation, now: Now) -> Result<Decision, Refusal> {
         if key.partition.0 < 0 {
             return Err(Refusal::invalid_request("The partition id cannot be a negative number."));
         }
+
         let stored = store.get(key);
         let initialized = |verb: &str| {
             let message = || format!("{verb} operation on uninitialized share partition not allowed.");
             stored.ok_or_else(|| Refusal::invalid_request(message()))
         };
+
         let (record, state) = match operation {
             Operation::Initialize { state_epoch, start_offset } => {
                 (self.initialize(key, stored, state_epoch, start_offset, now)?, State::default())
@@ -130,12 +133,15 @@ impl ShareCoordinator {
             }
             Operation::Delete => (stored.map(|_| store::tombstone(key)), State::default()),
         };
+
+        // The partition's existence is checked last, so an operation's own error takes precedence.
         if self.image.partition(key.topic, key.partition).is_none() {
             return Err(Refusal::of(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         }
         Ok(Decision::write(record.into_iter().collect(), Ok(state)))
     }
 
+    /// Returns the snapshot that creates or resets a share partition's state, or `None` for a duplicate request.
     fn initialize(
         &self,
         key: &Key,
@@ -144,7 +150,8 @@ impl ShareCoordinator {
         start_offset: i64,
         now: Now,
     ) -> Result<Option<ShareRecord>, Refusal> {
-        let (mut snapshot_epoch, mut leader_epoch) = (0, 0);
+        let mut snapshot_epoch = 0;
+        let mut leader_epoch = 0;
         if let Some(stored) = stored {
             fence(
                 state_epoch != -1 && stored.state.state_epoch > state_epoch,
@@ -154,19 +161,23 @@ impl ShareCoordinator {
             if stored.state.state_epoch == state_epoch && start_offset == NO_START_OFFSET {
                 return Ok(None);
             }
-            (snapshot_epoch, leader_epoch) = (stored.next_snapshot_epoch(), stored.state.leader_epoch);
+            snapshot_epoch = stored.next_snapshot_epoch();
+            leader_epoch = stored.state.leader_epoch;
         }
+
         if start_offset != NO_START_OFFSET
             && let Some(partition) = self.image.partition(key.topic, key.partition)
         {
             // The offset refers to the current leader's log, which a later leader compares with its own.
             leader_epoch = leader_epoch.max(partition.leader_epoch.0);
         }
+
         let complete_count = if start_offset == NO_START_OFFSET { -1 } else { 0 };
         let state = State { state_epoch, leader_epoch, start_offset, complete_count, batches: Vec::new() };
         Ok(Some(store::snapshot(key, snapshot_epoch, &state, now.wall.0, now.wall.0)))
     }
 
+    /// Checks the epochs of a WriteShareGroupState update, and returns the record that applies it.
     fn write(
         &self,
         key: &Key,
@@ -178,10 +189,13 @@ impl ShareCoordinator {
         let is_older = |epoch: i32, current: i32| epoch != -1 && epoch < current;
         fence(is_older(update.leader_epoch, current.leader_epoch), ErrorCode::FENCED_LEADER_EPOCH)?;
         fence(is_older(update.state_epoch, current.state_epoch), ErrorCode::FENCED_STATE_EPOCH)?;
-        // A write that timed out may arrive after its successor.
+
+        // A write that timed out may arrive after its successor, and must not move the start offset back.
         if update.start_offset != NO_START_OFFSET && update.start_offset < current.start_offset {
-            (update.start_offset, update.complete_count) = (current.start_offset, current.complete_count);
+            update.start_offset = current.start_offset;
+            update.complete_count = current.complete_count;
         }
+
         update.leader_epoch = current.leader_epoch;
         update.batches = normalize(&update.batches, update.start_offset);
         Ok(self.update(key, stored, &update, now))
@@ -193,6 +207,7 @@ impl ShareCoordinator {
         if stored.updates < self.config.share_coordinator_snapshot_update_records_per_snapshot {
             return store::update(key, stored.snapshot_epoch, update);
         }
+
         let mut state = stored.state.clone();
         state.apply(update);
         store::snapshot(key, stored.next_snapshot_epoch(), &state, now.wall.0, now.wall.0)
@@ -208,7 +223,8 @@ impl ShareCoordinator {
         TimerChange::Arm(timer, now.mono.plus_ms(interval_ms.into()))
     }
 
-    /// Writes as many of `records` as fit into one batch, and repeats the timer at once if there are more.
+    /// Writes as many of `records` as fit into one batch, and repeats the timer at once if there are more. The flag in
+    /// the result says whether there are.
     fn write_batch(
         &self,
         timer: Timer,
@@ -228,10 +244,12 @@ impl ShareCoordinator {
         (decision, false)
     }
 
+    /// Snapshots the share partitions whose last snapshot is older than the interval, so that the log can be pruned.
     fn snapshot_cold(&mut self, store: &Store, now: Now) -> Decision {
         // In a log that only has cold snapshots there is nothing to prune.
         let has_traffic =
             self.is_snapshotting || store.entries().any(|(_, stored)| !stored.is_cold_snapshot());
+
         let age_ms = i64::from(self.config.share_coordinator_cold_partition_snapshot_interval_ms);
         let cold = store
             .entries()
@@ -239,12 +257,14 @@ impl ShareCoordinator {
         let records = cold.map(|(key, stored)| {
             store::snapshot(key, stored.next_snapshot_epoch(), &stored.state, stored.create_ms, now.wall.0)
         });
+
         let (decision, has_more) = self.write_batch(Timer::SnapshotCold, records, now);
         self.is_snapshotting = has_more;
         decision
     }
 }
 
+/// Fails with `code` if `is_fenced`.
 fn fence(is_fenced: bool, code: ErrorCode) -> Result<(), Refusal> {
     if is_fenced { Err(Refusal::of(code)) } else { Ok(()) }
 }
@@ -272,7 +292,8 @@ impl LeaderState for ShareCoordinator {
                 if image.topic_count() < self.image.topic_count() {
                     decision.timers.push(TimerChange::Arm(Timer::RemoveDeleted, now.mono));
                 }
-                (self.image, self.config) = (image, config);
+                self.image = image;
+                self.config = config;
                 decision
             }
         }
@@ -301,8 +322,10 @@ impl LeaderState for ShareCoordinator {
                     .entries()
                     .chain(view.replicated.entries())
                     .map(|(_, stored)| stored.snapshot_offset);
-                let due =
-                    std::mem::replace(&mut self.prunable, needed.fold(view.high_watermark, Offset::min));
+                let oldest_needed = needed.fold(view.high_watermark, Offset::min);
+
+                // The new bound is applied only at the next pruning, when the snapshots above it are on disk.
+                let due = std::mem::replace(&mut self.prunable, oldest_needed);
                 let effects = Vec::from_iter((due > Offset::ZERO).then_some(due));
                 Decision { effects, timers: vec![self.arm(timer, now)], ..Decision::nothing() }
             }

@@ -5,6 +5,9 @@
 //!                                  └────── on the partition's leader ──┘
 //! ```
 //! Membership and assignment are in the `groups` crate.
+//!
+//! Read [`state`] first, which is what is stored. [`partition`] delivers records on the partition's leader, helped by
+//! [`settings`], [`sessions`] and [`log_batches`]. [`coordinator`] stores the state.
 
 pub mod coordinator;
 pub mod log_batches;

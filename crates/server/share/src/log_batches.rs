@@ -17,9 +17,9 @@ pub struct LogBatch {
     pub first_offset: Option<i64>,
     /// One past the last offset.
     pub end_offset: i64,
-    /// Its position in the range.
+    /// The batch's byte positions in the range.
     pub bytes: Range<usize>,
-    /// Whether it is a transaction marker, or has no records left after compaction.
+    /// Whether the batch is a transaction marker, or has no records left after compaction.
     pub has_no_data: bool,
     /// The producer id of a transactional batch.
     pub transaction: Option<i64>,
@@ -29,6 +29,7 @@ pub struct LogBatch {
 pub struct LogBatches<'a> {
     piece: &'a Piece,
     position: usize,
+    /// The bytes last read from `piece`, which begin at `chunk_position`.
     chunk: Piece,
     chunk_position: usize,
 }
@@ -39,6 +40,7 @@ impl<'a> LogBatches<'a> {
         Self { piece, position: 0, chunk: Piece::default(), chunk_position: 0 }
     }
 
+    /// Reads the next batch's header. Returns `None` if the range ends inside that batch.
     fn read(&mut self) -> io::Result<Option<LogBatch>> {
         let length = self.piece.len();
         if self.chunk_position + self.chunk.len() < length.min(self.position + BATCH_HEADER_SIZE) {
@@ -46,11 +48,10 @@ impl<'a> LogBatches<'a> {
                 slice(self.piece, self.position..length.min(self.position + CHUNK)).to_bytes()?.into();
             self.chunk_position = self.position;
         }
+
         let chunk = self.chunk.to_bytes()?;
-        let batch = match parse(
-            chunk.get(self.position - self.chunk_position..).unwrap_or_default(),
-            self.position,
-        ) {
+        let header = chunk.get(self.position - self.chunk_position..).unwrap_or_default();
+        let batch = match parse(header, self.position) {
             Ok(batch) if batch.bytes.end <= length => batch,
             Ok(_) | Err(BatchError::Torn { .. }) => return Ok(None),
             Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error.to_string())),
@@ -64,7 +65,10 @@ impl Iterator for LogBatches<'_> {
     type Item = io::Result<LogBatch>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        (self.position < self.piece.len()).then(|| self.read().transpose())?
+        if self.position >= self.piece.len() {
+            return None;
+        }
+        self.read().transpose()
     }
 }
 

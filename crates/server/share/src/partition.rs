@@ -18,7 +18,7 @@
 //! - Up to the log start offset, in [`SharePartition::truncate_below`]. This drops the records that retention
 //!   or DeleteRecords removed, complete or not (`records_that_retention_removed_are_counted`).
 //!
-//! It never decreases in one [`SharePartition`]. The next load can start lower, for example if the last
+//! The start offset never decreases in one [`SharePartition`]. The next load can start lower, for example if the last
 //! update was not stored, after an offset reset, or if a new leader's log has lost records below it.
 
 mod acknowledge;
@@ -78,11 +78,11 @@ impl std::ops::AddAssign for Counts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeadLetters {
-    /// Their offsets.
+    /// The offsets of the records.
     pub offsets: Range<i64>,
-    /// Their delivery count.
+    /// How often the records were delivered.
     pub deliveries: i16,
-    /// Whether they reached the delivery limit. Otherwise they were rejected.
+    /// Whether the records reached the delivery limit. Otherwise a consumer rejected them.
     pub is_exhausted: bool,
 }
 
@@ -119,6 +119,7 @@ impl SharePartition {
             written_start: stored.start_offset,
             counts: Counts::default(),
         };
+
         for batch in normalize(&stored.batches, start_offset) {
             partition.extend_to(batch.first_offset);
             let state = match batch.delivery_state {
@@ -132,6 +133,7 @@ impl SharePartition {
                 partition.window.set(Span { offsets, state, deliveries: batch.delivery_count });
             }
         }
+
         partition.configure(settings);
         partition
     }
@@ -178,12 +180,14 @@ impl SharePartition {
         if log_start <= start {
             return 0;
         }
+
         let complete: i64 = self
             .window
             .within(start..log_start)
             .filter(|span| span.state.is_complete())
             .map(|span| span.len())
             .sum();
+
         self.window.advance(log_start);
         self.counts.deleted += log_start - start - complete;
         log_start - start - complete
@@ -200,12 +204,8 @@ impl SharePartition {
 
     /// Archives records whose dead letters are committed.
     pub fn archive_dead_letters(&mut self, offsets: Range<i64>) {
-        for span in self
-            .window
-            .within(offsets)
-            .filter(|span| span.state == RecordState::Archiving)
-            .collect::<Vec<_>>()
-        {
+        let waiting = self.window.within(offsets).filter(|span| span.state == RecordState::Archiving);
+        for span in waiting.collect::<Vec<_>>() {
             self.counts.dead_lettered += span.len();
             self.store(Span { state: RecordState::Archived, ..span });
         }
@@ -249,7 +249,8 @@ impl SharePartition {
 
     /// Applies a state transition and queues it for the next update.
     fn store(&mut self, mut span: Span) {
-        // Any number of complete records can follow a delayed one. Merging them bounds the stored state.
+        // Any number of complete records can follow a delayed record, which holds the start offset back. Merging
+        // neighboring complete spans bounds the size of the stored state.
         if span.state.is_complete()
             && self.settings.has_delays()
             && span.offsets.start - self.window.start > self.settings.max_locks
@@ -266,6 +267,7 @@ impl SharePartition {
                 }
             }
         }
+
         let stored = match span.state {
             RecordState::Acknowledged => delivery::ACKNOWLEDGED,
             RecordState::Archiving => delivery::ARCHIVING,

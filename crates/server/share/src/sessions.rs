@@ -3,9 +3,9 @@
 //! Invariant: each session is listed under the connection that opened it, even if other connections use it
 //! later. In debug builds, [`Sessions::remove`] asserts this.
 //!
-//! When a connection closes, the caller closes the sessions that [`Sessions::of_connection`] returns, which
-//! releases their members' acquired records. So does a request with [`FINAL_EPOCH`]. A session that its
-//! member replaces with [`INITIAL_EPOCH`] is removed without releasing them.
+//! When a connection closes, the caller closes the sessions that [`Sessions::of_connection`] returns, which releases
+//! their members' acquired records. A request with [`FINAL_EPOCH`] releases them too. A session that its member
+//! replaces with [`INITIAL_EPOCH`] is removed without releasing them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

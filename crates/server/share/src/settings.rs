@@ -55,8 +55,8 @@ impl Settings {
             )),
             may_renew: group.share_renew_acknowledge_enable,
             is_read_committed: group.share_isolation_level == "read_committed",
-            // Earlier releases stored durations that they did not parse. Starting at the beginning skips
-            // nothing.
+            // A stored config may hold a duration that does not parse. Starting at the earliest offset then skips no
+            // record.
             offset_reset: OffsetReset::parse(&group.share_auto_offset_reset).unwrap_or(OffsetReset::Earliest),
             dead_letter_topic: text(&group.errors_deadletterqueue_topic_name),
             copies_records: group.errors_deadletterqueue_copy_record_enable,

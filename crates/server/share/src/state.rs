@@ -48,12 +48,12 @@ macro_rules! from_wire_batches {
     ($batches:expr) => {
         $batches
             .iter()
-            .map(|b| {
+            .map(|source| {
                 $crate::state::StateBatch::new(
-                    b.first_offset,
-                    b.last_offset,
-                    b.delivery_state,
-                    b.delivery_count,
+                    source.first_offset,
+                    source.last_offset,
+                    source.delivery_state,
+                    source.delivery_count,
                 )
             })
             .collect::<Vec<_>>()
@@ -66,10 +66,10 @@ macro_rules! to_wire_batches {
     ($module:ident, $batches:expr) => {
         $batches
             .iter()
-            .map(|b| {
+            .map(|source| {
                 let mut batch = $module::StateBatch::default();
-                (batch.first_offset, batch.last_offset) = (b.first_offset, b.last_offset);
-                (batch.delivery_state, batch.delivery_count) = (b.delivery_state, b.delivery_count);
+                (batch.first_offset, batch.last_offset) = (source.first_offset, source.last_offset);
+                (batch.delivery_state, batch.delivery_count) = (source.delivery_state, source.delivery_count);
                 batch
             })
             .collect()
@@ -80,7 +80,7 @@ macro_rules! to_wire_batches {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct State {
-    /// Raised when the offsets are reset. It fences leaders that loaded the state before.
+    /// The state epoch, which is raised when the offsets are reset. It fences leaders that loaded the state before.
     pub state_epoch: i32,
     /// The leader epoch of the last leader that loaded the state.
     pub leader_epoch: i32,
@@ -88,7 +88,8 @@ pub struct State {
     pub start_offset: i64,
     /// The number of records from the start offset on whose delivery is complete; -1 if unknown.
     pub complete_count: i32,
-    /// Records from the start offset on that were delivered. In a whole state they are sorted and disjoint.
+    /// The records from the start offset on that were delivered. The batches of a full state are sorted and disjoint;
+    /// those of an update need not be.
     pub batches: Vec<StateBatch>,
 }
 
@@ -152,10 +153,13 @@ fn skip_below(batches: &[StateBatch], offset: i64) -> &[StateBatch] {
     &batches[batches.iter().take_while(|batch| batch.last_offset < offset.max(batch.first_offset)).count()..]
 }
 
-/// Merges two lists of sorted, disjoint batches.
+/// Merges two lists of sorted, disjoint batches, and drops the offsets below `start_offset`. Where the lists overlap,
+/// the batch with the higher priority wins.
 fn merge(mut left: &[StateBatch], mut right: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
     let mut merged: Vec<StateBatch> = Vec::with_capacity(left.len() + right.len());
     let mut cursor = start_offset.max(0);
+
+    // Each round emits the offsets `first..=last`, within which no batch of either list begins or ends.
     loop {
         (left, right) = (skip_below(left, cursor), skip_below(right, cursor));
         let heads = || left.first().into_iter().chain(right.first());
@@ -165,6 +169,7 @@ fn merge(mut left: &[StateBatch], mut right: &[StateBatch], start_offset: i64) -
             false => batch.last_offset,
         };
         let last = heads().map(boundary).min().unwrap_or(first);
+
         let covering = heads().filter(|batch| batch.first_offset <= first);
         let Some(winner) = covering.max_by_key(|batch| batch.priority()) else { return merged };
         match merged.last_mut() {
@@ -175,6 +180,7 @@ fn merge(mut left: &[StateBatch], mut right: &[StateBatch], start_offset: i64) -
             }
             _ => merged.push(StateBatch { first_offset: first, last_offset: last, ..*winner }),
         }
+
         let Some(next) = last.checked_add(1) else { return merged };
         cursor = next;
     }

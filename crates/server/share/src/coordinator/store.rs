@@ -20,19 +20,23 @@ use crate::{Key, from_wire_batches, to_wire_batches};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Store(OrdMap<Key, Arc<StoredPartition>>);
 
+/// One share partition: its last snapshot with all later updates applied.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct StoredPartition {
     pub(super) state: State,
     pub(super) snapshot_epoch: i32,
-    /// The log is needed from this offset on.
+    /// The offset of the last snapshot. The log is needed from this offset on.
     pub(super) snapshot_offset: Offset,
     /// The number of updates since the snapshot.
     pub(super) updates: i32,
+    /// When the snapshot's state was first written, in epoch milliseconds. A cold snapshot keeps this time.
     pub(super) create_ms: i64,
+    /// When the last snapshot was written, in epoch milliseconds.
     pub(super) write_ms: i64,
 }
 
 impl StoredPartition {
+    /// Returns the state without its batches.
     pub(super) fn summary(&self) -> State {
         State { batches: Vec::new(), ..self.state }
     }
@@ -41,7 +45,7 @@ impl StoredPartition {
         self.snapshot_epoch.wrapping_add(1)
     }
 
-    /// Whether the last record only repeats an earlier state.
+    /// Whether the last record is a cold snapshot, which only repeats an earlier state so that the log can be pruned.
     pub(super) fn is_cold_snapshot(&self) -> bool {
         self.updates == 0 && self.create_ms != self.write_ms
     }
@@ -70,9 +74,10 @@ impl ReplicatedState for Store {
         let key = |group: &str, topic: Uuid, partition: i32| {
             Key::new(group.into(), (TopicId(topic), PartitionIndex(partition)))
         };
+
         match record {
-            ShareRecord::ShareSnapshot(k, Some(value)) => {
-                let key = key(&k.group_id, k.topic_id, k.partition);
+            ShareRecord::ShareSnapshot(record_key, Some(value)) => {
+                let key = key(&record_key.group_id, record_key.topic_id, record_key.partition);
                 // Apache Kafka resets the leader epoch when it initializes a share partition again, but keeps
                 // fencing by it.
                 let fenced_below =
@@ -84,6 +89,7 @@ impl ReplicatedState for Store {
                     complete_count: value.delivery_complete_count,
                     batches: normalize(&from_wire_batches!(value.state_batches), value.start_offset),
                 };
+
                 let stored = StoredPartition {
                     state,
                     snapshot_epoch: value.snapshot_epoch,
@@ -94,17 +100,20 @@ impl ReplicatedState for Store {
                 };
                 self.0.insert(key, Arc::new(stored));
             }
-            ShareRecord::ShareSnapshot(k, None) => {
-                self.0.remove(&key(&k.group_id, k.topic_id, k.partition));
+            ShareRecord::ShareSnapshot(record_key, None) => {
+                self.0.remove(&key(&record_key.group_id, record_key.topic_id, record_key.partition));
             }
-            ShareRecord::ShareUpdate(k, Some(value)) => {
+            ShareRecord::ShareUpdate(record_key, Some(value)) => {
                 // After pruning, a log may begin with updates that a later snapshot replaces.
                 let first = || {
                     Arc::new(StoredPartition { snapshot_offset: stamp.offset, ..StoredPartition::default() })
                 };
                 let stored = Arc::make_mut(
-                    self.0.entry(key(&k.group_id, k.topic_id, k.partition)).or_insert_with(first),
+                    self.0
+                        .entry(key(&record_key.group_id, record_key.topic_id, record_key.partition))
+                        .or_insert_with(first),
                 );
+
                 stored.updates = stored.updates.saturating_add(1);
                 stored.state.apply(&State {
                     state_epoch: -1,

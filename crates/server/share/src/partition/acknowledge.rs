@@ -9,7 +9,7 @@ use base::time::MonoTime;
 use super::SharePartition;
 use super::in_flight_window::{RecordState, Span};
 
-/// The offset has no record.
+/// The acknowledgement type for an offset that has no record. The constants below are the protocol's other types.
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
@@ -21,7 +21,7 @@ const RENEW: i8 = 4;
 pub struct Acknowledgement {
     first_offset: i64,
     last_offset: i64,
-    /// One type for all offsets, or one for each.
+    /// The acknowledgement types: a single type for all offsets, or one type per offset.
     types: Vec<i8>,
 }
 
@@ -31,7 +31,7 @@ impl Acknowledgement {
         Self { first_offset, last_offset, types }
     }
 
-    /// The runs of offsets with one type.
+    /// Returns the runs of consecutive offsets that have the same acknowledgement type.
     fn runs(&self) -> impl Iterator<Item = (Range<i64>, i8)> {
         let mut next = self.first_offset;
         self.types.chunk_by(|a, b| a == b).map(move |run| {
@@ -66,7 +66,7 @@ fn invalid_state(message: &str) -> Refusal {
 }
 
 impl SharePartition {
-    /// Applies all of a member's acknowledgements, or none. They must have passed [`validate`]. Offsets below
+    /// Applies all of a member's acknowledgements, or none. The batches must have passed [`validate`]. Offsets below
     /// the start offset are ignored.
     ///
     /// # Errors
@@ -79,15 +79,19 @@ impl SharePartition {
     ) -> Result<(), Refusal> {
         let start = self.window.start;
         let batches = || batches.iter().filter(move |batch| batch.last_offset >= start);
+
+        // All batches are checked before any is applied, so that a refused request changes nothing.
         let mut previous_last = -1;
         for batch in batches() {
-            if batch.first_offset == std::mem::replace(&mut previous_last, batch.last_offset) {
+            if batch.first_offset == previous_last {
                 return Err(invalid_state(
                     "The record state is invalid. The acknowledgement of delivery could not be completed.",
                 ));
             }
+            previous_last = batch.last_offset;
             self.check_locks(member, batch)?;
         }
+
         for (offsets, kind) in batches().flat_map(Acknowledgement::runs) {
             for span in self.window.within(offsets).collect::<Vec<_>>() {
                 self.apply(span, kind, now);
@@ -97,6 +101,7 @@ impl SharePartition {
         Ok(())
     }
 
+    /// Checks that `member` holds the acquisition lock of every record of the batch, and may renew it if it asks to.
     fn check_locks(&self, member: &str, batch: &Acknowledgement) -> Result<(), Refusal> {
         if self.window.start == self.window.end {
             return Err(invalid_state(
@@ -109,6 +114,7 @@ impl SharePartition {
                 "Batch record not found. The {which} offset in request is past acquired records."
             )));
         }
+
         for span in self.window.within(batch.first_offset..batch.last_offset + 1) {
             match span.state {
                 RecordState::Acquired(holder, _) if *holder == *member => {}
@@ -122,12 +128,14 @@ impl SharePartition {
                 }
             }
         }
+
         if !self.settings.may_renew && batch.types.contains(&RENEW) {
             return Err(invalid_state("Renewing acquisition locks is not enabled for the group."));
         }
         Ok(())
     }
 
+    /// Applies the acknowledgement type `kind` to an acquired span.
     fn apply(&mut self, span: Span, kind: i8, now: MonoTime) {
         let RecordState::Acquired(holder, _) = &span.state else { unreachable!("the locks were checked") };
         match kind {

@@ -9,7 +9,8 @@ use protocol::messages::share_fetch_response::AcquiredRecords;
 use super::SharePartition;
 use super::in_flight_window::{RecordState, Span};
 
-/// With this many spans no new record enters the window. It bounds the records that wait for different times.
+/// With this many spans no new record enters the window. The limit bounds the number of delayed records, each of which
+/// may need a span of its own.
 const SPANS_MAX: usize = 10_000;
 /// How many records a log batch may add beyond the lock limit. With [`SPANS_MAX`] it keeps the stored state
 /// below 1 MB.
@@ -47,6 +48,7 @@ impl Acquisition {
         self.acquired
     }
 
+    /// Adds an acquired span to the result. `begins_batch` says whether it is the first span of its log batch.
     fn add(&mut self, span: &Span, begins_batch: bool) {
         self.records_left -= span.len();
         let (first_offset, last_offset) = (span.offsets.start, span.offsets.end - 1);
@@ -78,6 +80,7 @@ impl SharePartition {
     /// How many new records may enter the window.
     fn room(&self) -> i64 {
         let window = &self.window;
+        // With delays, the window may grow past records that hold no lock.
         let passed = if self.settings.has_delays() { window.complete + window.delayed } else { 0 };
         if window.span_count() >= SPANS_MAX {
             0
@@ -131,18 +134,23 @@ impl SharePartition {
     pub fn acquire(&mut self, offsets: Range<i64>, acquisition: &mut Acquisition, now: MonoTime) -> bool {
         let lock_ms = i64::from(self.settings.lock_ms);
         let state = RecordState::Acquired(acquisition.member.clone(), now.plus_ms(lock_ms));
-        let (mut from, mut has_acquired) = (offsets.start, false);
+        let mut from = offsets.start;
+        let mut has_acquired = false;
+
         while let Some(span) = self.window.first_available(from..offsets.end) {
+            // A span that is throttled after repeated failures is delivered alone.
             let throttled = self.throttled_count(&span);
             if throttled.is_some() && !acquisition.acquired.is_empty() {
                 acquisition.records_left = 0;
                 break;
             }
+
             let mut count = throttled.unwrap_or(span.len());
             if acquisition.is_exact {
                 count = count.min(acquisition.records_left);
             }
             from = span.offsets.start + count;
+
             let span = Span {
                 offsets: span.offsets.start..from,
                 state: state.clone(),
@@ -152,6 +160,7 @@ impl SharePartition {
             self.counts.acquired += count;
             self.window.set(span);
             has_acquired = true;
+
             if throttled.is_some() || (acquisition.is_exact && acquisition.is_full()) {
                 acquisition.records_left = 0;
                 break;
@@ -160,14 +169,19 @@ impl SharePartition {
         has_acquired
     }
 
-    /// Records that failed repeatedly are delivered apart from others, in halving portions, and one at a time
-    /// on the last attempt. A poison record then does not take its neighbors to the delivery limit.
+    /// Returns how many records of a span may be delivered together, or `None` for no limit.
+    ///
+    /// Records that failed repeatedly are delivered apart from others, in halving portions, and one at a time on the
+    /// last attempt. A poison record then does not take its neighbors to the delivery limit.
     fn throttled_count(&self, span: &Span) -> Option<i64> {
         let limit = self.settings.delivery_limit;
-        let from = ((limit + 1) / 2).max(2);
-        (span.deliveries >= from).then(|| match span.deliveries >= limit - 1 {
-            true => 1,
-            false => (span.len() >> (span.deliveries - from + 1)).max(1),
-        })
+        let throttled_from = ((limit + 1) / 2).max(2);
+        if span.deliveries < throttled_from {
+            None
+        } else if span.deliveries >= limit - 1 {
+            Some(1)
+        } else {
+            Some((span.len() >> (span.deliveries - throttled_from + 1)).max(1))
+        }
     }
 }

@@ -32,6 +32,7 @@ impl RecordState {
     }
 }
 
+/// Consecutive offsets with the same state and delivery count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) offsets: Range<i64>,
@@ -45,6 +46,7 @@ impl Span {
     }
 }
 
+/// The offsets `start..end` that are in flight, from the share-partition start offset on.
 #[derive(Debug, Default)]
 pub(super) struct Window {
     pub(super) start: i64,
@@ -54,7 +56,7 @@ pub(super) struct Window {
     available: BTreeSet<i64>,
     archiving: BTreeSet<i64>,
     deadlines: BTreeSet<(MonoTime, i64)>,
-    /// The numbers of records in these states.
+    /// The number of records that are complete. The next two fields count the delayed and the acquired records.
     pub(super) complete: i64,
     pub(super) delayed: i64,
     pub(super) acquired: i64,
@@ -69,6 +71,7 @@ impl Window {
         self.spans.len()
     }
 
+    /// Returns the span that contains `offset`.
     pub(super) fn at(&self, offset: i64) -> Option<&Span> {
         self.spans.range(..=offset).next_back().map(|(_, span)| span).filter(|span| offset < span.offsets.end)
     }
@@ -107,6 +110,8 @@ impl Window {
         assert!(self.start <= start && start <= self.end && start < end, "spans leave no gap");
         self.clear(start..end);
         self.end = self.end.max(end);
+
+        // The span is merged with each neighbor that has the same state and delivery count.
         for neighbor in [start - 1, end] {
             let is_equal = |other: &&Span| other.state == span.state && other.deliveries == span.deliveries;
             if let Some(Range { start, end }) =
@@ -145,9 +150,9 @@ impl Window {
             && self.acquired == count(|state| matches!(state, RecordState::Acquired(..)))
     }
 
+    /// Removes these offsets from the spans, and keeps the parts of a span that lie outside them.
     fn clear(&mut self, offsets: Range<i64>) {
-        let from = self.at(offsets.start).map_or(offsets.start, |span| span.offsets.start);
-        let mut cursor = from;
+        let mut cursor = self.at(offsets.start).map_or(offsets.start, |span| span.offsets.start);
         while let Some((&first, _)) =
             self.spans.range(cursor..).next().filter(|(first, _)| **first < offsets.end)
         {
@@ -172,12 +177,15 @@ impl Window {
         span
     }
 
+    /// Adds a span to the indexes and the record counts, or removes it from them.
     fn index(&mut self, span: &Span, is_added: bool) {
         fn update<T: Ord>(set: &mut BTreeSet<T>, entry: T, is_added: bool) {
             let is_changed = if is_added { set.insert(entry) } else { set.remove(&entry) };
             debug_assert!(is_changed, "the indexes agree with the spans");
         }
-        let (first, records) = (span.offsets.start, if is_added { span.len() } else { -span.len() });
+
+        let first = span.offsets.start;
+        let records = if is_added { span.len() } else { -span.len() };
         match span.state {
             RecordState::Available => update(&mut self.available, first, is_added),
             RecordState::Archiving => update(&mut self.archiving, first, is_added),

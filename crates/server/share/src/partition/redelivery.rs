@@ -38,6 +38,7 @@ impl SharePartition {
         self.window.advance(0);
     }
 
+    /// Makes acquired records available again after their backoff, unless they have reached the delivery limit.
     pub(super) fn release(&mut self, span: Span, now: MonoTime) {
         if span.deliveries >= self.settings.delivery_limit {
             self.counts.exhausted += span.len();
@@ -55,6 +56,7 @@ impl SharePartition {
         self.store(Span { state, ..span });
     }
 
+    /// Returns the state in which a record that was delivered `deliveries` times waits for its next delivery.
     pub(super) fn after_backoff(&self, deliveries: i16, now: MonoTime) -> RecordState {
         match self.settings.backoff_after(deliveries) {
             0 => RecordState::Available,
