@@ -1,10 +1,10 @@
 //! The server-side partition assignors of consumer groups (KIP-848).
 //!
 //! ```text
-//!  topics       [4, 3]                                 the partition count of each topic
-//!  subscribers  [{reads: [0, 1], had: [(0, 0), …]}, …]  each member's subscription and previous target
+//!  topics       [4, 3]                          the partition count of each topic
+//!  subscribers  [([0, 1], [(0, 0), …]), …]      each member's subscribed topics and previous target
 //!       ▼
-//!  assignments  [[(0, 0), (0, 1)], …]                  each member's new target, as (topic, partition)
+//!  assignments  [[(0, 0), (0, 1)], …]           each member's new target, as (topic, partition)
 //! ```
 //! The assignors are pure functions. Invariant: every partition of a subscribed topic is in the new target
 //! assignment of exactly one member, and that member subscribes to the topic. The test
@@ -26,10 +26,10 @@ pub struct Subscriber<'a> {
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
     /// The subscribed topics, as ascending indexes into [`Group::topics`].
-    pub reads: &'a [usize],
+    pub subscribed_topics: &'a [usize],
     /// The previous target assignment, limited to subscribed topics. A member over its quota keeps the first
     /// entries.
-    pub had: Vec<Partition>,
+    pub previous_target: Vec<Partition>,
 }
 
 /// The input of an assignor (Kafka's `GroupSpec`).
@@ -40,7 +40,7 @@ pub struct Group<'a> {
     /// The members, in the order in which the assignor visits them.
     pub subscribers: &'a [Subscriber<'a>],
     /// Whether the subscriptions are homogeneous: all members subscribe to the same topics.
-    pub is_alike: bool,
+    pub is_homogeneous: bool,
 }
 
 /// A server-side assignor, as listed in `group.consumer.assignors`.
@@ -53,7 +53,7 @@ pub enum Assignor {
 }
 
 impl Assignor {
-    /// All assignors. A tie in the members' vote goes to the earlier one.
+    /// All assignors. A tie in the members' vote goes to the assignor that is listed first.
     pub const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
     /// Returns the assignor with this short name or Java class name.
@@ -75,15 +75,18 @@ impl Assignor {
 
     /// Computes each subscriber's target assignment, grouped by topic. The order decides which partitions the
     /// member keeps in the next assignment.
-    pub fn share_out(self, group: &Group<'_>) -> Vec<Vec<Partition>> {
+    pub fn assign(self, group: &Group<'_>) -> Vec<Vec<Partition>> {
         let mut assignments = match self {
             _ if group.subscribers.is_empty() => return Vec::new(),
             Self::Range => return range::assign(group),
-            Self::Uniform if group.is_alike => uniform_homogeneous::assign(group),
+            Self::Uniform if group.is_homogeneous => uniform_homogeneous::assign(group),
             Self::Uniform => uniform_heterogeneous::assign(group),
         };
+
+        // The partitions are put in Apache Kafka's order, so that the next assignment moves the same ones as Kafka
+        // would.
         for (assignment, subscriber) in assignments.iter_mut().zip(group.subscribers) {
-            java_order::sort_assignment(assignment, &subscriber.had);
+            java_order::sort_assignment(assignment, &subscriber.previous_target);
         }
         assignments
     }

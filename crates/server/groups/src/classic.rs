@@ -67,7 +67,7 @@ pub struct ClassicGroups {
     removed: BTreeMap<GroupId, (i32, Option<MonoTime>)>,
 }
 
-/// Far longer than a write stays uncommitted.
+/// How long the generation of a removed group is remembered. This is far longer than a write stays uncommitted.
 const REMOVED_RETENTION_MS: i64 = 600_000;
 
 impl ClassicGroups {
@@ -80,6 +80,7 @@ impl ClassicGroups {
     ) -> Decision {
         let record = context.groups.classic.get(request.group_id.as_str());
         let mut decision = Decision::nothing();
+
         if !self.groups.contains_key(request.group_id.as_str()) {
             let id: GroupId = request.group_id.as_str().into();
             let group = match record {
@@ -97,6 +98,7 @@ impl ClassicGroups {
             };
             self.groups.insert(id, group);
         }
+
         let group = self.groups.get_mut(request.group_id.as_str()).expect("it was just inserted");
         let reply = GroupUpdate::new(context, group, &mut decision).join(ticket, &request);
         Decision { reply, ..decision }
@@ -166,6 +168,7 @@ impl ClassicGroups {
         self.groups.get(id)
     }
 
+    /// Takes a group out of memory, and remembers its generation in case the removal is rolled back.
     fn remove(&mut self, id: &str) -> Option<ClassicGroup> {
         let group = self.groups.remove(id)?;
         let before = self.removed.get(id).map_or(0, |(generation, _)| *generation);

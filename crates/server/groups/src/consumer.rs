@@ -48,6 +48,7 @@ use protocol::group_record::GroupRecord;
 pub use describe::describe;
 pub use group::ConsumerGroup;
 pub(crate) use heartbeat::{check, heartbeat, refused};
+pub(crate) use offset_validation::CommitValidator;
 pub use regex_subscription::NameExpression;
 pub use transient_state::TransientState;
 
@@ -117,7 +118,7 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
             timers.push(TimerChange::Arm(Timer::Consumer(id.clone(), timer), context.after_ms(ms)));
         };
         for (member_id, member) in &group.members {
-            // A classic member keeps its own session timeout: its partitions must not move before that
+            // A classic member keeps its own session timeout: its partitions must not move before that timeout
             // expires.
             let own = member
                 .metadata
@@ -133,6 +134,7 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
     timers
 }
 
+/// Handles an expired timer of a consumer group.
 pub(crate) fn timer(
     classic: &mut ClassicGroups,
     transient_state: &mut TransientState,

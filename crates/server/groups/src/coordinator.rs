@@ -103,6 +103,7 @@ impl GroupCoordinator {
     }
 }
 
+/// Returns the timers of the members of all consumer, share and streams groups.
 fn member_timers(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
     [consumer::load, share::load, streams::load].into_iter().flat_map(|load| load(context)).collect()
 }
@@ -128,6 +129,7 @@ impl LeaderState for GroupCoordinator {
         if let GroupRequest::EndTransaction(marker) = body {
             return Decision { in_transaction: InTransaction::End(marker), ..Decision::reply(Reply::Done) };
         }
+
         self.with_context(&view, now, &client, |classic, transient_state, context| match body {
             GroupRequest::JoinGroup(request)
                 if context

@@ -9,6 +9,11 @@
 //! There is one state machine for each partition of `__consumer_offsets`, and a group belongs to the
 //! partition that its id hashes to ([`partition_of`]). The crate does no I/O, reads no clock and draws no
 //! random numbers.
+//!
+//! Read [`request`] for what the coordinator is asked, [`state`] for what the log holds, and [`coordinator`], which
+//! dispatches each request. Then read [`offsets`], and the module of one group type: [`classic`], [`consumer`],
+//! [`share`] or [`streams`]. [`assign`] has the assignors of consumer groups. [`list`] and [`describe`] only read the
+//! state.
 
 pub mod assign;
 pub mod classic;

@@ -87,12 +87,14 @@ pub fn list(
         groups.consumer.iter().map(|(id, group)| (id, "consumer", group.state(), GroupType::Consumer));
     let share = groups.share.iter().map(|(id, group)| (id, "share", group.state(), GroupType::Share));
     let streams = groups.streams.iter().map(|(id, group)| (id, "streams", group.state(), GroupType::Streams));
+
     let is_wanted = |state: GroupState, group_type: GroupType| {
-        let is_one = |filter: &[String], name: &str| {
+        let passes = |filter: &[String], name: &str| {
             filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
         };
-        is_one(&request.states_filter, state.name()) && is_one(&request.types_filter, group_type.name())
+        passes(&request.states_filter, state.name()) && passes(&request.types_filter, group_type.name())
     };
+
     let mut listed: Vec<_> = classic
         .chain(consumer)
         .chain(share)

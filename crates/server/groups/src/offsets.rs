@@ -104,7 +104,8 @@ impl Offsets {
         self.insert(first.producer_id, group, topic, committed)
     }
 
-    /// Applies a version 0 offset commit record. The result is as for [`Offsets::replay`].
+    /// Applies a version 0 offset commit record. Returns true if the group had no offsets before, like
+    /// [`Offsets::replay`].
     pub(crate) fn replay_legacy(
         &mut self,
         stamp: Stamp,
@@ -148,6 +149,8 @@ impl Offsets {
         }
     }
 
+    /// Applies a transaction marker. A commit makes each pending offset the committed one, unless a later record has
+    /// set that partition's offset.
     pub(crate) fn end_transaction(&mut self, producer: ProducerId, committed: bool) {
         let Some(pending) = self.pending.remove(&producer) else { return };
         if !committed {

@@ -52,7 +52,7 @@ pub struct Client {
     pub fresh_id: Uuid,
 }
 
-/// An operation of the group coordinator. Reads of committed state bypass it: see, for example,
+/// An operation of the group coordinator. Reads of committed state need no such request: see, for example,
 /// [`crate::offsets::fetch`].
 #[derive(Clone, Debug)]
 pub enum GroupRequest {
@@ -66,8 +66,8 @@ pub enum GroupRequest {
     LeaveGroup(LeaveGroupRequest),
     /// ConsumerGroupHeartbeat.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest),
-    /// ConsumerGroupHeartbeat of a client that may describe only some topics. Regular expressions match only
-    /// those.
+    /// ConsumerGroupHeartbeat of a client that may describe only some topics. Its regular expression matches only the
+    /// topics that pass the filter.
     RestrictedHeartbeat(ConsumerGroupHeartbeatRequest, Arc<dyn TopicFilter>),
     /// A request about a share group.
     Share(GroupId, ShareGroupRequest),
@@ -80,7 +80,7 @@ pub enum GroupRequest {
     TxnOffsetCommit(Producer, Arc<OffsetCommitRequest>),
     /// A transaction marker for this partition, which commits or discards the producer's pending offsets.
     EndTransaction(Marker),
-    /// OffsetFetch of one group with `RequireStable`. It also sees records above the high watermark.
+    /// OffsetFetch of one group with `RequireStable`, which also sees records above the high watermark.
     OffsetFetch(OffsetFetchRequestGroup),
     /// OffsetDelete.
     OffsetDelete(OffsetDeleteRequest),
@@ -114,7 +114,7 @@ pub trait TopicFilter: std::fmt::Debug + Send + Sync {
     fn is_visible(&self, topic: &str) -> bool;
 }
 
-/// The metadata image and configs that the coordinator uses. They are not in `__consumer_offsets`.
+/// The metadata image and configs that the coordinator uses. Neither is stored in `__consumer_offsets`.
 #[derive(Clone, Debug)]
 pub struct CoordinatorContext {
     /// The cluster's metadata.

@@ -51,20 +51,20 @@ pub enum ShareGroupRequest {
     Heartbeat(ShareGroupHeartbeatRequest),
     /// Prepares AlterShareGroupOffsets, and creates the group if necessary.
     BeginReset(Partitions),
-    /// Reports the end of an initialization. Its partitions are those that succeeded.
+    /// Reports the end of an initialization.
     Initialized {
-        /// The initialization.
+        /// The initialization, reduced to the partitions that succeeded.
         done: Initialization,
         /// Whether stored state has a higher state epoch.
         is_fenced: bool,
     },
-    /// Prepares the deletion of the state of these topics, or of all.
+    /// Prepares the deletion of the state of these topics, or of all topics for `None`.
     BeginDelete(Option<Vec<TopicId>>),
     /// Reports that the state of these topics is deleted.
     Deleted(Vec<TopicId>),
 }
 
-/// The reply to a [`ShareGroupRequest`]. Each field is set by the requests that it names.
+/// The reply to a [`ShareGroupRequest`]. The comment of each field names the requests that set it.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct ShareReply {
@@ -80,21 +80,24 @@ pub struct ShareReply {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Initialization {
-    /// Their state epoch.
+    /// The state epoch with which the partitions are initialized.
     pub state_epoch: i32,
     /// The partitions.
     pub partitions: Partitions,
-    /// Those that were added to a topic that the group already reads. They start at offset 0, so that no
-    /// record is skipped.
+    /// The subset of `partitions` that was added to a topic that the group already reads. These start at offset 0, so
+    /// that no record is skipped.
     pub added: Partitions,
     attempt: u64,
 }
 
-/// Each group's latest initialization in flight, the only one whose result is accepted. A heartbeat starts
-/// no other before its deadline, because a higher state epoch would reset partitions that members already
-/// consume. AlterShareGroupOffsets replaces it at once. A replaced one may still reach the share coordinator.
+/// Each group's latest initialization in flight, which is the only one whose result is accepted.
+///
+/// A heartbeat starts no other initialization before the deadline, because a higher state epoch would reset partitions
+/// that members already consume. AlterShareGroupOffsets replaces the attempt at once. A replaced attempt may still
+/// reach the share coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct InitializationAttempts {
+    /// The number of the latest attempt of any group.
     last: u64,
     /// Each group's attempt number and state epoch, and its deadline. Numbers restart at an election, so the
     /// number alone does not identify an attempt.
@@ -112,6 +115,7 @@ pub fn is_enabled(image: &Image) -> bool {
     image.feature(SHARE_VERSION) >= 1
 }
 
+/// Starts a draft of the share group with this id. With `may_create`, an unused id gives a new group.
 fn find<'a>(
     context: &'a Context<'a>,
     id: &str,
@@ -126,6 +130,7 @@ fn find<'a>(
     }
 }
 
+/// Handles a request about a share group.
 pub(crate) fn decide(
     transient_state: &mut TransientState,
     context: &Context<'_>,
@@ -136,6 +141,7 @@ pub(crate) fn decide(
         ShareGroupRequest::Heartbeat(request) => request.member_epoch == 0,
         other => matches!(other, ShareGroupRequest::BeginReset(_)),
     };
+
     let decided = find(context, id, may_create).and_then(|mut draft| {
         let mut reply = ShareReply::default();
         match operation {
@@ -162,13 +168,9 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
     for (id, group) in &context.groups.share {
         let at =
             context.after_ms(heartbeat::session_timeout_ms(context, &context.coordinator.group_config(id)));
-        timers.extend(
-            group
-                .membership
-                .members
-                .keys()
-                .map(|member| TimerChange::Arm(Timer::ShareSession(id.clone(), member.clone()), at)),
-        );
+        for member in group.membership.members.keys() {
+            timers.push(TimerChange::Arm(Timer::ShareSession(id.clone(), member.clone()), at));
+        }
     }
     timers
 }

@@ -19,12 +19,13 @@ pub(crate) const LEAVE_EPOCH: i32 = -1;
 /// The members of a group and their target assignment. Cloning is O(1).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Membership<M, T> {
+    /// The group epoch.
     pub(crate) epoch: i32,
-    /// See [`crate::topic_hash`].
+    /// The hash of the subscribed topics' metadata: see [`crate::topic_hash`].
     pub(crate) metadata_hash: i64,
     /// The group epoch of the target assignment.
     pub(crate) assignment_epoch: i32,
-    /// When it was computed, in epoch milliseconds; 0 if unknown.
+    /// When the target assignment was computed, in epoch milliseconds; 0 if unknown.
     pub(crate) assignment_time_ms: i64,
     pub(crate) members: OrdMap<MemberId, Arc<M>>,
     pub(crate) targets: OrdMap<MemberId, Arc<T>>,
@@ -99,9 +100,9 @@ pub(crate) fn check_epoch(kind: &str, received: i32, current: i32, is_previous: 
     if received == current || (received < current && is_previous) {
         return Ok(());
     }
-    let how = if received > current { "greater" } else { "smaller" };
+    let comparison = if received > current { "greater" } else { "smaller" };
     let message = format!(
-        "The {kind} group member has a {how} member epoch ({received}) than the one known by the group coordinator ({current}). \
+        "The {kind} group member has a {comparison} member epoch ({received}) than the one known by the group coordinator ({current}). \
          The member must abandon all its partitions and rejoin."
     );
     Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
@@ -153,6 +154,7 @@ pub(crate) fn replay<'a, G: ReplayedGroup>(
         groups.remove(id);
         return None;
     }
+
     let is_created = effect == RecordEffect::Sets && !groups.contains_key(id);
     if is_created {
         groups.insert(id.into(), Arc::default());

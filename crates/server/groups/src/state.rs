@@ -6,8 +6,8 @@
 //!
 //! The simulator's test `groups_keep_their_promises_through_crashes_and_failed_appends` compares each
 //! coordinator's state with a second run of this replay over the log. After compaction it compares only
-//! consumer groups and committed offsets. It finds divergence between the two, but not a mistake in the
-//! replay itself. It has no transactional offsets, share groups or streams groups.
+//! consumer groups and committed offsets. That test finds divergence between the two, but not a mistake in the replay
+//! itself, and it has no transactional offsets, share groups or streams groups.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -40,8 +40,8 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Creates a simple classic group for the first offset of an unknown group. It remains when its offsets
-    /// are deleted.
+    /// Creates a simple classic group for the first offset of an unknown group. The group remains when its offsets are
+    /// deleted.
     fn create_simple_group(&mut self, group: &str) {
         if self.type_of(group).is_none() {
             self.classic.insert(group.into(), Arc::default());
@@ -50,15 +50,17 @@ impl Groups {
 
     /// The type of a group, if it exists.
     pub fn type_of(&self, id: &str) -> Option<GroupType> {
-        let consumer = || self.consumer.contains_key(id).then_some(GroupType::Consumer);
-        let share = || self.share.contains_key(id).then_some(GroupType::Share);
-        let streams = || self.streams.contains_key(id).then_some(GroupType::Streams);
-        self.classic
-            .contains_key(id)
-            .then_some(GroupType::Classic)
-            .or_else(consumer)
-            .or_else(share)
-            .or_else(streams)
+        if self.classic.contains_key(id) {
+            Some(GroupType::Classic)
+        } else if self.consumer.contains_key(id) {
+            Some(GroupType::Consumer)
+        } else if self.share.contains_key(id) {
+            Some(GroupType::Share)
+        } else if self.streams.contains_key(id) {
+            Some(GroupType::Streams)
+        } else {
+            None
+        }
     }
 
     /// The error for a group that is missing, or is not of the type named `kind`.
@@ -68,14 +70,14 @@ impl Groups {
         Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} {what}."))
     }
 
-    /// Earlier releases ignored share and streams groups, and may have given their ids to other groups
-    /// without tombstones.
+    /// Drops a share or streams group whose id now belongs to another group type. Releases that ignored these two
+    /// types may have reused an id without writing tombstones.
     fn forget_shadowed(&mut self, id: &str) {
         self.share.remove(id);
         self.streams.remove(id);
     }
 
-    /// Applies consecutive OffsetCommit records of one topic. `first` is the log position of the first.
+    /// Applies consecutive OffsetCommit records of one topic. `first` is the log position of the first record.
     fn commit(&mut self, first: Stamp, commits: &[GroupRecord]) {
         let Some(GroupRecord::OffsetCommit(key, _)) = commits.first() else { return };
         let offsets = commits.iter().filter_map(|record| match record {
@@ -153,21 +155,21 @@ impl ReplicatedState for Groups {
     }
 
     fn replay_all(&mut self, mut next: Stamp, records: &[GroupRecord]) -> Result<(), Infallible> {
-        for together in records.chunk_by(are_commits_of_one_topic) {
-            match together {
+        for run in records.chunk_by(are_commits_of_one_topic) {
+            match run {
                 [record] => self.replay(next, record)?,
                 commits => self.commit(next, commits),
             }
-            next = next.plus(together.len() as i64);
+            next = next.plus(run.len() as i64);
         }
         Ok(())
     }
 }
 
-fn are_commits_of_one_topic(one: &GroupRecord, other: &GroupRecord) -> bool {
-    match (one, other) {
-        (GroupRecord::OffsetCommit(one, Some(_)), GroupRecord::OffsetCommit(other, Some(_))) => {
-            one.group == other.group && one.topic == other.topic
+fn are_commits_of_one_topic(first: &GroupRecord, second: &GroupRecord) -> bool {
+    match (first, second) {
+        (GroupRecord::OffsetCommit(first, Some(_)), GroupRecord::OffsetCommit(second, Some(_))) => {
+            first.group == second.group && first.topic == second.topic
         }
         _ => false,
     }

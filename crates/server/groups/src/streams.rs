@@ -8,8 +8,8 @@
 //! - At most one member holds a task as active.
 //! - A member is not given a task, active or standby, while another member with the same process id holds it.
 //!
-//! `StreamsGroup::reconcile` enforces both. They describe the coordinator's state, not the clients. The tasks
-//! of a member that leaves or times out are free at once, although it may still run them. The test
+//! `StreamsGroup::reconcile` enforces both. The invariants describe the coordinator's state, not the clients. The
+//! tasks of a member that leaves or times out are free at once, although it may still run them. The test
 //! `no_task_is_ever_active_twice_and_the_group_converges` checks both only through the tasks that its model
 //! clients own, across joins, leaves and failovers, but not timeouts or failed appends.
 
@@ -71,15 +71,16 @@ pub enum StreamsTimer {
     InitialDelay,
 }
 
-/// The in-memory state of each group with members. It is not persisted.
+/// The in-memory state of each streams group with members, which is not persisted.
 pub(crate) type StreamsTransientStates = BTreeMap<GroupId, StreamsTransientState>;
 
 #[derive(Debug, Default)]
 pub(crate) struct StreamsTransientState {
+    /// Whether the initial rebalance delay is running.
     is_delayed: bool,
     /// The member that asked to shut the application down.
     shutdown_by: Option<MemberId>,
-    /// Raised when the partitions of a user endpoint change.
+    /// The epoch of the endpoint information, which is raised when the partitions of a user endpoint change.
     endpoint_epoch: i32,
     /// The members that last reported other tasks than they are assigned, and when to repeat their
     /// assignment.
@@ -87,8 +88,9 @@ pub(crate) struct StreamsTransientState {
 }
 
 impl StreamsTransientState {
-    /// Whether a member has differed from its assignment for a heartbeat interval, so that it may have missed
-    /// a response.
+    /// Whether a member has differed from its assignment for a heartbeat interval, so that it may have missed a
+    /// response. `agrees` says whether the tasks in this heartbeat match the assignment, and is `None` if the
+    /// heartbeat lists no tasks.
     fn is_assignment_overdue(
         &mut self,
         id: &MemberId,
@@ -124,28 +126,30 @@ struct Settings {
 
 impl Settings {
     fn of(context: &Context<'_>, id: &str) -> Self {
-        let (own, broker): (GroupConfig, _) =
-            (context.coordinator.group_config(id), &context.coordinator.config);
+        let group: GroupConfig = context.coordinator.group_config(id);
+        let broker = &context.coordinator.config;
         let within = |value: i32, min: i32, max: i32| value.max(min).min(max);
         Self {
             session_timeout_ms: within(
-                own.streams_session_timeout_ms,
+                group.streams_session_timeout_ms,
                 broker.group_streams_min_session_timeout_ms,
                 broker.group_streams_max_session_timeout_ms,
             ),
             heartbeat_interval_ms: within(
-                own.streams_heartbeat_interval_ms,
+                group.streams_heartbeat_interval_ms,
                 broker.group_streams_min_heartbeat_interval_ms,
                 broker.group_streams_max_heartbeat_interval_ms,
             ),
             assignment_interval_ms: within(
-                own.streams_assignment_interval_ms,
+                group.streams_assignment_interval_ms,
                 broker.group_streams_min_assignment_interval_ms,
                 broker.group_streams_max_assignment_interval_ms,
             ),
-            required_tags: own.streams_rack_aware_assignment_tags,
-            initial_delay_ms: own.streams_initial_rebalance_delay_ms,
-            standby_replicas: own.streams_num_standby_replicas.min(broker.group_streams_max_standby_replicas),
+            required_tags: group.streams_rack_aware_assignment_tags,
+            initial_delay_ms: group.streams_initial_rebalance_delay_ms,
+            standby_replicas: group
+                .streams_num_standby_replicas
+                .min(broker.group_streams_max_standby_replicas),
         }
     }
 }
@@ -163,6 +167,8 @@ pub(crate) fn heartbeat(
             LEAVE_EPOCH => draft.leave(transient_state, request)?,
             _ => draft.heartbeat(transient_state, request)?,
         };
+
+        // An empty classic group of the same id is replaced, so its tombstone goes first.
         if let Ok(tombstone) = classic.delete(context.groups, id) {
             draft.decision.records.insert(0, tombstone);
         }
@@ -171,7 +177,8 @@ pub(crate) fn heartbeat(
     decided.unwrap_or_else(|refusal| Decision::reply(Reply::Streams(Err(refusal))))
 }
 
-/// A joining member creates the group, or replaces an empty classic group and inherits its offsets.
+/// Starts a draft of the streams group with this id. A joining member creates the group, or replaces an empty classic
+/// group and inherits its offsets.
 fn find<'a>(
     classic: &ClassicGroups,
     context: &'a Context<'a>,
@@ -208,6 +215,7 @@ pub(crate) fn load(context: &Context<'_>) -> Vec<TimerChange<Timer>> {
     timers
 }
 
+/// Handles an expired timer of a streams group.
 pub(crate) fn timer(
     transient_state: &mut TransientState,
     context: &Context<'_>,
@@ -218,6 +226,7 @@ pub(crate) fn timer(
         transient_state.streams.remove(id);
         return Decision::nothing();
     };
+
     let mut draft = GroupDraft::new(context, id, group.as_ref().clone());
     let state = |member: &MemberId| group.membership.members.get(member).map(|member| member.state);
     match timer {

@@ -1,7 +1,7 @@
 //! The metadata hash of a group's subscribed topics: their ids, names, partitions and racks (KIP-1101).
 //!
-//! It is compared with the one in the group's record, which Apache Kafka may have written, so it equals
-//! Kafka's bit for bit.
+//! The hash is compared with the one in the group's record, which Apache Kafka may have written, so it equals Kafka's
+//! bit for bit.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use base::ids::NodeId;
 use metadata::image::{Image, Topic};
 use twox_hash::XxHash3_64;
 
-/// The hash of those of the named topics that exist; 0 if none does.
+/// Returns the hash of the named topics that exist, or 0 if none exists.
 pub(crate) fn metadata_hash<'a>(names: impl Iterator<Item = &'a str>, image: &Image) -> i64 {
     let topics: BTreeMap<&str, &Topic> =
         names.filter_map(|name| Some((name, image.topic_by_name(name)?))).collect();
@@ -30,6 +30,7 @@ fn topic_hash(topic: &Topic, image: &Image) -> u64 {
     bytes.extend((id as u64).to_le_bytes());
     put_text(&mut bytes, &topic.name);
     bytes.extend((topic.partitions.len() as i32).to_le_bytes());
+
     let rack = |replica: &NodeId| image.broker(*replica)?.rack.as_deref();
     for (index, partition) in &topic.partitions {
         bytes.extend(index.0.to_le_bytes());

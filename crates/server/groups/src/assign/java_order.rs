@@ -12,7 +12,7 @@ const BUCKETS_MIN: usize = 16;
 /// 2⁶⁴ divided by the golden ratio, as a signed number.
 const GOLDEN_RATIO: i64 = 0x9e37_79b9_7f4a_7c15_u64 as i64;
 
-/// Sorts members in the order of a `HashMap` keyed by member id. Those for which `is_new` holds were inserted
+/// Sorts members in the order of a `HashMap` keyed by member id. The members for which `is_new` holds were inserted
 /// last.
 pub(crate) fn sort_members<T>(members: &mut [T], id: impl Fn(&T) -> &str, is_new: impl Fn(&T) -> bool) {
     let buckets = buckets_one_by_one(members.len());
@@ -58,10 +58,12 @@ fn buckets_one_by_one(len: usize) -> usize {
     (len * 4).div_ceil(3).next_power_of_two().max(BUCKETS_MIN)
 }
 
+/// Returns the capacity of a table that is constructed from a collection of `len` entries.
 fn buckets_at_once(len: usize) -> usize {
     (len * 4 / 3 + 1).next_power_of_two().max(BUCKETS_MIN)
 }
 
+/// Returns the bucket of a string key in a `HashMap` of this capacity.
 fn bucket(text: &str, buckets: usize) -> usize {
     let hash = java_hash(text) as u32;
     (hash ^ (hash >> 16)) as usize & (buckets - 1)

@@ -10,22 +10,22 @@ pub(super) fn assign(group: &Group<'_>) -> Vec<Vec<Partition>> {
         let subscriber = &group.subscribers[*index];
         (subscriber.instance_id.is_none(), subscriber.instance_id.unwrap_or(subscriber.id))
     });
+
     let mut subscribers_left = vec![0; group.topics.len()];
-    for topic in group.subscribers.iter().flat_map(|subscriber| subscriber.reads) {
+    for topic in group.subscribers.iter().flat_map(|subscriber| subscriber.subscribed_topics) {
         subscribers_left[*topic] += 1;
     }
-    // For each topic: the first unassigned partition. `subscribers_left` counts the subscribers still to be
-    // served.
+
+    // `next_partition` is each topic's first unassigned partition. Each subscriber takes an even share of the rest,
+    // rounded up.
     let mut next_partition = vec![0; group.topics.len()];
     let mut assignments = vec![Vec::new(); group.subscribers.len()];
     for index in order {
-        for topic in group.subscribers[index].reads {
-            let rest = group.topics[*topic] - next_partition[*topic];
-            let end =
-                next_partition[*topic] + (rest + subscribers_left[*topic] - 1) / subscribers_left[*topic];
-            assignments[index].extend(
-                (next_partition[*topic]..end).map(|partition: i32| -> Partition { (*topic, partition) }),
-            );
+        for topic in group.subscribers[index].subscribed_topics {
+            let start = next_partition[*topic];
+            let unassigned = group.topics[*topic] - start;
+            let end = start + (unassigned + subscribers_left[*topic] - 1) / subscribers_left[*topic];
+            assignments[index].extend((start..end).map(|partition| (*topic, partition)));
             next_partition[*topic] = end;
             subscribers_left[*topic] -= 1;
         }

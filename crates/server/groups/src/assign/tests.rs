@@ -14,33 +14,39 @@ struct TestGroup {
 }
 
 impl TestGroup {
-    fn share_out(&mut self, assignor: Assignor) {
-        let subscriber = |((id, reads), had): (&'_ (String, Vec<usize>), &Vec<Partition>)| {
-            (id.clone(), reads.clone(), had.clone())
-        };
+    fn assign(&mut self, assignor: Assignor) {
+        let subscriber =
+            |((id, subscribed_topics), previous_target): (&'_ (String, Vec<usize>), &Vec<Partition>)| {
+                (id.clone(), subscribed_topics.clone(), previous_target.clone())
+            };
         let all: Vec<_> = self.members.iter().zip(&self.assignments).map(subscriber).collect();
         let subscribers: Vec<_> = all
             .iter()
-            .map(|(id, reads, had)| {
-                let had = had.iter().filter(|(topic, _)| reads.contains(topic)).copied().collect();
-                Subscriber { id, instance_id: None, reads, had }
+            .map(|(id, subscribed_topics, previous_target)| {
+                let previous_target = previous_target
+                    .iter()
+                    .filter(|(topic, _)| subscribed_topics.contains(topic))
+                    .copied()
+                    .collect();
+                Subscriber { id, instance_id: None, subscribed_topics, previous_target }
             })
             .collect();
-        let is_alike = self.members.windows(2).all(|pair| pair[0].1 == pair[1].1);
+        let is_homogeneous = self.members.windows(2).all(|pair| pair[0].1 == pair[1].1);
         self.assignments =
-            assignor.share_out(&Group { topics: &self.topics, subscribers: &subscribers, is_alike });
+            assignor.assign(&Group { topics: &self.topics, subscribers: &subscribers, is_homogeneous });
     }
 
     /// Checks that every partition of a subscribed topic is assigned to exactly one of its subscribers.
     fn check(&self) {
         let mut given = BTreeSet::new();
-        for ((id, reads), assignment) in self.members.iter().zip(&self.assignments) {
+        for ((id, subscribed_topics), assignment) in self.members.iter().zip(&self.assignments) {
             for partition in assignment {
-                assert!(reads.contains(&partition.0), "{id} reads {partition:?}");
+                assert!(subscribed_topics.contains(&partition.0), "{id} reads {partition:?}");
                 assert!(given.insert(*partition), "{partition:?} is given out once");
             }
         }
-        let read: BTreeSet<_> = self.members.iter().flat_map(|(_, reads)| reads).collect();
+        let read: BTreeSet<_> =
+            self.members.iter().flat_map(|(_, subscribed_topics)| subscribed_topics).collect();
         let count: i32 = read.into_iter().map(|topic| self.topics[*topic]).sum();
         assert_eq!(given.len(), count as usize, "nothing is left over");
     }
@@ -54,15 +60,19 @@ impl TestGroup {
     }
 }
 
-fn group(is_alike: bool) -> impl Strategy<Value = TestGroup> {
+fn group(is_homogeneous: bool) -> impl Strategy<Value = TestGroup> {
     let topics = prop::collection::vec(1..9i32, 1..5);
     let members = prop::collection::vec(prop::collection::vec(any::<bool>(), 5), 1..7);
     (topics, members).prop_map(move |(topics, members)| {
         let all: Vec<usize> = (0..topics.len()).collect();
-        let reads =
-            |chosen: Vec<bool>| all.iter().copied().filter(|topic| is_alike || chosen[*topic]).collect();
-        let members: Vec<_> =
-            members.into_iter().enumerate().map(|(at, chosen)| (format!("m{at}"), reads(chosen))).collect();
+        let subscribed_topics = |chosen: Vec<bool>| {
+            all.iter().copied().filter(|topic| is_homogeneous || chosen[*topic]).collect()
+        };
+        let members: Vec<_> = members
+            .into_iter()
+            .enumerate()
+            .map(|(at, chosen)| (format!("m{at}"), subscribed_topics(chosen)))
+            .collect();
         TestGroup { topics, assignments: vec![Vec::new(); members.len()], members }
     })
 }
@@ -71,14 +81,14 @@ proptest! {
     #[test]
     fn every_partition_goes_to_one_subscriber(mut group in group(false), assignors in prop::collection::vec(0..2usize, 1..4)) {
         for assignor in assignors {
-            group.share_out(Assignor::ALL[assignor]);
+            group.assign(Assignor::ALL[assignor]);
             group.check();
         }
     }
 
     #[test]
     fn uniform_is_balanced_and_sticky(mut group in group(true), leaves in any::<prop::sample::Index>()) {
-        group.share_out(Assignor::Uniform);
+        group.assign(Assignor::Uniform);
         group.check();
         let is_even = |group: &TestGroup| {
             let sizes = group.assignments.iter().map(Vec::len);
@@ -87,12 +97,12 @@ proptest! {
         prop_assert!(is_even(&group));
 
         let before = group.assignments.clone();
-        group.share_out(Assignor::Uniform);
+        group.assign(Assignor::Uniform);
         prop_assert_eq!(group.moved_to_others(&before), 0, "nothing moves when nothing changes");
 
         group.members.push(("new".to_owned(), group.members[0].1.clone()));
         group.assignments.push(Vec::new());
-        group.share_out(Assignor::Uniform);
+        group.assign(Assignor::Uniform);
         group.check();
         prop_assert!(is_even(&group));
         let new = group.assignments.last().unwrap().len();
@@ -102,7 +112,7 @@ proptest! {
         group.members.remove(left);
         group.assignments.remove(left);
         let before = group.assignments.clone();
-        group.share_out(Assignor::Uniform);
+        group.assign(Assignor::Uniform);
         group.check();
         prop_assert!(is_even(&group));
         prop_assert_eq!(group.moved_to_others(&before), 0, "a leave moves no partition of the other members");
@@ -110,7 +120,7 @@ proptest! {
 
     #[test]
     fn uniform_balances_heterogeneous_subscriptions(mut group in group(false)) {
-        group.share_out(Assignor::Uniform);
+        group.assign(Assignor::Uniform);
         for (topic, _) in group.topics.iter().enumerate() {
             let readers = (0..group.members.len()).filter(|at| group.members[*at].1.contains(&topic));
             let sizes: Vec<_> = readers.map(|at| (group.assignments[at].len(), group.assignments[at].iter().any(|(of, _)| *of == topic))).collect();
@@ -127,15 +137,15 @@ fn range_assigns_contiguous_ranges() {
     let check = |topics: &[i32], members: &[(&str, Option<&str>, &[usize])], expect: &[&[Partition]]| {
         let subscribers: Vec<_> = members
             .iter()
-            .map(|(id, instance_id, reads)| Subscriber {
+            .map(|(id, instance_id, subscribed_topics)| Subscriber {
                 id,
                 instance_id: *instance_id,
-                reads,
-                had: Vec::new(),
+                subscribed_topics,
+                previous_target: Vec::new(),
             })
             .collect();
         let assignments =
-            Assignor::Range.share_out(&Group { topics, subscribers: &subscribers, is_alike: false });
+            Assignor::Range.assign(&Group { topics, subscribers: &subscribers, is_homogeneous: false });
         assert_eq!(assignments, expect);
     };
     check(

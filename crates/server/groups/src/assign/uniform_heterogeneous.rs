@@ -29,7 +29,11 @@ pub(super) fn assign(group: &Group<'_>) -> Vec<Vec<Partition>> {
     let mut topics: Vec<usize> = (0..group.topics.len()).collect();
     topics.retain(|topic| !builder.subscribers[*topic].is_empty());
     topics.sort_by(|a, b| builder.compare_topics(*a, *b));
-    topics.iter().for_each(|topic| builder.assign_unassigned(*topic));
+    for topic in &topics {
+        builder.assign_unassigned(*topic);
+    }
+
+    // Balancing cycles through the topics until a whole round moves no partition.
     topics.retain(|topic| builder.subscribers[*topic].len() > 1);
     let mut balanced_topics = 0;
     for topic in topics.iter().cycle().take(topics.len() * ROUNDS_MAX) {
@@ -38,6 +42,7 @@ pub(super) fn assign(group: &Group<'_>) -> Vec<Vec<Partition>> {
             break;
         }
     }
+
     builder.into_assignments()
 }
 
@@ -50,9 +55,12 @@ impl<'a> AssignmentBuilder<'a> {
             owners,
             loads: vec![0; group.subscribers.len()],
         };
+
         for (index, subscriber) in group.subscribers.iter().enumerate() {
-            subscriber.reads.iter().for_each(|topic| builder.subscribers[*topic].push(index));
-            for (topic, partition) in &subscriber.had {
+            for topic in subscriber.subscribed_topics {
+                builder.subscribers[*topic].push(index);
+            }
+            for (topic, partition) in &subscriber.previous_target {
                 builder.assign_partition(*topic, *partition as usize, index);
             }
         }
@@ -100,12 +108,14 @@ impl<'a> AssignmentBuilder<'a> {
         if load(subscribers.len() - 1) - load(0) <= 1 {
             return false;
         }
+
         let mut owned = vec![Vec::new(); self.group.subscribers.len()];
         for (partition, owner) in self.owners[topic].iter().enumerate() {
             if let Some(owner) = owner {
                 owned[*owner].push(partition);
             }
         }
+
         let mut donors: BinaryHeap<(usize, usize)> = subscribers
             .iter()
             .enumerate()
@@ -113,6 +123,7 @@ impl<'a> AssignmentBuilder<'a> {
             .collect();
         let mut receivers = LoadQueue::new(subscribers.clone());
         let mut has_moved = false;
+
         while let Some((max_load, position)) = donors.pop() {
             let donor = subscribers[position];
             // A member with no partition of this topic left drops out.
@@ -144,12 +155,12 @@ impl<'a> AssignmentBuilder<'a> {
 /// A min-heap of a topic's subscribers by load. Ties go to the subscriber that came first initially.
 struct LoadQueue {
     subscribers: Vec<usize>,
-    /// Each subscriber's load when it was last looked at, and its index in the list above.
+    /// Each subscriber's load when the queue last checked it, and the subscriber's index in `subscribers`.
     heap: BinaryHeap<Reverse<(usize, usize)>>,
 }
 
 impl LoadQueue {
-    /// The subscribers must be sorted by load.
+    /// Returns a queue of `subscribers`, which must be sorted by load.
     fn new(subscribers: Vec<usize>) -> Self {
         let heap = (0..subscribers.len()).map(|position| Reverse((0, position))).collect();
         Self { subscribers, heap }

@@ -4,26 +4,32 @@
 use super::{Group, Partition};
 
 pub(super) fn assign(group: &Group<'_>) -> Vec<Vec<Partition>> {
-    let topics = group.subscribers[0].reads;
+    let topics = group.subscribers[0].subscribed_topics;
     let count = group.subscribers.len();
     let total: usize = topics.iter().map(|topic| group.topics[*topic].max(0) as usize).sum();
-    let (min_quota, mut extra_partitions) = (total / count, total % count);
+    let min_quota = total / count;
+    let mut extra_partitions = total % count;
 
+    // Each member starts with its previous partitions. A partition that several members list stays with the first.
     let mut is_unassigned: Vec<_> =
         group.topics.iter().map(|count| vec![true; (*count).max(0) as usize]).collect();
-    let mut take = |(topic, partition): &Partition| {
-        std::mem::replace(&mut is_unassigned[*topic][*partition as usize], false)
-    };
-    let previous: Vec<Vec<Partition>> = group
-        .subscribers
-        .iter()
-        .map(|subscriber| subscriber.had.iter().filter(|partition| take(partition)).copied().collect())
-        .collect();
+    let mut previous: Vec<Vec<Partition>> = Vec::with_capacity(count);
+    for subscriber in group.subscribers {
+        let mut kept = Vec::new();
+        for &(topic, partition) in &subscriber.previous_target {
+            if is_unassigned[topic][partition as usize] {
+                is_unassigned[topic][partition as usize] = false;
+                kept.push((topic, partition));
+            }
+        }
+        previous.push(kept);
+    }
     let all =
         topics.iter().flat_map(|topic| (0..group.topics[*topic]).map(move |partition| (*topic, partition)));
     let mut unassigned: Vec<_> =
         all.filter(|(topic, partition)| is_unassigned[*topic][*partition as usize]).collect();
 
+    // Members over their quota give up their last partitions.
     let mut assignments = Vec::with_capacity(count);
     for (index, mut assignment) in previous.into_iter().enumerate() {
         let mut gets_extra = extra_partitions > 0;
@@ -38,6 +44,8 @@ pub(super) fn assign(group: &Group<'_>) -> Vec<Vec<Partition>> {
         unassigned.extend(assignment.drain(quota.min(assignment.len())..));
         assignments.push((quota, assignment));
     }
+
+    // Members under their quota are filled from the unassigned partitions.
     let mut unassigned = unassigned.into_iter();
     let fill = |(quota, mut assignment): (usize, Vec<Partition>)| {
         let missing = quota - assignment.len();

@@ -43,7 +43,7 @@ const CONSUMER: &str = "consumer";
 pub(crate) struct ClassicGroup {
     pub(super) id: GroupId,
     pub(super) state: State,
-    /// The time of the last state change; `None` if it was loaded from a record version without a timestamp.
+    /// The time of the last state change; `None` if the group was loaded from a record version without a timestamp.
     pub(super) state_changed_at: Option<WallTime>,
     pub(super) generation: i32,
     /// The protocol type, such as `consumer` or `connect`; `None` before the first member joins.
@@ -117,6 +117,7 @@ impl ClassicGroup {
         }
         let state =
             if members.is_empty() { State::Empty } else { State::Stable { pending_sync: BTreeSet::new() } };
+
         let mut group = Self {
             id,
             state,
@@ -146,6 +147,7 @@ impl ClassicGroup {
             member.is_new = false;
             group.members.insert(member);
         }
+
         group.state = State::Stable { pending_sync: BTreeSet::new() };
         group.generation = generation;
         group.protocol_type = Some(CONSUMER.to_owned());
@@ -215,6 +217,7 @@ impl ClassicGroup {
             assignment: member.assignment.clone(),
             ..MemberMetadata::default()
         });
+
         let value = GroupMetadataValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
@@ -285,7 +288,7 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Returns the union of all subscriptions; `None` if the members are not consumers or one cannot be
+    /// Returns the union of all subscriptions; `None` if the members are not consumers or a subscription cannot be
     /// decoded.
     pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.uses_consumer_protocol() {
@@ -306,10 +309,12 @@ impl ClassicGroup {
         let (Some(topics), Some(assigned)) = (&self.topics, assigned.collect::<Option<Vec<_>>>()) else {
             return false;
         };
+
         let assigned = assigned.iter().flat_map(|assignment| &assignment.assigned_partitions);
         let assigned: BTreeSet<(&str, i32)> = assigned
-            .flat_map(|of| of.partitions.iter().map(|partition| (of.topic.as_str(), *partition)))
+            .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic.as_str(), *partition)))
             .collect();
+
         let mut topics = topics.iter().filter_map(|name| image.topic_by_name(name));
         topics.any(|topic| topic.partitions.keys().any(|index| !assigned.contains(&(&*topic.name, index.0))))
     }

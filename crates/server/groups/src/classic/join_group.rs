@@ -14,8 +14,8 @@ use super::update::GroupUpdate;
 use crate::MemberId;
 use crate::request::{Client, Reply};
 
-/// How long a new member may wait in the join phase. It cannot heartbeat before its first JoinGroup response,
-/// so without this timeout a client that has gone would stay in the group.
+/// How long a new member may wait in the join phase. A new member cannot heartbeat before its first JoinGroup
+/// response, so without this timeout a client that has gone would stay in the group.
 const NEW_MEMBER_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 /// The first JoinGroup version whose clients retry after MEMBER_ID_REQUIRED (KIP-394).
 const MEMBER_ID_REQUIRED_FROM: i16 = 4;
@@ -33,6 +33,7 @@ impl GroupUpdate<'_> {
         if !self.group.supports(&request.protocol_type, &request.protocols) {
             return self.refuse_join(id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
+
         let instance = request.group_instance_id.as_deref();
         let is_pending = self.group.pending_members.contains(id);
         match instance {
@@ -67,6 +68,7 @@ impl GroupUpdate<'_> {
         }
     }
 
+    /// Handles a JoinGroup without a member id, from a new member or from a static member that restarted.
     fn join_new_member(&mut self, ticket: Ticket, request: &JoinGroupRequest) -> Option<Reply> {
         let client = self.context.client;
         let instance = request.group_instance_id.as_deref();
@@ -75,18 +77,22 @@ impl GroupUpdate<'_> {
         if let Some(old) = existing.map(|member| member.id.clone()) {
             return self.replace_static_member(&old, id, ticket, request);
         }
+
         if instance.is_none() && client.api_version >= MEMBER_ID_REQUIRED_FROM {
             self.group.pending_members.insert(id.clone());
             self.out.arm(ClassicTimer::Session(id.clone()), request.session_timeout_ms);
             return self.refuse_join(&id, ErrorCode::MEMBER_ID_REQUIRED);
         }
+
         self.add(id, ticket, request);
         None
     }
 
+    /// Adds a new member, parks its JoinGroup, and starts or continues a rebalance.
     fn add(&mut self, id: MemberId, ticket: Ticket, request: &JoinGroupRequest) {
         let reason = request.reason.as_deref().unwrap_or("not provided");
         tracing::info!(group = %self.group.id, member = %id, reason, "a new member joins a classic group");
+
         let group = &mut *self.group;
         if let State::Preparing { initial_delay: Some(delay) } = &mut group.state {
             delay.has_new_member = true;
@@ -97,6 +103,7 @@ impl GroupUpdate<'_> {
         group.pending_members.remove(&id);
         group.leader.get_or_insert_with(|| id.clone());
         group.members.insert(Member::new(id.clone(), self.context.client, request));
+
         self.park(&id, ticket);
         self.out.arm(ClassicTimer::Session(id), NEW_MEMBER_TIMEOUT_MS);
         self.rebalance();
@@ -108,6 +115,7 @@ impl GroupUpdate<'_> {
         let group = &*self.group;
         let is_same = group.members.get(id).is_some_and(|member| member.protocols() == request.protocols);
         let is_leader = group.is_leader(id);
+
         let keeps_generation = match group.state {
             State::Empty | State::Preparing { .. } => false,
             State::Completing { .. } => is_same,
@@ -118,6 +126,7 @@ impl GroupUpdate<'_> {
             let members = if is_leader { group.member_list() } else { Vec::new() };
             return Some(Reply::JoinGroup(JoinGroupResponse { members, ..group.join_response(id) }));
         }
+
         let reason = request.reason.as_deref().unwrap_or("not provided");
         tracing::info!(group = %group.id, member = %id, reason, "a member rejoins a classic group");
         self.group.members.update(id, request);
@@ -126,7 +135,7 @@ impl GroupUpdate<'_> {
         None
     }
 
-    /// Handles a restarted static member: it gets a new member id, and the old one is fenced.
+    /// Handles a restarted static member: the member gets a new member id, and the old id is fenced.
     fn replace_static_member(
         &mut self,
         old_id: &MemberId,
@@ -135,6 +144,7 @@ impl GroupUpdate<'_> {
         request: &JoinGroupRequest,
     ) -> Option<Reply> {
         tracing::info!(group = %self.group.id, member = %id, old = %old_id, "a static member of a classic group restarted");
+
         let group = &mut *self.group;
         let old_leader = group.leader.clone();
         let mut new = Member::new(id.clone(), self.context.client, request);
@@ -147,6 +157,7 @@ impl GroupUpdate<'_> {
         if group.is_leader(old_id) {
             group.leader = Some(id.clone());
         }
+
         let keeps_generation = matches!(group.state, State::Stable { .. })
             && group.members.select_protocol() == group.protocol.as_deref();
         if !keeps_generation {
@@ -154,6 +165,8 @@ impl GroupUpdate<'_> {
             self.rebalance();
             return None;
         }
+
+        // The group stays Stable, so only the new member id has to be stored.
         self.out.decision.records.push(group.record());
         let mut response = group.join_response(&id);
         if self.context.client.api_version >= SKIP_ASSIGNMENT_FROM {
@@ -166,6 +179,7 @@ impl GroupUpdate<'_> {
         Some(Reply::JoinGroup(response))
     }
 
+    /// Defers the response to a member's JoinGroup until the join phase ends.
     fn park(&mut self, id: &str, ticket: Ticket) {
         let api_version = self.context.client.api_version;
         self.group.members.park(id, PendingRequest::Join { ticket, api_version });

@@ -31,6 +31,7 @@ impl GroupUpdate<'_> {
             _ if group.pending_members.contains(id) => Ok(id.into()),
             _ => group.member(id, instance).map(|member| member.id.clone()),
         };
+
         let error_code = match found {
             Ok(id) => {
                 let reason = leaving.reason.as_deref().unwrap_or("not provided");
@@ -40,6 +41,7 @@ impl GroupUpdate<'_> {
             }
             Err(code) => code,
         };
+
         MemberResponse {
             member_id: leaving.member_id,
             group_instance_id: leaving.group_instance_id,

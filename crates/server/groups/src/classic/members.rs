@@ -35,7 +35,9 @@ pub(crate) struct Member {
     /// Whether the member has yet to complete its first join phase. Until then it cannot heartbeat.
     pub(super) is_new: bool,
     protocols: Vec<JoinGroupRequestProtocol>,
+    /// The request that waits for its response.
     pending: Option<PendingRequest>,
+    /// Earlier requests that a retry replaced. These are answered only when the member or its group is removed.
     superseded: Vec<PendingRequest>,
 }
 
@@ -51,6 +53,7 @@ pub(crate) enum PendingRequest {
 /// The members of a group, indexed by member id and instance id.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
+    /// The members by their position in the join order. The next two maps lead to those positions.
     in_order: BTreeMap<u64, Member>,
     positions: BTreeMap<MemberId, u64>,
     instances: BTreeMap<Arc<str>, u64>,
@@ -117,7 +120,7 @@ impl Member {
         matches!(self.pending, Some(PendingRequest::Join { .. }))
     }
 
-    /// Whether a pending JoinGroup or SyncGroup keeps the session alive. That does not apply to a new member.
+    /// Whether a pending JoinGroup or SyncGroup keeps the session alive. A new member's request does not.
     pub(super) fn is_kept_alive(&self) -> bool {
         !self.is_new && self.pending.is_some()
     }
@@ -284,6 +287,7 @@ impl Members {
             && self.iter().filter(|member| member.is_joining()).count() == self.joining
     }
 
+    /// Changes the supporter count of each protocol by `by`: 1 for a member that joins, -1 for one that leaves.
     fn count_protocols(&mut self, protocols: &[JoinGroupRequestProtocol], by: isize) {
         for protocol in protocols {
             match self.protocols.get_mut(&protocol.name) {

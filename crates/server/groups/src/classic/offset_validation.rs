@@ -80,9 +80,10 @@ impl GroupUpdate<'_> {
     ) -> Result<(), ErrorCode> {
         let (id, generation) = (request.member_id.as_str(), request.generation_id_or_member_epoch);
         if generation < 0 && matches!(self.group.state, State::Empty) {
-            // The admin client, or a consumer with manually assigned partitions.
+            // The commit comes from the admin client, or from a consumer with manually assigned partitions.
             return Ok(());
         }
+
         let member = self.group.member(id, request.group_instance_id.as_deref())?;
         if generation != self.group.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
@@ -90,6 +91,7 @@ impl GroupUpdate<'_> {
         if is_transactional {
             return Ok(());
         }
+
         if matches!(self.group.state, State::Completing { .. }) {
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }

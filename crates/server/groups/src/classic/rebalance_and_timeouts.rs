@@ -20,7 +20,7 @@ impl GroupUpdate<'_> {
         }
     }
 
-    /// Completes the join phase if all members have joined. It does not shorten the initial rebalance delay.
+    /// Completes the join phase if all members have joined, unless the initial rebalance delay is still running.
     pub(super) fn complete_if_all_joined(&mut self) {
         if matches!(self.group.state, State::Preparing { initial_delay: None }) && self.group.has_all_joined()
         {
@@ -38,6 +38,9 @@ impl GroupUpdate<'_> {
         self.group.state_changed_at = Some(self.context.now.wall);
         let rebalance_timeout_ms = self.group.members.rebalance_timeout_ms();
         tracing::info!(group = %self.group.id, generation = self.group.generation, "a classic group prepares a rebalance");
+
+        // A group that was empty first waits for more members, so that consumers that start together need only one
+        // rebalance.
         if was_empty {
             let delay_ms = self.context.coordinator.config.group_initial_rebalance_delay_ms;
             let remaining_ms = rebalance_timeout_ms.saturating_sub(delay_ms).max(0);
@@ -45,6 +48,7 @@ impl GroupUpdate<'_> {
             self.group.state = State::Preparing { initial_delay: Some(delay) };
             return self.out.arm(ClassicTimer::Join, delay_ms);
         }
+
         self.group.state = State::Preparing { initial_delay: None };
         if self.group.has_all_joined() {
             self.complete_join_phase();
@@ -86,6 +90,7 @@ impl GroupUpdate<'_> {
     /// Completes the join phase. Dynamic members that have not rejoined are removed; static members stay.
     pub(super) fn complete_join_phase(&mut self) {
         self.out.cancel(ClassicTimer::Join);
+
         let members = self.group.members.iter();
         let late = members.filter(|member| !member.is_joining() && member.instance_id.is_none());
         for id in late.map(|member| member.id.clone()).collect::<Vec<_>>() {
@@ -94,6 +99,8 @@ impl GroupUpdate<'_> {
         if self.group.members.is_empty() {
             return self.transition_to_empty();
         }
+
+        // The leader must have rejoined, because only its JoinGroup response carries the member list.
         let leader = self.group.leader.as_ref().and_then(|id| self.group.members.get(id));
         if !leader.is_some_and(|leader| leader.is_joining()) {
             let Some(joined) = self.group.members.iter().find(|member| member.is_joining()) else {
@@ -119,6 +126,7 @@ impl GroupUpdate<'_> {
         tracing::info!(group = %group.id, generation = group.generation, "a classic group is empty");
     }
 
+    /// Starts the next generation: selects its protocol, moves to CompletingRebalance, and answers the JoinGroups.
     fn next_generation(&mut self) {
         let group = &mut *self.group;
         assert!(matches!(group.state, State::Preparing { .. }), "a generation starts after a join phase");
@@ -126,6 +134,7 @@ impl GroupUpdate<'_> {
             group.members.iter().any(|member| group.is_leader(&member.id) && member.is_joining()),
             "the leader of a new generation is a member that has joined"
         );
+
         group.generation = group.generation.wrapping_add(1);
         group.protocol = group.members.select_protocol().map(str::to_owned);
         group.topics = group.subscribed_topics();
@@ -147,6 +156,7 @@ impl GroupUpdate<'_> {
                 JoinGroupResponse { member_id: member.id.to_string(), members, ..response.clone() };
             self.out.respond(join.ticket(), Reply::JoinGroup(response));
         }
+
         let rebalance_timeout_ms = group.members.rebalance_timeout_ms();
         self.out.arm(ClassicTimer::Sync, rebalance_timeout_ms);
     }
@@ -177,6 +187,7 @@ impl GroupUpdate<'_> {
                 tracing::info!(group = %self.group.id, member = id, "a member of a classic group timed out")
             }
         }
+
         self.remove(id, ErrorCode::UNKNOWN_MEMBER_ID);
         match self.group.state {
             // Only a session timeout can end the initial rebalance delay early.

@@ -23,6 +23,8 @@ impl ClassicGroups {
         decision
     }
 
+    /// Loads one group from its record. An empty group stays out of memory, unless a rolled-back removal left it with
+    /// a later generation than the record's.
     fn load_one(
         &mut self,
         context: &Context<'_>,
@@ -35,12 +37,14 @@ impl ClassicGroups {
         if record.members.is_empty() && issued.is_none() {
             return;
         }
+
         let mut group = ClassicGroup::from_record(id.clone(), record);
         if let Some(issued) = issued {
             group.generation = issued;
             return self.adopt(context, group, !record.members.is_empty(), decision);
         }
-        // The limit may have been lowered. The rebalance removes the members that rejoin last.
+
+        // `group.max.size` may have been lowered. The rebalance removes the members that rejoin last.
         let is_too_large = i64::from(context.coordinator.config.group_max_size) < group.members.len() as i64;
         // A rebalance in progress is not persisted. Normally it restarts when the departed member's session
         // expires. The record of a downgraded consumer group omits that member, so look for its unassigned
@@ -100,6 +104,7 @@ impl ClassicGroups {
         for id in unknown {
             self.release(context, &id, ErrorCode::COORDINATOR_NOT_AVAILABLE, &mut decision);
         }
+
         for (id, record) in records {
             match self.groups.get_mut(id) {
                 Some(group) => GroupUpdate::new(context, group, &mut decision).restore(record),
@@ -146,6 +151,7 @@ impl GroupUpdate<'_> {
         let instance = old.instance_id.as_deref();
         let new = instance.and_then(|instance| self.group.members.by_instance(instance));
         let Some(new_id) = new.map(|member| member.id.clone()) else { return };
+
         self.out.cancel(ClassicTimer::Session(new_id.clone()));
         self.out.reset_session_timeout(&old);
         if self.group.is_leader(&new_id) {

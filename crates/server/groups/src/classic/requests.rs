@@ -56,7 +56,7 @@ fn check_session(request: &JoinGroupRequest, config: &BrokerConfig) -> Result<()
     }
 }
 
-/// From version 5, a SyncGroup must name the protocol type and the protocol.
+/// Checks that a SyncGroup of version 5 or later names the protocol type and the protocol.
 fn check_protocol(request: &SyncGroupRequest, api_version: i16) -> Result<(), ErrorCode> {
     let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if api_version < 5 || has_protocol { Ok(()) } else { Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) }
@@ -70,6 +70,7 @@ fn with_rebalance_timeout(mut request: JoinGroupRequest, api_version: i16) -> Jo
     request
 }
 
+/// Converts a LeaveGroup of a single member, from before version 3, to the batched form.
 fn with_members(mut request: LeaveGroupRequest, api_version: i16) -> LeaveGroupRequest {
     if api_version < BATCHED_LEAVE_FROM {
         let member_id = std::mem::take(&mut request.member_id);

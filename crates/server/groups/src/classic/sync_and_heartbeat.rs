@@ -33,6 +33,7 @@ impl GroupUpdate<'_> {
         {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
+
         let (State::Completing { pending_sync } | State::Stable { pending_sync }) = &mut group.state else {
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         };
@@ -40,10 +41,12 @@ impl GroupUpdate<'_> {
         if pending_sync.is_empty() {
             self.out.cancel(ClassicTimer::Sync);
         }
+
         if matches!(group.state, State::Stable { .. }) {
             let assignment = group.members.get(&id).map(|member| member.assignment.clone());
             return Ok(Some(group.sync_response(assignment.unwrap_or_default())));
         }
+
         group.members.park(&id, PendingRequest::Sync { ticket });
         if group.is_leader(&id) {
             self.assign(&request.assignments);
@@ -61,11 +64,13 @@ impl GroupUpdate<'_> {
         group.assign(|member| {
             given.get(&*member.id).map(|given| Bytes::copy_from_slice(given)).unwrap_or_default()
         });
+
         self.out.decision.records.push(group.record());
         if let State::Completing { pending_sync } = &mut group.state {
             group.state = State::Stable { pending_sync: std::mem::take(pending_sync) };
         }
         group.state_changed_at = Some(self.context.now.wall);
+
         let response = group.sync_response(Bytes::new());
         for (member, sync) in group.members.take_syncs() {
             self.out.reset_session_timeout(member);

@@ -10,6 +10,7 @@
 use base::error_code::ErrorCode;
 use bytes::Bytes;
 use machine::Ticket;
+use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::JoinGroupResponse;
@@ -27,7 +28,7 @@ use super::{ConsumerTimer, embedded_protocol, migration};
 use crate::MemberId;
 use crate::classic::{ClassicGroups, heartbeat_response, join_error, leave_response, sync_error};
 use crate::coordinator::{Context, Decision};
-use crate::request::Reply;
+use crate::request::{Client, Reply};
 
 /// The only protocol type that a consumer group accepts.
 const CONSUMER: &str = "consumer";
@@ -72,6 +73,7 @@ fn join_empty(
             ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
         ));
     };
+
     let mut decision = classic.join(&Context { groups: &groups, ..*context }, ticket, request);
     // A JoinGroup with an unknown member id creates no group, so the old group stays.
     if !decision.records.is_empty() {
@@ -124,17 +126,25 @@ pub(crate) fn leave(
         return classic.leave(context, request);
     };
     let mut leaving = Vec::new();
-    let mut response = |MemberIdentity { member_id, group_instance_id, .. }: MemberIdentity| {
-        let found = update.resolve_leaving(&member_id, group_instance_id.as_deref());
-        let error_code = found.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
-        leaving.extend(found.ok().filter(|id| !leaving.contains(id)));
-        MemberResponse { member_id, group_instance_id, error_code }
-    };
-    let responses = request.members.into_iter().map(&mut response).collect();
+    let mut responses = Vec::with_capacity(request.members.len());
+    for MemberIdentity { member_id, group_instance_id, .. } in request.members {
+        let error_code = match update.resolve_leaving(&member_id, group_instance_id.as_deref()) {
+            Ok(id) => {
+                if !leaving.contains(&id) {
+                    leaving.push(id);
+                }
+                ErrorCode::NONE
+            }
+            Err(code) => code,
+        };
+        responses.push(MemberResponse { member_id, group_instance_id, error_code });
+    }
+
     update.leave(classic, &leaving);
     update.finish(Some(leave_response(context.client.api_version, responses)))
 }
 
+/// The error of a JoinGroup, with the member id that its response carries.
 struct JoinRefusal {
     code: ErrorCode,
     member_id: String,
@@ -146,7 +156,38 @@ impl From<ErrorCode> for JoinRefusal {
     }
 }
 
+/// Returns a classic member's metadata after its JoinGroup, which embeds `subscription`.
+fn joined_metadata(
+    before: &Member,
+    client: &Client,
+    request: &JoinGroupRequest,
+    subscription: ConsumerProtocolSubscription,
+) -> MemberMetadata {
+    MemberMetadata {
+        instance_id: request.group_instance_id.clone().or_else(|| before.metadata.instance_id.clone()),
+        rack_id: subscription
+            .rack_id
+            .filter(|rack| !rack.is_empty())
+            .or_else(|| before.metadata.rack_id.clone()),
+        client_id: client.id.clone(),
+        client_host: client.host.to_string(),
+        subscribed_topic_names: subscription.topics,
+        subscribed_topic_regex: Some(String::new()),
+        rebalance_timeout_ms: match request.rebalance_timeout_ms {
+            -1 => before.metadata.rebalance_timeout_ms,
+            ms => ms,
+        },
+        server_assignor: before.metadata.server_assignor.clone(),
+        classic_member_metadata: Some(migration::classic_metadata(
+            request.session_timeout_ms,
+            &request.protocols,
+        )),
+        ..MemberMetadata::default()
+    }
+}
+
 impl GroupUpdate<'_> {
+    /// Handles a classic member's JoinGroup like a full heartbeat of the consumer protocol.
     fn join(
         &mut self,
         classic: &mut ClassicGroups,
@@ -154,10 +195,9 @@ impl GroupUpdate<'_> {
     ) -> Result<JoinGroupResponse, JoinRefusal> {
         let client = self.context.client;
         let is_unknown = request.member_id.is_empty();
-        let id: MemberId = match is_unknown {
-            true => client.fresh_id.to_string().into(),
-            false => request.member_id.as_str().into(),
-        };
+        let id: MemberId =
+            if is_unknown { client.fresh_id.to_string().into() } else { request.member_id.as_str().into() };
+
         self.check_size(&id).map_err(|refusal| refusal.code)?;
         if !self.supports(request) {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into());
@@ -166,6 +206,7 @@ impl GroupUpdate<'_> {
         if is_unknown && instance_id.is_none() && client.api_version >= MEMBER_ID_REQUIRED_FROM {
             return Err(JoinRefusal { code: ErrorCode::MEMBER_ID_REQUIRED, member_id: id.to_string() });
         }
+
         let replaced = instance_id.and_then(|instance_id| self.group.static_member(instance_id));
         let replaced = replaced.map(|(id, member)| (id.clone(), member.clone()));
         match &replaced {
@@ -175,6 +216,7 @@ impl GroupUpdate<'_> {
             }
             _ => {}
         }
+
         // Downgrade if the last member on the consumer protocol is static and rejoins with the classic
         // protocol.
         let downgrades = replaced.is_some_and(|(old_id, old)| {
@@ -188,34 +230,18 @@ impl GroupUpdate<'_> {
         let embedded = &request.protocols[0].metadata;
         let subscription =
             embedded_protocol::subscription(embedded).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
-        let owned = subscription.owned_partitions.iter().map(|of| (of.topic.as_str(), &of.partitions[..]));
+        let owned =
+            subscription.owned_partitions.iter().map(|topic| (topic.topic.as_str(), &topic.partitions[..]));
         let owned =
             migration::owned(embedded_protocol::partition_ids(owned, &self.context.coordinator.image));
-        let metadata = MemberMetadata {
-            instance_id: request.group_instance_id.clone().or_else(|| before.metadata.instance_id.clone()),
-            rack_id: subscription
-                .rack_id
-                .filter(|rack| !rack.is_empty())
-                .or_else(|| before.metadata.rack_id.clone()),
-            client_id: client.id.clone(),
-            client_host: client.host.to_string(),
-            subscribed_topic_names: subscription.topics,
-            subscribed_topic_regex: Some(String::new()),
-            rebalance_timeout_ms: match request.rebalance_timeout_ms {
-                -1 => before.metadata.rebalance_timeout_ms,
-                ms => ms,
-            },
-            server_assignor: before.metadata.server_assignor.clone(),
-            classic_member_metadata: Some(migration::classic_metadata(
-                request.session_timeout_ms,
-                &request.protocols,
-            )),
-            ..MemberMetadata::default()
-        };
+
+        let metadata = joined_metadata(&before, client, request, subscription);
         let has_new_names = self.update_member(&id, &before, metadata);
         let expression = self.update_regex(&id, &before).map_err(|refusal| refusal.code)?;
         let has_new_subscription = has_new_names || expression != RegexChange::Unchanged;
         self.maybe_bump_epoch(has_new_subscription);
+
+        // A downgrade computes no target assignment. If one is due, the classic group rebalances instead.
         let must_rebalance = self.group.assignment_epoch < self.group.epoch;
         if !downgrades {
             self.maybe_update_target_assignment(&id);
@@ -224,6 +250,7 @@ impl GroupUpdate<'_> {
             let reconciled = self.reconcile(&id, has_new_subscription, Some(&owned));
             reconciled.map_err(|refusal| refusal.code)?;
         }
+
         let member = self.member(&id);
         if downgrades {
             self.downgrade(classic, &[], must_rebalance);
@@ -278,11 +305,13 @@ impl GroupUpdate<'_> {
         if is_other(&request.protocol_type, CONSUMER) || is_other(&request.protocol_name, &first.name) {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
+
         // A member that is revoking partitions has already rejoined for the new assignment.
         if self.group.assignment_epoch > member.epoch && member.state != MemberState::Unrevoked {
             self.require_rejoin(&id, &member);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }
+
         self.cancel(ConsumerTimer::Sync(id.clone()));
         self.arm(ConsumerTimer::Session(id), classic_metadata.session_timeout_ms);
         let partition_ids = member.assigned.iter().map(|entry| entry.partition_id);
@@ -299,6 +328,7 @@ impl GroupUpdate<'_> {
         let classic_metadata =
             member.metadata.classic_member_metadata.as_ref().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         self.arm(ConsumerTimer::Session(id.clone()), classic_metadata.session_timeout_ms);
+
         let must_rejoin = match member.state {
             _ if member.epoch < self.group.assignment_epoch => true,
             MemberState::Unrevoked => true,
@@ -320,7 +350,7 @@ impl GroupUpdate<'_> {
             .any(|partition_id| find(&member.assigned, *partition_id).is_none())
     }
 
-    /// Starts the join timeout of a member that must rejoin. Repeated calls do not extend it.
+    /// Starts the join timeout of a member that must rejoin. Repeated calls do not extend the timeout.
     fn require_rejoin(&mut self, id: &MemberId, member: &Member) {
         if self.transient_state.require_rejoin(&self.id, id) {
             self.arm(ConsumerTimer::Join(id.clone()), member.metadata.rebalance_timeout_ms);

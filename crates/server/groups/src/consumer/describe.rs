@@ -31,6 +31,7 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
         let what = if groups.type_of(id).is_some() { "is not a consumer group" } else { "not found" };
         return refuse(ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}.")));
     };
+
     let (image, config) = (&coordinator_context.image, &coordinator_context.config);
     let assignor = group.assignor(None).unwrap_or_else(|| default_assignor(&config.group_consumer_assignors));
     DescribedGroup {
@@ -50,6 +51,7 @@ fn describe_member(group: &ConsumerGroup, image: &Image, id: &str, member: &memb
     let target = group.targets.get(id).map(|target| sorted(target)).unwrap_or_default();
     let mut subscribed_topic_names = metadata.subscribed_topic_names.clone();
     java_order::sort_strings(&mut subscribed_topic_names);
+
     Member {
         member_id: id.to_owned(),
         instance_id: metadata.instance_id.clone(),

@@ -61,6 +61,7 @@ pub(super) fn encode_assignment(
     };
     let assigned_partitions = by_topic(partition_ids).filter_map(topic).collect();
     let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None };
+
     let version = subscription.clone().try_get_i16().unwrap_or_default().clamp(0, VERSION_MAX);
     let mut out = Output::new();
     out.put_i16(version);

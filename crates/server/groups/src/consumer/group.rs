@@ -74,8 +74,8 @@ impl ConsumerGroup {
 
     /// Returns the static member with this instance id.
     pub(super) fn static_member(&self, instance_id: &str) -> Option<(&MemberId, &Arc<Member>)> {
-        let is_it = |member: &Member| member.metadata.instance_id.as_deref() == Some(instance_id);
-        self.members.iter().find(|(_, member)| is_it(member))
+        let has_instance_id = |member: &Member| member.metadata.instance_id.as_deref() == Some(instance_id);
+        self.members.iter().find(|(_, member)| has_instance_id(member))
     }
 
     /// Applies a consumer group record and ignores any other. Returns the id of a group that it creates.
@@ -88,12 +88,13 @@ impl ConsumerGroup {
             groups.remove(id);
             return None;
         }
-        let begins = is_value && !groups.contains_key(id);
-        if begins {
+
+        let creates_group = is_value && !groups.contains_key(id);
+        if creates_group {
             groups.insert(id.into(), Arc::default());
         }
         Arc::make_mut(groups.get_mut(id)?).apply(record);
-        begins.then_some(id)
+        creates_group.then_some(id)
     }
 
     /// Applies a record of this group, other than the tombstone that deletes the group.
@@ -113,8 +114,8 @@ impl ConsumerGroup {
                 self.members.remove(key.member_id.as_str());
             }
             GroupRecord::ConsumerGroupTargetAssignmentMetadata(_, value) => {
-                let value = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (self.assignment_epoch, self.assignment_time_ms) = value.unwrap_or((-1, 0));
+                self.assignment_epoch = value.as_ref().map_or(-1, |value| value.assignment_epoch);
+                self.assignment_time_ms = value.as_ref().map_or(0, |value| value.assignment_timestamp);
             }
             GroupRecord::ConsumerGroupTargetAssignmentMember(key, Some(value)) => {
                 self.targets.insert(key.member_id.as_str().into(), target(&value.topic_partitions));
@@ -148,6 +149,7 @@ impl ConsumerGroup {
         }
     }
 
+    /// Returns a member for modification, and creates it if this is its first record.
     fn member_mut(&mut self, id: &str) -> &mut Member {
         if !self.members.contains_key(id) {
             self.members.insert(id.into(), Arc::default());

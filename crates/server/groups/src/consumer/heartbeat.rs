@@ -55,6 +55,7 @@ pub(crate) fn check(
     if !is_enabled(coordinator_context) {
         return Err(Refusal { code: ErrorCode::UNSUPPORTED_VERSION, message: None });
     }
+
     let require = |is_met: bool, message: &str| {
         if is_met { Ok(()) } else { Err(Refusal::new(ErrorCode::INVALID_REQUEST, message)) }
     };
@@ -64,6 +65,7 @@ pub(crate) fn check(
     require(!is_blank(&request.group_id), "GroupId can't be empty.")?;
     require(!request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty.")?;
     require(!request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
+
     if epoch == 0 {
         require(request.rebalance_timeout_ms != -1, "RebalanceTimeoutMs must be provided in first request.")?;
         let has_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
@@ -73,11 +75,18 @@ pub(crate) fn check(
             "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
         )?;
     }
+
     require(epoch != STATIC_LEAVE_EPOCH || request.instance_id.is_some(), "InstanceId can't be null.")?;
     require(epoch >= STATIC_LEAVE_EPOCH, "MemberEpoch is invalid.")?;
+
     let assignors = &coordinator_context.config.group_consumer_assignors;
     match &request.server_assignor {
-        Some(name) if !assignors.iter().filter_map(|one| Assignor::of(one)).any(|one| one.name() == name) => {
+        Some(name)
+            if !assignors
+                .iter()
+                .filter_map(|configured| Assignor::of(configured))
+                .any(|assignor| assignor.name() == name) =>
+        {
             let supported = assignors.join(", ");
             let message =
                 format!("ServerAssignor {name} is not supported. Supported assignors: {supported}.");
@@ -103,12 +112,14 @@ fn leave(
         let what = if context.groups.type_of(id).is_some() { "is not a consumer group" } else { "not found" };
         return Err(not_found(format!("Group {id} {what}.")));
     };
+
     let (member_id, _) = update.existing_member(&request.member_id, request.instance_id.as_deref())?;
     if request.member_epoch == STATIC_LEAVE_EPOCH {
         update.leave_temporarily(&member_id);
     } else {
         update.leave(classic, &[member_id]);
     }
+
     let response = ConsumerGroupHeartbeatResponse {
         member_id: Some(request.member_id.clone()),
         member_epoch: request.member_epoch,
@@ -117,7 +128,7 @@ fn leave(
     Ok(update.finish(Some(Reply::ConsumerGroupHeartbeat(response))))
 }
 
-/// Handles a joining or regular heartbeat. A joining one may create the group, or upgrade a classic group.
+/// Handles a joining or regular heartbeat. A joining heartbeat may create the group, or upgrade a classic group.
 fn join_or_heartbeat(
     classic: &mut ClassicGroups,
     transient_state: &mut TransientState,
@@ -130,6 +141,7 @@ fn join_or_heartbeat(
         let response = update.heartbeat(request)?;
         return Ok(update.finish(Some(Reply::ConsumerGroupHeartbeat(response))));
     }
+
     let is_classic = context.groups.classic.contains_key(name);
     let (group, records) = match is_classic {
         true if joins => migration::upgrade(classic, context, name)?,
@@ -139,9 +151,12 @@ fn join_or_heartbeat(
         _ if joins => (ConsumerGroup::default(), Vec::new()),
         _ => return Err(not_found(format!("Consumer group {name} not found."))),
     };
+
     let mut update = GroupUpdate::new(context, transient_state, name.into(), group);
     update.decision.records = records;
     let response = update.heartbeat(request)?;
+
+    // The classic group is released only after the heartbeat has succeeded, so a rejected heartbeat leaves it intact.
     if is_classic {
         classic.release(context, name, ErrorCode::REBALANCE_IN_PROGRESS, &mut update.decision);
         update.start_classic_session_timers();
@@ -150,6 +165,8 @@ fn join_or_heartbeat(
 }
 
 impl GroupUpdate<'_> {
+    /// Updates the member's metadata, the group epoch and the target assignment, in that order, and then reconciles
+    /// the member one step.
     fn heartbeat(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest,
@@ -157,18 +174,21 @@ impl GroupUpdate<'_> {
         self.check_size(&request.member_id)?;
         let id = self.resolve_member(request)?;
         let before = self.member(&id);
+
         let has_new_names =
             self.update_member(&id, &before, updated_metadata(&before, request, self.context));
         let expression = self.update_regex(&id, &before)?;
-        // An unresolved expression does not bump the group epoch: its resolution does.
+        // An unresolved regular expression does not bump the group epoch yet. Resolving it does.
         self.maybe_bump_epoch(has_new_names || expression == RegexChange::Resolved);
         self.maybe_update_target_assignment(&id);
+
         let owned = request.topic_partitions.as_deref();
         self.reconcile(&id, has_new_names || expression != RegexChange::Unchanged, owned)?;
         let settings = Settings::of(self.context, &self.id);
         self.arm(ConsumerTimer::Session(id.clone()), settings.session_timeout_ms);
 
         let member = self.member(&id);
+
         let is_full = request.rebalance_timeout_ms != -1
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && owned.is_some();
@@ -195,7 +215,7 @@ impl GroupUpdate<'_> {
         Err(Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message))
     }
 
-    /// Validates the sender and returns its member id. It is a new member, an existing one, or a restarted
+    /// Validates the sender and returns its member id. The sender is a new member, an existing member, or a restarted
     /// static member, which replaces its predecessor.
     fn resolve_member(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<MemberId, Refusal> {
         let instance_id = request.instance_id.as_deref();
@@ -204,10 +224,14 @@ impl GroupUpdate<'_> {
             check_epoch(&member, request.member_epoch, request.topic_partitions.as_deref())?;
             return Ok(id);
         }
+
         let id: MemberId = match request.member_id.as_str() {
             "" => self.context.client.fresh_id.to_string().into(),
             id => id.into(),
         };
+
+        // A static member takes over its instance id only from a predecessor that has left or that uses the classic
+        // protocol.
         let Some(instance_id) = instance_id else { return Ok(id) };
         let Some((old_id, old)) = self.group.static_member(instance_id) else { return Ok(id) };
         let (old_id, old) = (old_id.clone(), old.clone());
@@ -240,6 +264,7 @@ impl GroupUpdate<'_> {
                 .static_member(instance_id)
                 .ok_or_else(|| unknown(format!("Instance id {instance_id} is unknown.")))?,
         };
+
         if let Some(instance_id) = instance_id
             && **found.0 != *id
         {
@@ -254,8 +279,11 @@ impl GroupUpdate<'_> {
     /// Replaces a static member with its new member id, which inherits its metadata and both assignments.
     pub(super) fn replace_static_member(&mut self, old_id: &MemberId, old: &Member, id: &MemberId) {
         let target = self.group.targets.get(old_id).cloned().unwrap_or_default();
-        records::member_tombstones(&self.id, old_id).into_iter().for_each(|record| self.write(record));
+        for record in records::member_tombstones(&self.id, old_id) {
+            self.write(record);
+        }
         self.cancel_all(old_id);
+
         let member = Member { epoch: 0, previous_epoch: 0, ..old.clone() };
         self.write(records::member_metadata(&self.id, id, Some(&member.metadata)));
         self.write(records::target(&self.id, id, Some(&target)));
@@ -270,7 +298,7 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&[TopicPartitions]>) -
         let mut partition_ids = topic.partitions.iter().map(|partition| (topic.topic_id, *partition));
         partition_ids.all(|partition_id| find(&member.assigned, partition_id).is_some())
     };
-    let how = match epoch.cmp(&member.epoch) {
+    let comparison = match epoch.cmp(&member.epoch) {
         std::cmp::Ordering::Equal => return Ok(()),
         std::cmp::Ordering::Greater => "greater",
         std::cmp::Ordering::Less
@@ -281,7 +309,7 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&[TopicPartitions]>) -
         std::cmp::Ordering::Less => "smaller",
     };
     let message = format!(
-        "The consumer group member has a {how} member epoch ({epoch}) than the one known by the group coordinator ({}). \
+        "The consumer group member has a {comparison} member epoch ({epoch}) than the one known by the group coordinator ({}). \
          The member must abandon all its partitions and rejoin.",
         member.epoch
     );

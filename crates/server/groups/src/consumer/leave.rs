@@ -19,20 +19,27 @@ impl GroupUpdate<'_> {
         if leaving.is_empty() {
             return;
         }
+
         let names: Vec<&str> = leaving.iter().map(|(id, _)| id.as_ref()).collect();
         if self.should_downgrade(&names) {
             return self.downgrade(classic, &names, true);
         }
+
         for (id, _) in &leaving {
-            records::member_tombstones(&self.id, id).into_iter().for_each(|record| self.write(record));
+            for record in records::member_tombstones(&self.id, id) {
+                self.write(record);
+            }
             self.cancel_all(id);
         }
+
+        // A regular expression is deleted with its last subscriber.
         let expressions: BTreeSet<_> = leaving.iter().filter_map(|(_, member)| member.expression()).collect();
         for expression in expressions {
             if self.regex_subscriber_count(expression) == 0 {
                 self.write(records::expression(&self.id, expression, None));
             }
         }
+
         let hash = self.group.metadata_hash(&self.context.coordinator.image);
         self.write(records::epoch(&self.id, self.group.epoch + 1, hash));
         if self.group.members.is_empty() {
@@ -40,11 +47,11 @@ impl GroupUpdate<'_> {
         }
     }
 
-    /// Marks a static member as temporarily left. It keeps its partitions until it rejoins or its session
+    /// Marks a static member as temporarily left. The member keeps its partitions until it rejoins or its session
     /// expires.
     pub(super) fn leave_temporarily(&mut self, id: &MemberId) {
         let member = self.member(id);
-        // Its successor starts at member epoch 0, so reset the partitions' assignment epochs (KIP-1251).
+        // The restarted member begins at member epoch 0, so the partitions' assignment epochs are reset (KIP-1251).
         let assigned = member.assigned.iter().map(|entry| OwnedPartition { assignment_epoch: 0, ..*entry });
         let away = Member {
             epoch: STATIC_LEAVE_EPOCH,

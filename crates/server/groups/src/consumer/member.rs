@@ -7,7 +7,7 @@ use protocol::records::consumer_group_member_metadata_value::ConsumerGroupMember
 
 use super::partitions::{OwnedPartition, PartitionId, owned_partitions, owned_to_record};
 
-/// The member epoch with which a member leaves. A member also has it while its tombstones are replayed.
+/// The member epoch with which a member leaves. A member also has this epoch while its tombstones are replayed.
 pub(super) const LEAVE_EPOCH: i32 = -1;
 /// The member epoch with which a static member leaves temporarily.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;

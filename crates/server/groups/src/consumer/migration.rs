@@ -27,8 +27,8 @@ fn allows(context: &Context<'_>, direction: &str) -> bool {
     [direction, "bidirectional"].iter().any(|allowed| policy.eq_ignore_ascii_case(allowed))
 }
 
-/// Converts a classic group. Returns the consumer group and the records of the conversion. For an empty group
-/// that is only the classic group's tombstone.
+/// Converts a classic group. Returns the consumer group and the records of the conversion. The only record for an
+/// empty group is the classic group's tombstone.
 pub(super) fn upgrade(
     classic: &ClassicGroups,
     context: &Context<'_>,
@@ -36,6 +36,7 @@ pub(super) fn upgrade(
 ) -> Result<(ConsumerGroup, Vec<GroupRecord>), Refusal> {
     let mut group = ConsumerGroup::default();
     let mut records = vec![GroupRecord::GroupMetadata(GroupMetadataKey { group: id.to_owned() }, None)];
+
     let active = classic.get(id).filter(|group| group.state() != GroupState::Empty);
     if let Some(active) = active {
         let converted = convert(context, id, active).map_err(|reason| {
@@ -46,8 +47,9 @@ pub(super) fn upgrade(
             group.apply(&record);
             records.push(record);
         }
-        // The metadata hash needs all subscriptions, so it is computed last. Its record still precedes the
-        // assignments.
+
+        // The metadata hash needs all subscriptions, so it is computed last. The epoch record that carries it still
+        // goes before the assignments in the log.
         let hash = group.metadata_hash(&context.coordinator.image);
         let epoch = records::epoch(id, active.generation(), hash);
         group.apply(&epoch);
@@ -70,9 +72,12 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
     if group.members().len() as i64 > i64::from(config.group_consumer_max_size) {
         return Err("the group size exceeds the consumer group maximum size");
     }
+
     let protocol = group.protocol().or_else(|| group.members().select_protocol()).unwrap_or_default();
     let epoch = group.generation();
-    let (mut metadata_records, mut targets, mut currents) = (Vec::new(), Vec::new(), Vec::new());
+    let mut metadata_records = Vec::new();
+    let mut targets = Vec::new();
+    let mut currents = Vec::new();
     for member in group.members().iter() {
         let subscription = embedded_protocol::subscription(&member.metadata(protocol)).ok_or(MALFORMED)?;
         let partition_ids = if member.assignment.is_empty() {
@@ -87,10 +92,11 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
             }
             let topics = assignment.assigned_partitions.iter();
             embedded_protocol::partition_ids(
-                topics.map(|of| (of.topic.as_str(), &of.partitions[..])),
+                topics.map(|topic| (topic.topic.as_str(), &topic.partitions[..])),
                 &context.coordinator.image,
             )
         };
+
         let metadata = MemberMetadata {
             instance_id: member.instance_id.as_deref().map(str::to_owned),
             rack_id: subscription.rack_id.filter(|rack| !rack.is_empty()),
@@ -108,6 +114,7 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
             .collect();
         let state = MemberState::Stable;
         let current = Member { epoch, previous_epoch: epoch, state, assigned, ..Member::default() };
+
         metadata_records.push(records::member_metadata(
             id,
             &member.id,
@@ -116,6 +123,7 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
         targets.push(records::target(id, &member.id, Some(&partition_ids)));
         currents.push(records::current(id, &member.id, Some(&current)));
     }
+
     // A timestamp of 0 means unknown, so the assignment interval does not delay the next assignment.
     targets.push(records::assignment(id, Some((epoch, 0))));
     Ok([metadata_records, targets, currents].concat())
@@ -176,6 +184,7 @@ impl GroupUpdate<'_> {
             let partition_ids = target.iter().copied();
             embedded_protocol::encode_assignment(partition_ids, &member.metadata(&protocol), image)
         });
+
         self.decision.records.extend(records::group_tombstones(&self.id, &self.group));
         self.decision.records.push(group.record());
         for member in self.group.members.keys().cloned().collect::<Vec<_>>() {
@@ -186,6 +195,7 @@ impl GroupUpdate<'_> {
     }
 }
 
+/// Converts a member that uses the classic protocol, by way of the JoinGroup that it would have sent.
 fn to_classic(id: &crate::MemberId, member: &Member) -> classic::Member {
     let metadata = &member.metadata;
     let classic_metadata = metadata.classic_member_metadata.clone().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Partition lists of consumer groups, and their conversion to and from records. Except for target
-//! assignments they are sorted by topic id and index, without duplicates.
+//! Partition lists of consumer groups, and their conversion to and from records. Every list except a target assignment
+//! is sorted by topic id and index, without duplicates.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ pub(crate) type PartitionId = (Uuid, i32);
 pub(crate) struct OwnedPartition {
     /// The partition.
     pub(crate) partition_id: PartitionId,
-    /// The epoch at which it was assigned. An offset commit for it must carry at least this epoch (KIP-1251).
+    /// The epoch at which the partition was assigned. An offset commit for the partition must carry at least this
+    /// epoch (KIP-1251).
     pub(crate) assignment_epoch: i32,
 }
 
@@ -40,6 +41,7 @@ pub(super) fn owned_partitions(topics: &[CurrentRecordPartitions], epoch: i32) -
             })
             .collect()
     };
+
     let mut all: Vec<_> = topics.iter().flat_map(of_topic).collect();
     all.sort_unstable();
     all.dedup_by_key(|entry| entry.partition_id);

@@ -12,8 +12,8 @@
 //!   `a_partition_belongs_to_one_member_whatever_fails` tests it.
 //! - While a member is revoking partitions, a step neither changes its member epoch nor adds a partition. A
 //!   step ends the revocation only if the request lists the owned partitions without them, because the member
-//!   may consume them until then. A heartbeat that omits the list confirms nothing. That test does not check
-//!   this.
+//!   may consume them until then. A heartbeat that omits the list confirms nothing. The test named above does
+//!   not check this invariant.
 //!
 //! Leaving, removal after a timeout and a downgrade to a classic group are not steps. Each ends a revocation
 //! without a confirmation, even when a static member leaves temporarily (member epoch -2).
@@ -40,8 +40,8 @@ impl Reconciliation<'_> {
     /// Returns the member's next state. `is_subscribed` tells whether the member subscribes to a topic, and
     /// `is_owned_by_other` whether another member owns a partition.
     ///
-    /// Returns `None` for a member in an unknown state, unless it reports no owned partitions. The caller
-    /// fences it.
+    /// Returns `None` for a member in an unknown state, unless the member reports no owned partitions. The caller then
+    /// fences the member.
     pub(super) fn next_state(
         &self,
         member: &Member,
@@ -55,10 +55,13 @@ impl Reconciliation<'_> {
             MemberState::Unknown if self.owned.is_some_and(<[_]>::is_empty) => false,
             MemberState::Unknown => return None,
         };
-        Some(match waits {
-            false => self.towards_target(member, is_subscribed, is_owned_by_other),
-            true if self.has_new_subscription => self.revoke_unsubscribed(member, is_subscribed),
-            true => member.clone(),
+
+        Some(if !waits {
+            self.towards_target(member, is_subscribed, is_owned_by_other)
+        } else if self.has_new_subscription {
+            self.revoke_unsubscribed(member, is_subscribed)
+        } else {
+            member.clone()
         })
     }
 
@@ -72,6 +75,8 @@ impl Reconciliation<'_> {
         owned.iter().any(is_there)
     }
 
+    /// Returns the member's state after one step: it first revokes what is not in its target, and only then moves to
+    /// the new epoch and gets the free partitions of its target.
     fn towards_target(
         &self,
         member: &Member,
@@ -92,6 +97,7 @@ impl Reconciliation<'_> {
                 ..member.clone()
             };
         }
+
         let mut state = MemberState::Stable;
         let missing = self.target.iter().filter(|partition_id| {
             is_subscribed(partition_id.0) && find(&member.assigned, **partition_id).is_none()
@@ -104,6 +110,7 @@ impl Reconciliation<'_> {
             }
         }
         kept.sort_unstable();
+
         Member {
             state,
             epoch: self.epoch,
@@ -122,6 +129,7 @@ impl Reconciliation<'_> {
         if unsubscribed.is_empty() {
             return member.clone();
         }
+
         unsubscribed.extend(member.revoking.iter());
         unsubscribed.sort_unstable();
         let is_revoked = !self.still_owns(&unsubscribed);

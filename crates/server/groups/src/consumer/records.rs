@@ -57,10 +57,7 @@ pub(super) fn assignment(group: &str, epoch_and_time: Option<(i32, i64)>) -> Gro
         assignment_timestamp,
         ..ConsumerGroupTargetAssignmentMetadataValue::default()
     };
-    GroupRecord::ConsumerGroupTargetAssignmentMetadata(
-        key,
-        epoch_and_time.map(|value_of| Box::new(value(value_of))),
-    )
+    GroupRecord::ConsumerGroupTargetAssignmentMetadata(key, epoch_and_time.map(value).map(Box::new))
 }
 
 /// Returns a member's current assignment record, or its tombstone for `None`.

@@ -13,7 +13,7 @@ use super::update::GroupUpdate;
 use super::{ConsumerTimer, Refusal, records};
 use crate::MemberId;
 
-/// The minimum interval between two resolutions of a group's expressions. Each scans all topics.
+/// The minimum interval between two resolutions of a group's expressions. Each resolution scans all topics.
 const INTERVAL_MIN_MS: i64 = 10_000;
 
 /// How a request changed a member's regular expression.
@@ -21,8 +21,8 @@ const INTERVAL_MIN_MS: i64 = 10_000;
 pub(super) enum RegexChange {
     /// The expression is unchanged.
     Unchanged,
-    /// The expression changed, but the group epoch is not bumped yet: the new one is unresolved, or there is
-    /// none before or after.
+    /// The expression changed, but the group epoch is not bumped yet: the new expression is unresolved, or the change
+    /// is only between null and the empty string.
     Unresolved,
     /// The expression changed to a resolved one, or was removed, so the subscribed topics may differ.
     Resolved,
@@ -50,6 +50,7 @@ impl GroupUpdate<'_> {
                 _ => RegexChange::Resolved,
             };
         }
+
         if self.must_resolve(is_first) {
             self.arm(ConsumerTimer::Resolve, 0);
         }
@@ -68,12 +69,14 @@ impl GroupUpdate<'_> {
             self.group.members.values().filter_map(|member| member.expression()).collect();
         used.sort_unstable();
         used.dedup();
+
         let resolved = &self.before.expressions;
         let Some(last) = resolved.values().next() else { return !used.is_empty() };
         let now_ms = self.context.now.wall.0;
         if used.is_empty() || now_ms <= last.timestamp.saturating_add(INTERVAL_MIN_MS) {
             return false;
         }
+
         let interval_ms = i64::from(self.context.coordinator.config.group_consumer_regex_refresh_interval_ms);
         has_new_regex
             || used.len() != resolved.len()
@@ -88,11 +91,12 @@ impl GroupUpdate<'_> {
             self.group.members.values().filter_map(|member| member.expression().map(str::to_owned)).collect();
         used.sort_unstable();
         used.dedup();
+
         let mut has_changed = false;
         let filter = self.transient_state.topic_filters.remove(&self.id);
         let is_visible = |name: &&str| filter.as_ref().is_none_or(|filter| filter.is_visible(name));
         for text in used {
-            // The expression was validated on arrival. One that only another broker version accepts matches
+            // The expression was validated on arrival. An expression that only another broker version accepts matches
             // nothing.
             let compiled = re2::compile(&text).ok();
             let names = image.topics().map(|topic| topic.name.as_ref());
@@ -101,6 +105,7 @@ impl GroupUpdate<'_> {
             let topics: Vec<String> = names.filter(is_match).filter(is_visible).map(str::to_owned).collect();
             let before = self.group.expressions.get(text.as_str()).map_or(&[][..], |before| &before.topics);
             has_changed |= before != topics;
+
             let value = ConsumerGroupRegularExpressionValue {
                 topics,
                 version: image.offset().0,
@@ -109,6 +114,7 @@ impl GroupUpdate<'_> {
             };
             self.write(records::expression(&self.id, &text, Some(value)));
         }
+
         self.refresh_metadata(has_changed);
     }
 }
@@ -121,7 +127,7 @@ impl NameExpression {
     /// Compiles an expression.
     ///
     /// # Errors
-    /// The reason why it is invalid.
+    /// The reason why the expression is invalid.
     pub fn new(text: &str) -> Result<Self, &'static str> {
         re2::compile(text).map(Self)
     }
@@ -129,7 +135,7 @@ impl NameExpression {
     /// Checks only the syntax, because size limits differ between brokers.
     ///
     /// # Errors
-    /// The reason why it is invalid.
+    /// The reason why the expression is invalid.
     pub fn check_syntax(text: &str) -> Result<(), &'static str> {
         re2::check(text)
     }

@@ -18,27 +18,28 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) fn of(context: &Context<'_>, group: &str) -> Self {
         let broker = &context.coordinator.config;
-        let common = Self {
+        let defaults = Self {
             session_timeout_ms: broker.group_consumer_session_timeout_ms,
             heartbeat_interval_ms: broker.group_consumer_heartbeat_interval_ms,
             assignment_interval_ms: broker.group_consumer_assignment_interval_ms,
         };
-        let Some(own) = group_overrides(context, group) else { return common };
+        let Some(overrides) = group_overrides(context, group) else { return defaults };
+
         // The broker's bounds may have changed since the group's configs were validated.
         let within = |value: i32, min: i32, max: i32| value.max(min).min(max);
         Self {
             session_timeout_ms: within(
-                own.consumer_session_timeout_ms,
+                overrides.consumer_session_timeout_ms,
                 broker.group_consumer_min_session_timeout_ms,
                 broker.group_consumer_max_session_timeout_ms,
             ),
             heartbeat_interval_ms: within(
-                own.consumer_heartbeat_interval_ms,
+                overrides.consumer_heartbeat_interval_ms,
                 broker.group_consumer_min_heartbeat_interval_ms,
                 broker.group_consumer_max_heartbeat_interval_ms,
             ),
             assignment_interval_ms: within(
-                own.consumer_assignment_interval_ms,
+                overrides.consumer_assignment_interval_ms,
                 broker.group_consumer_min_assignment_interval_ms,
                 broker.group_consumer_max_assignment_interval_ms,
             ),
@@ -56,7 +57,7 @@ fn group_overrides(context: &Context<'_>, group: &str) -> Option<GroupConfig> {
     Some(context.coordinator.group_config(group))
 }
 
-/// Returns the assignor for groups whose members name none: the first configured one.
+/// Returns the assignor for groups whose members name none: the first assignor in `group.consumer.assignors`.
 pub(super) fn default_assignor(configured: &[String]) -> Assignor {
     configured.iter().find_map(|name| Assignor::of(name)).unwrap_or(Assignor::Uniform)
 }

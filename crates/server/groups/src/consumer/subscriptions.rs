@@ -29,12 +29,13 @@ impl ConsumerGroup {
         is_named || self.matched(expression).any(|matched| matched == topic)
     }
 
+    /// Iterates over the topics to which a regular expression was last resolved.
     fn matched(&self, expression: Option<&str>) -> impl Iterator<Item = &str> {
         let resolved = expression.and_then(|expression| self.expressions.get(expression));
         resolved.into_iter().flat_map(|resolved| &resolved.topics).map(String::as_str)
     }
 
-    /// Returns the distinct subscriptions, numbered from 0. Most groups have one.
+    /// Returns the distinct subscriptions, numbered from 0. Most groups have a single subscription.
     pub(super) fn subscriptions(&self) -> BTreeMap<Subscription<'_>, usize> {
         let mut numbers = BTreeMap::new();
         for member in self.members.values() {

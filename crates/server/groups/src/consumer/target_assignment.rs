@@ -45,26 +45,34 @@ impl ConsumerGroup {
     ) -> Vec<(MemberId, Vec<PartitionId>)> {
         let topics = TopicIndex::new(self.topics(image).into_values().collect());
         let subscriptions = self.subscriptions();
-        let mut reads = vec![Vec::new(); subscriptions.len()];
+        let mut subscribed_topics = vec![Vec::new(); subscriptions.len()];
         for (subscription, number) in &subscriptions {
-            reads[*number] = topics.find(self.topics_of(*subscription, image));
+            subscribed_topics[*number] = topics.find(self.topics_of(*subscription, image));
         }
+
         let mut members: Vec<_> = self.members.iter().collect();
         java_order::sort_members(&mut members, |(id, _)| id, |(id, _)| is_new(id));
         let subscribers = members.iter().map(|(id, member)| {
-            let reads = &reads[subscriptions[&member.subscription()]];
+            let subscribed_topics = &subscribed_topics[subscriptions[&member.subscription()]];
             let target = self.targets.get(*id).map_or(&[][..], |target| target);
             let instance_id = member.metadata.instance_id.as_deref();
-            Subscriber { id, instance_id, reads, had: topics.previous_assignment(target, reads) }
+            Subscriber {
+                id,
+                instance_id,
+                subscribed_topics,
+                previous_target: topics.previous_assignment(target, subscribed_topics),
+            }
         });
         let subscribers: Vec<_> = subscribers.collect();
+
         // A subscription with both names and an expression may cover a topic twice, and counts as
         // heterogeneous.
-        let is_one_kind =
+        let has_names_or_expression =
             |(names, expression): &(&[String], Option<&str>)| names.is_empty() || expression.is_none();
-        let is_alike = subscriptions.len() == 1 && subscriptions.keys().all(is_one_kind);
+        let is_homogeneous = subscriptions.len() == 1 && subscriptions.keys().all(has_names_or_expression);
+
         let assignments =
-            assignor.share_out(&Group { topics: &topics.counts, subscribers: &subscribers, is_alike });
+            assignor.assign(&Group { topics: &topics.counts, subscribers: &subscribers, is_homogeneous });
         debug_assert!(is_disjoint(&assignments), "a partition is in at most one target assignment");
         let targets = assignments.into_iter().map(|assignment| topics.to_partition_ids(assignment));
         members.into_iter().map(|(id, _)| id.clone()).zip(targets).collect()
@@ -83,6 +91,7 @@ impl<'a> TopicIndex<'a> {
         Self { topics, indexes, counts }
     }
 
+    /// Returns the indexes of these topics, sorted and without duplicates.
     fn find<'b>(&self, topics: impl Iterator<Item = &'b Topic>) -> Vec<usize> {
         let mut indexes: Vec<_> = topics.map(|topic| self.indexes[&topic.id]).collect();
         indexes.sort_unstable();
@@ -91,16 +100,17 @@ impl<'a> TopicIndex<'a> {
     }
 
     /// Returns the partitions of a member's previous target that still exist and that it still subscribes to.
-    fn previous_assignment(&self, target: &[PartitionId], reads: &[usize]) -> Vec<Partition> {
+    fn previous_assignment(&self, target: &[PartitionId], subscribed_topics: &[usize]) -> Vec<Partition> {
         let mut previous = Vec::new();
         for (id, mut partitions) in by_topic(target.iter().copied()) {
             let index = self.indexes.get(&TopicId(id)).copied();
-            if let Some(at) = index.filter(|at| reads.binary_search(at).is_ok()) {
+            if let Some(at) = index.filter(|at| subscribed_topics.binary_search(at).is_ok()) {
                 partitions.retain(|partition| (0..self.counts[at]).contains(partition));
                 java_order::sort_partitions(&mut partitions);
                 previous.push((at, partitions));
             }
         }
+
         previous.sort_unstable_by_key(|(at, _)| *at);
         let of_topic = |(at, partitions): (usize, Vec<i32>)| {
             partitions.into_iter().map(move |partition| (at, partition))

@@ -145,7 +145,7 @@ impl Consumers {
                     consumer.on_response(name, response);
                 }
             }
-            // Its session may have expired, so the consumer drops its partitions and rejoins.
+            // The consumer's session may have expired, so it drops its partitions and rejoins.
             if consumer.in_flight.is_none()
                 && now.since(consumer.acknowledged_at).as_millis() as i64 >= SESSION_TIMEOUT_MS
             {

@@ -1,6 +1,6 @@
 //! The coordinator's in-memory state for consumer, share and streams groups: which groups were checked
 //! against the current metadata, so that topics are hashed only after a change, and which classic members
-//! must rejoin. It is not persisted, and is reset at each election.
+//! must rejoin. This state is not persisted, and is reset at each election.
 
 use std::collections::{BTreeMap, BTreeSet};
 

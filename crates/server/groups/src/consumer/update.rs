@@ -83,7 +83,9 @@ impl<'a> GroupUpdate<'a> {
     pub(super) fn cancel_all(&mut self, id: &MemberId) {
         let timers =
             [ConsumerTimer::Session, ConsumerTimer::Rebalance, ConsumerTimer::Join, ConsumerTimer::Sync];
-        timers.into_iter().for_each(|timer| self.cancel(timer(id.clone())));
+        for timer in timers {
+            self.cancel(timer(id.clone()));
+        }
         self.transient_state.mark_rejoined(&self.id, id);
     }
 
@@ -122,12 +124,13 @@ impl<'a> GroupUpdate<'a> {
         self.transient_state.mark_refreshed(&self.id, self.group.epoch);
     }
 
-    /// Computes a new target assignment if the group epoch is ahead of the assignment epoch and the
-    /// assignment interval has passed. `requester` is the member whose request triggered it.
+    /// Computes a new target assignment if the group epoch is ahead of the assignment epoch and the assignment
+    /// interval has passed. `requester` is the member whose request is being handled.
     pub(super) fn maybe_update_target_assignment(&mut self, requester: &MemberId) {
         if self.group.assignment_epoch >= self.group.epoch || !self.may_assign() {
             return;
         }
+
         let coordinator_context = self.context.coordinator;
         let default = || default_assignor(&coordinator_context.config.group_consumer_assignors);
         let assignor = self.group.assignor(Some(requester)).unwrap_or_else(default);
@@ -141,6 +144,7 @@ impl<'a> GroupUpdate<'a> {
                 self.write(records::target(&self.id, &member, Some(&target)));
             }
         }
+
         let now_ms = self.context.now.wall.0;
         self.write(records::assignment(&self.id, Some((self.group.epoch, now_ms))));
     }
@@ -162,6 +166,7 @@ impl<'a> GroupUpdate<'a> {
         if !has_new_subscription && member.is_reconciled_to(epoch) {
             return Ok(());
         }
+
         let target = self.group.targets.get(id).map(|target| sorted(target)).unwrap_or_default();
         let image = &self.context.coordinator.image;
         let is_subscribed = |topic| {
@@ -178,6 +183,7 @@ impl<'a> GroupUpdate<'a> {
                 and rejoin.";
             return Err(Refusal::new(ErrorCode::FENCED_MEMBER_EPOCH, message));
         };
+
         if next != *member {
             debug_assert!(
                 next.assigned.iter().all(|entry| find(&member.assigned, entry.partition_id).is_some()
@@ -193,9 +199,9 @@ impl<'a> GroupUpdate<'a> {
     /// Returns the partitions of `target` that other members own or are still revoking, sorted.
     pub(super) fn owned_by_others(&self, id: &MemberId, target: &[PartitionId]) -> Vec<PartitionId> {
         let others = self.group.members.iter().filter(|(other, _)| *other != id);
-        let entry = others.flat_map(|(_, member)| member.owned_partitions()).map(|entry| entry.partition_id);
+        let owned = others.flat_map(|(_, member)| member.owned_partitions()).map(|owned| owned.partition_id);
         let mut taken: Vec<_> =
-            entry.filter(|partition_id| target.binary_search(partition_id).is_ok()).collect();
+            owned.filter(|partition_id| target.binary_search(partition_id).is_ok()).collect();
         taken.sort_unstable();
         taken
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::error_code::ErrorCode;
 use base::time::WallTime;
 use base::uuid::Uuid;
-use machine::{InTransaction, Producer};
+use machine::{InTransaction, Producer, TimerChange};
 use protocol::group_record::GroupRecord;
 use protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestPartition};
 use protocol::messages::offset_commit_response::{
@@ -18,7 +18,8 @@ use protocol::records::offset_commit_key::OffsetCommitKey;
 use protocol::records::offset_commit_value::OffsetCommitValue;
 
 use crate::classic::ClassicGroups;
-use crate::coordinator::{Context, Decision};
+use crate::consumer::CommitValidator;
+use crate::coordinator::{Context, Decision, Timer};
 use crate::request::Reply;
 
 /// The first version whose clients know GROUP_ID_NOT_FOUND (KIP-848).
@@ -34,54 +35,30 @@ pub(crate) fn commit(
     producer: Option<Producer>,
 ) -> Decision {
     let mut timers = Vec::new();
-    let group = context.groups.consumer_group(&request.group_id);
-    let version = context.client.api_version;
-    let is_old_transactional = producer.is_some() && version < TRANSACTIONAL_TOPIC_IDS_FROM;
-    let knows_not_found =
-        if producer.is_some() { !is_old_transactional } else { version >= GROUP_ID_NOT_FOUND_FROM };
-    let stale = |code| match code {
-        ErrorCode::STALE_MEMBER_EPOCH if is_old_transactional => ErrorCode::ILLEGAL_GENERATION,
-        code => code,
-    };
-    let validator = match group {
-        _ if context.groups.share.contains_key(request.group_id.as_str()) => {
-            Err(ErrorCode::GROUP_ID_NOT_FOUND)
-        }
-        // A TxnOffsetCommit need not identify a member.
-        _ if producer.is_some() && has_no_member(request) => Ok(None),
-        Some(group) => group.validate_commit(context, request, producer.is_some()).map(Some).map_err(stale),
-        None if let Some(group) = context.groups.streams.get(request.group_id.as_str()) => group
-            .validate_commit(request, context.client.api_version, producer.is_some())
-            .map(|()| None)
-            .map_err(stale),
-        None if context.groups.classic.contains_key(request.group_id.as_str()) => {
-            classic.validate_commit(context, request, producer.is_some(), &mut timers).map(|()| None)
-        }
-        // The admin client, or a consumer with manually assigned partitions. The first offset creates the
-        // group.
-        None if request.generation_id_or_member_epoch < 0 => Ok(None),
-        None if knows_not_found => Err(ErrorCode::GROUP_ID_NOT_FOUND),
-        None => Err(ErrorCode::ILLEGAL_GENERATION),
-    };
-    let validator = match validator {
+    let validator = match validate(classic, context, request, producer.is_some(), &mut timers) {
         Ok(validator) => validator,
         Err(code) => return Decision::reply(Reply::OffsetCommit(refusal(request, code))),
     };
+
+    let is_old_transactional =
+        producer.is_some() && context.client.api_version < TRANSACTIONAL_TOPIC_IDS_FROM;
     let mut records = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
     let mut refused = None;
     // The records share one allocation for the group id, and one for each topic name.
-    let (group, mut name) = (Arc::from(&*request.group_id), Arc::<str>::default());
+    let group: Arc<str> = Arc::from(&*request.group_id);
+    let mut name = Arc::<str>::default();
     let response = build_response(request, |topic, partition| {
         if is_too_long(partition.committed_metadata.as_deref(), context) {
             return ErrorCode::OFFSET_METADATA_TOO_LARGE;
         }
-        if let Some(Err(code)) = validator
-            .as_ref()
-            .map(|validator| validator.check(context, topic.topic_id, &topic.name, partition.partition_index))
+        if let Some(validator) = &validator
+            && let Err(code) =
+                validator.check(context, topic.topic_id, &topic.name, partition.partition_index)
         {
             refused.get_or_insert(code);
             return code;
         }
+
         if *name != *topic.name {
             name = Arc::from(&*topic.name);
         }
@@ -93,12 +70,54 @@ pub(crate) fn commit(
         records.push(GroupRecord::OffsetCommit(key, Some(value)));
         ErrorCode::NONE
     });
+
     // If the member may not commit one partition, the whole request fails.
     if let Some(code) = refused {
         return Decision::reply(Reply::OffsetCommit(refusal(request, code)));
     }
+
     let in_transaction = producer.map_or(InTransaction::No, InTransaction::Of);
     Decision { timers, in_transaction, ..Decision::write(records, Reply::OffsetCommit(response)) }
+}
+
+/// Checks that the sender may commit offsets for the group, by the rules of the group's type. For a consumer group,
+/// returns the check that remains for each partition. A classic member's new session timeout is added to `timers`.
+fn validate(
+    classic: &mut ClassicGroups,
+    context: &Context<'_>,
+    request: &OffsetCommitRequest,
+    is_transactional: bool,
+    timers: &mut Vec<TimerChange<Timer>>,
+) -> Result<Option<CommitValidator>, ErrorCode> {
+    let version = context.client.api_version;
+    let is_old_transactional = is_transactional && version < TRANSACTIONAL_TOPIC_IDS_FROM;
+    let knows_not_found =
+        if is_transactional { !is_old_transactional } else { version >= GROUP_ID_NOT_FOUND_FROM };
+    let downgrade_error = |code| match code {
+        ErrorCode::STALE_MEMBER_EPOCH if is_old_transactional => ErrorCode::ILLEGAL_GENERATION,
+        code => code,
+    };
+
+    let id = request.group_id.as_str();
+    match context.groups.consumer_group(id) {
+        _ if context.groups.share.contains_key(id) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+        // A TxnOffsetCommit need not identify a member.
+        _ if is_transactional && has_no_member(request) => Ok(None),
+        Some(group) => {
+            group.validate_commit(context, request, is_transactional).map(Some).map_err(downgrade_error)
+        }
+        None if let Some(group) = context.groups.streams.get(id) => {
+            group.validate_commit(request, version, is_transactional).map(|()| None).map_err(downgrade_error)
+        }
+        None if context.groups.classic.contains_key(id) => {
+            classic.validate_commit(context, request, is_transactional, timers).map(|()| None)
+        }
+        // The commit comes from the admin client, or from a consumer with manually assigned partitions. The first
+        // offset creates the group.
+        None if request.generation_id_or_member_epoch < 0 => Ok(None),
+        None if knows_not_found => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+        None => Err(ErrorCode::ILLEGAL_GENERATION),
+    }
 }
 
 fn has_no_member(request: &OffsetCommitRequest) -> bool {
@@ -111,10 +130,10 @@ pub fn refusal(request: &OffsetCommitRequest, code: ErrorCode) -> OffsetCommitRe
     build_response(request, |_, _| code)
 }
 
-/// Builds a response with the error code that `one` returns for each partition, in request order.
+/// Builds a response with the error code that `error_code_of` returns for each partition, in request order.
 fn build_response(
     request: &OffsetCommitRequest,
-    mut one: impl FnMut(
+    mut error_code_of: impl FnMut(
         &protocol::messages::offset_commit_request::OffsetCommitRequestTopic,
         &OffsetCommitRequestPartition,
     ) -> ErrorCode,
@@ -127,7 +146,7 @@ fn build_response(
             .iter()
             .map(|partition| OffsetCommitResponsePartition {
                 partition_index: partition.partition_index,
-                error_code: one(topic, partition),
+                error_code: error_code_of(topic, partition),
             })
             .collect(),
     });

@@ -32,6 +32,7 @@ pub(crate) fn delete(
         let response = OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() };
         return Decision::reply(Reply::OffsetDelete(response));
     }
+
     let is_subscribed = |topic: &str| match groups.consumer_group(id) {
         Some(group) => group.is_subscribed_to(topic),
         None => groups
@@ -39,12 +40,11 @@ pub(crate) fn delete(
             .get(id)
             .map_or_else(|| classic.is_subscribed(id, topic), |group| group.is_subscribed_to(topic)),
     };
+
     let mut records = Vec::new();
     let topics = request.topics.iter().map(|topic| {
-        let error_code = match is_subscribed(&topic.name) {
-            true => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
-            false => ErrorCode::NONE,
-        };
+        let error_code =
+            if is_subscribed(&topic.name) { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
         let partitions = topic.partitions.iter().map(|partition| {
             let index = partition.partition_index;
             if error_code.is_none() && has_offset(groups, id, &topic.name, index) {
@@ -65,7 +65,8 @@ pub(crate) fn delete_groups(
     ids: Vec<String>,
 ) -> Decision {
     let mut records = Vec::new();
-    let results = ids.into_iter().map(|group_id| {
+    let mut results = Vec::with_capacity(ids.len());
+    for group_id in ids {
         let deleted = match context.groups.consumer_group(&group_id) {
             Some(group) => group.delete(&group_id),
             None if let Some(group) = context.groups.share.get(group_id.as_str()) => group.delete(&group_id),
@@ -74,6 +75,7 @@ pub(crate) fn delete_groups(
             }
             None => classic.delete(context.groups, &group_id).map(|tombstone| vec![tombstone]),
         };
+
         let error_code = match deleted {
             Ok(tombstones) => {
                 records.extend(offset_tombstones(context.groups, &group_id));
@@ -82,9 +84,9 @@ pub(crate) fn delete_groups(
             }
             Err(code) => code,
         };
-        DeletableGroupResult { group_id, error_code, error_message: None }
-    });
-    let results = results.collect();
+        results.push(DeletableGroupResult { group_id, error_code, error_message: None });
+    }
+
     Decision::write(records, Reply::DeleteGroups(results))
 }
 
@@ -93,6 +95,7 @@ pub(crate) fn deleted_topic_tombstones(groups: &Groups, topics: &[String]) -> Ve
     if topics.is_empty() {
         return Vec::new();
     }
+
     let is_deleted = |topic: &str| topics.iter().any(|deleted| deleted == topic);
     let ids = groups.offsets.groups().chain(groups.offsets.pending_groups()).collect::<BTreeSet<_>>();
     let of_group = |id| partitions_with_offsets(groups, id).into_iter().map(move |partition| (id, partition));

@@ -43,27 +43,24 @@ pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<
             records.extend(classic.delete(context.groups, id));
         }
     }
+
     for (id, group) in &context.groups.consumer {
         let is_subscribed = |topic: &str| group.is_subscribed_to(topic);
         if expire_offsets(context, id, OffsetExpiry::FromCommit, is_subscribed, &mut records) {
             records.extend(group.delete(id).unwrap_or_default());
         }
     }
+
     for (id, group) in &context.groups.streams {
-        if expire_offsets(
-            context,
-            id,
-            OffsetExpiry::FromCommit,
-            |topic| group.is_subscribed_to(topic),
-            &mut records,
-        ) {
+        let is_subscribed = |topic: &str| group.is_subscribed_to(topic);
+        if expire_offsets(context, id, OffsetExpiry::FromCommit, is_subscribed, &mut records) {
             records.extend(group.delete(id).unwrap_or_default());
         }
     }
     records
 }
 
-/// Adds the tombstones of a group's expired offsets. Returns whether it has no committed or pending offsets
+/// Adds the tombstones of a group's expired offsets. Returns whether the group has no committed or pending offsets
 /// left.
 fn expire_offsets(
     context: &Context<'_>,
@@ -74,6 +71,7 @@ fn expire_offsets(
 ) -> bool {
     let offsets = &context.groups.offsets;
     let retention_ms = i64::from(context.coordinator.config.offsets_retention_minutes) * 60_000;
+
     let mut is_all_expired = true;
     let mut expired = Vec::new();
     for (topic, partition, offset) in offsets.of_group(id) {
@@ -85,6 +83,7 @@ fn expire_offsets(
             is_all_expired = false;
         }
     }
+
     if !expired.is_empty() {
         tracing::info!(
             group = id,

@@ -1,6 +1,6 @@
 //! OffsetFetch: returns a group's committed offsets.
 //!
-//! Without `RequireStable` the caller passes the state at the high watermark. With it, the caller passes the
+//! Without `RequireStable` the caller passes the state at the high watermark. With that flag, the caller passes the
 //! state at the log end offset, so that no pending transactional offset is missed.
 
 use base::error_code::ErrorCode;
@@ -22,6 +22,7 @@ pub fn fetch(
         group_id: request.group_id.clone(),
         ..OffsetFetchResponseGroup::default()
     };
+
     let (id, member_id) = (request.group_id.as_str(), request.member_id.as_deref());
     let consumer =
         groups.consumer_group(id).map(|group| group.validate_fetch(member_id, request.member_epoch));
@@ -31,6 +32,7 @@ pub fn fetch(
         response.error_code = code;
         return response;
     }
+
     let offsets = groups.offsets();
     let group = request.group_id.as_str();
     let unstable =
@@ -51,6 +53,7 @@ pub fn fetch(
                 }
             })
             .collect(),
+        // A request without topics asks for all offsets of the group.
         None => {
             let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
             for (topic, index, found) in offsets.of_group(group) {

@@ -4,7 +4,7 @@
 //!  group ─► topic ─► [(partition, offset), …]   sorted, one allocation for each topic of a group
 //! ```
 //! Invariant: no group or topic entry is empty, so a group is in the table exactly when it has an offset
-//! there. It is asserted when an entry is created, and removal drops entries that become empty.
+//! there. This is asserted when an entry is created, and removal drops entries that become empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,8 +36,8 @@ pub struct CommittedOffset {
 }
 
 impl CommittedOffset {
-    /// Whether the offset applies to the topic with this id. A recreated topic does not inherit it; a zero id
-    /// matches any.
+    /// Whether the offset applies to the topic with this id. A recreated topic does not inherit the offset. A zero id
+    /// matches any topic.
     pub(super) fn matches_topic_id(&self, topic_id: Uuid) -> bool {
         let unknown = Uuid::default();
         topic_id == unknown || self.topic_id == unknown || self.topic_id == topic_id
@@ -107,6 +107,7 @@ impl OffsetTable {
         if self.get(group, topic, partition).is_none() {
             return;
         }
+
         self.len -= 1;
         let topics = Arc::make_mut(self.groups.get_mut(group).expect("the offset was found in it"));
         let partitions = Arc::make_mut(topics.get_mut(topic).expect("the offset was found in it"));
@@ -132,7 +133,8 @@ fn new_partitions(offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> Arc<
 /// Inserts or replaces offsets in a topic's entry. Returns the number of new partitions.
 fn put(partitions: &mut Partitions, offsets: impl Iterator<Item = (i32, CommittedOffset)>) -> usize {
     let before = partitions.len();
-    // Fast path: when partitions are committed in order, each follows the previous one.
+    // When partitions are committed in order, each follows the previous one, so the next position is tried before a
+    // binary search.
     let mut next = 0;
     for (partition, offset) in offsets {
         let position = match partitions.get(next) {

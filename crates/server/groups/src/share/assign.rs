@@ -1,8 +1,8 @@
 //! The `simple` assignor of share groups.
 //!
-//! Partitions with the same subscribers are assigned together. Each goes to as many members as are needed to
-//! give every member one. Members' loads differ by at most one, and they keep their previous partitions where
-//! that allows it.
+//! Partitions with the same subscribers form a class, and are assigned together. Each partition goes to as many
+//! members as are needed to give every member a partition. Members' loads differ by at most one, and members keep
+//! their previous partitions where the balance allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,19 +14,23 @@ use crate::MemberId;
 
 type Partition = (TopicId, PartitionIndex);
 
-/// Returns the target of each member. `subscriptions` has the partitions that each may get.
+/// Returns the target assignment of each member. `subscriptions` has the partitions that each member may get.
 pub(super) fn assign(
     subscriptions: &[(MemberId, Partitions)],
     previous: impl Fn(&str) -> Arc<Partitions>,
 ) -> Vec<(MemberId, Partitions)> {
     let mut subscribers: BTreeMap<Partition, Vec<usize>> = BTreeMap::new();
     for (member, (_, partitions)) in subscriptions.iter().enumerate() {
-        partitions.iter().for_each(|partition| subscribers.entry(*partition).or_default().push(member));
+        for partition in partitions {
+            subscribers.entry(*partition).or_default().push(member);
+        }
     }
+
     let mut classes: BTreeMap<Vec<usize>, Vec<Partition>> = BTreeMap::new();
-    subscribers
-        .into_iter()
-        .for_each(|(partition, members)| classes.entry(members).or_default().push(partition));
+    for (partition, members) in subscribers {
+        classes.entry(members).or_default().push(partition);
+    }
+
     let mut targets: Vec<_> = subscriptions.iter().map(|(id, _)| (id.clone(), Partitions::new())).collect();
     for (members, partitions) in classes {
         let before: Vec<_> = members.iter().map(|member| previous(&subscriptions[*member].0)).collect();
@@ -37,13 +41,16 @@ pub(super) fn assign(
     targets
 }
 
+/// Assigns partitions that have the same subscribers. `previous` and the result have one entry per subscriber.
 fn assign_class(partitions: &[Partition], previous: &[Arc<Partitions>]) -> Vec<Partitions> {
-    let sharing = previous.len().div_ceil(partitions.len());
-    let slots = sharing * partitions.len();
+    let members_per_partition = previous.len().div_ceil(partitions.len());
+    let slots = members_per_partition * partitions.len();
     let (quota, extra) = (slots / previous.len(), slots % previous.len());
     let mut missing: BTreeMap<Partition, usize> =
-        partitions.iter().map(|partition| (*partition, sharing)).collect();
+        partitions.iter().map(|partition| (*partition, members_per_partition)).collect();
     let mut assigned = vec![Partitions::new(); previous.len()];
+
+    // Members first keep previous partitions up to the quota, and then `extra` of them keep one more.
     let mut keep = |member: usize, assigned: &mut Partitions, limit: usize| {
         for partition in previous[member].iter() {
             let Some(missing) = missing.get_mut(partition).filter(|missing| **missing > 0) else { continue };
@@ -53,13 +60,17 @@ fn assign_class(partitions: &[Partition], previous: &[Arc<Partitions>]) -> Vec<P
         }
         assigned.len() > quota
     };
-    assigned.iter_mut().enumerate().for_each(|(member, assigned)| _ = keep(member, assigned, quota));
+    for (member, assigned) in assigned.iter_mut().enumerate() {
+        keep(member, assigned, quota);
+    }
     let mut extra_left = extra;
     for (member, assigned) in assigned.iter_mut().enumerate() {
         if extra_left > 0 && keep(member, assigned, quota + 1) {
             extra_left -= 1;
         }
     }
+
+    // Each partition that still lacks members goes to the least loaded members that do not have it yet.
     let mut by_load: BTreeSet<(usize, usize)> =
         assigned.iter().enumerate().map(|(member, assigned)| (assigned.len(), member)).collect();
     for (partition, missing) in missing {

@@ -17,6 +17,7 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
         let refusal = groups.not_found(id, "share");
         return DescribedGroup { error_code: refusal.code, error_message: refusal.message, ..described };
     };
+
     let image = &coordinator.coordinator_context().image;
     let topic = |(topic_id, partitions)| {
         Some(TopicPartitions {
@@ -34,6 +35,7 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
         subscribed_topic_names: member.metadata.subscribed_topic_names.clone(),
         assignment: Assignment { topic_partitions: by_topic(&member.assigned).filter_map(topic).collect() },
     });
+
     DescribedGroup {
         group_state: group.state().name().to_owned(),
         group_epoch: group.membership.epoch,

@@ -31,6 +31,7 @@ use super::Partitions;
 use crate::list::GroupState;
 use crate::share_streams_common::{Membership, RecordEffect, ReplayedGroup};
 
+/// A share group, as replayed from its records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ShareGroup {
     pub(crate) membership: Membership<Member, Partitions>,
@@ -45,7 +46,7 @@ pub(crate) struct Member {
     pub(super) assigned: Partitions,
 }
 
-/// What the share coordinator stores for the group.
+/// The partitions for which the share coordinator stores the group's state, and the changes that are under way.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct PartitionStates {
     pub(super) initializing: Partitions,
@@ -109,7 +110,8 @@ impl ReplayedGroup for ShareGroup {
         let membership = &mut self.membership;
         match record {
             GroupRecord::ShareGroupMetadata(_, Some(value)) => {
-                (membership.epoch, membership.metadata_hash) = (value.epoch, value.metadata_hash)
+                membership.epoch = value.epoch;
+                membership.metadata_hash = value.metadata_hash;
             }
             GroupRecord::ShareGroupMemberMetadata(key, Some(value)) => {
                 let metadata = &mut membership.member_mut(&key.member_id).metadata;
@@ -120,24 +122,26 @@ impl ReplayedGroup for ShareGroup {
                 drop(membership.members.remove(key.member_id.as_str()))
             }
             GroupRecord::ShareGroupTargetAssignmentMetadata(_, value) => {
-                let value = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (membership.assignment_epoch, membership.assignment_time_ms) = value.unwrap_or((-1, 0));
+                membership.assignment_epoch = value.as_ref().map_or(-1, |value| value.assignment_epoch);
+                membership.assignment_time_ms = value.as_ref().map_or(0, |value| value.assignment_timestamp);
             }
             GroupRecord::ShareGroupTargetAssignmentMember(key, value) => {
-                let target = value
-                    .as_ref()
-                    .map(|value| flatten(value.topic_partitions.iter().map(|t| (t.topic_id, &t.partitions))));
+                let target = value.as_ref().map(|value| {
+                    flatten(value.topic_partitions.iter().map(|topic| (topic.topic_id, &topic.partitions)))
+                });
                 membership.set_target(&key.member_id, target);
             }
             GroupRecord::ShareGroupCurrentMemberAssignment(key, Some(value)) => {
                 let member = membership.member_mut(&key.member_id);
-                (member.epoch, member.previous_epoch) = (value.member_epoch, value.previous_member_epoch);
-                member.assigned =
-                    flatten(value.assigned_partitions.iter().map(|t| (t.topic_id, &t.partitions)));
+                member.epoch = value.member_epoch;
+                member.previous_epoch = value.previous_member_epoch;
+                member.assigned = flatten(
+                    value.assigned_partitions.iter().map(|topic| (topic.topic_id, &topic.partitions)),
+                );
             }
             GroupRecord::ShareGroupStatePartitionMetadata(_, value) => {
                 let partitions = |topics: &[TopicPartitionsInfo]| {
-                    flatten(topics.iter().map(|t| (t.topic_id, &t.partitions)))
+                    flatten(topics.iter().map(|topic| (topic.topic_id, &topic.partitions)))
                 };
                 let states = value.as_ref().map(|value| PartitionStates {
                     initializing: partitions(&value.initializing_topics),
@@ -146,7 +150,7 @@ impl ReplayedGroup for ShareGroup {
                 });
                 self.states = Arc::new(states.unwrap_or_default());
             }
-            // The tombstone of a member's assignment is followed by that of the member.
+            // The tombstone of a member's assignment needs no handling, because the member's own tombstone follows it.
             _ => {}
         }
     }
@@ -160,7 +164,9 @@ fn flatten<'a>(topics: impl Iterator<Item = (Uuid, &'a Vec<i32>)>) -> Partitions
 
 pub(super) fn by_topic(partitions: &Partitions) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
     let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-    partitions.iter().for_each(|(topic, index)| topics.entry(topic.0).or_default().push(index.0));
+    for (topic, index) in partitions {
+        topics.entry(topic.0).or_default().push(index.0);
+    }
     topics.into_iter()
 }
 
@@ -215,7 +221,8 @@ pub(super) fn current_record(id: &str, member_id: &str, member: Option<&Member>)
     GroupRecord::ShareGroupCurrentMemberAssignment(key, value.map(Box::new))
 }
 
-/// Deleted topics are left out: the share coordinator removes their state itself.
+/// Returns the record of the group's partition states. Deleted topics are left out, because the share coordinator
+/// removes their state itself.
 pub(super) fn states_record(id: &str, states: &PartitionStates, image: &Image) -> GroupRecord {
     let name = |topic: Uuid| Some(image.topic_by_id(TopicId(topic))?.name.to_string());
     let topics = |partitions: &Partitions| {
@@ -231,6 +238,7 @@ pub(super) fn states_record(id: &str, states: &PartitionStates, image: &Image) -
     };
     let deleting =
         |id: &TopicId| Some(TopicInfo { topic_id: id.0, topic_name: name(id.0)?, ..Default::default() });
+
     let value = ShareGroupStatePartitionMetadataValue {
         initializing_topics: topics(&states.initializing),
         initialized_topics: topics(&states.initialized),

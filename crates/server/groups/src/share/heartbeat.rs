@@ -41,6 +41,8 @@ pub(super) fn session_timeout_ms(context: &Context<'_>, config: &GroupConfig) ->
 }
 
 impl GroupDraft<'_, ShareGroup> {
+    /// Updates the member's metadata, the group epoch and the target assignment, and moves the member to its target.
+    /// The reply also names the subscribed partitions whose state must be initialized.
     pub(super) fn heartbeat(
         &mut self,
         transient_state: &mut TransientState,
@@ -57,8 +59,9 @@ impl GroupDraft<'_, ShareGroup> {
             self.remove_member(&id);
             return Ok(ShareReply { response, ..ShareReply::default() });
         }
-        let (broker, config) =
-            (&self.context.coordinator.config, self.context.coordinator.group_config(&self.id));
+
+        let broker = &self.context.coordinator.config;
+        let config = self.context.coordinator.group_config(&self.id);
         self.group.membership.check_size("share", &id, broker.group_share_max_size)?;
         if request.member_epoch != 0 {
             let member = self.group.membership.existing_member(&self.id, &id)?;
@@ -69,6 +72,7 @@ impl GroupDraft<'_, ShareGroup> {
                 request.member_epoch == member.previous_epoch,
             )?;
         }
+
         let before = self.group.membership.member(&id);
         let has_new_topics = self.update_member(&id, &before, request);
         if has_new_topics || transient_state.needs_refresh(&self.id, self.group.membership.epoch) {
@@ -81,6 +85,7 @@ impl GroupDraft<'_, ShareGroup> {
             }
             transient_state.mark_refreshed(&self.id, self.group.membership.epoch);
         }
+
         let interval_ms = config
             .share_assignment_interval_ms
             .max(broker.group_share_min_assignment_interval_ms)
@@ -103,6 +108,7 @@ impl GroupDraft<'_, ShareGroup> {
         if !uninitialized.is_empty() || self.group.membership.needs_assignment() {
             response.heartbeat_interval_ms = response.heartbeat_interval_ms.min(PENDING_INTERVAL_MS);
         }
+
         // A member that names its previous epoch has missed a response.
         if request.member_epoch != before.epoch
             || request.subscribed_topic_names.is_some()
@@ -112,6 +118,7 @@ impl GroupDraft<'_, ShareGroup> {
                 .map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
             response.assignment = Some(Assignment { topic_partitions: topics.collect() });
         }
+
         Ok(ShareReply {
             response,
             initialize: self.begin_initialization(transient_state, uninitialized),
@@ -135,17 +142,18 @@ impl GroupDraft<'_, ShareGroup> {
         metadata_hash(self.group.subscribed_topics(), &self.context.coordinator.image)
     }
 
-    /// Returns whether the subscription changed.
+    /// Writes the member's metadata if the heartbeat changed it. Returns whether the subscription changed.
     fn update_member(&mut self, id: &str, before: &Member, request: &ShareGroupHeartbeatRequest) -> bool {
         let mut metadata = before.metadata.clone();
-        (metadata.client_id, metadata.client_host) =
-            (self.context.client.id.clone(), self.context.client.host.to_string());
+        metadata.client_id = self.context.client.id.clone();
+        metadata.client_host = self.context.client.host.to_string();
         metadata.rack_id = request.rack_id.clone().or(metadata.rack_id.filter(|rack| !rack.is_empty()));
         if let Some(names) = &request.subscribed_topic_names {
             metadata.subscribed_topic_names = names.clone();
             metadata.subscribed_topic_names.sort_unstable();
             metadata.subscribed_topic_names.dedup();
         }
+
         let has_new_topics = metadata.subscribed_topic_names != before.metadata.subscribed_topic_names;
         if metadata != before.metadata {
             self.write(group::member_record(&self.id, id, Some(metadata)));
@@ -172,6 +180,7 @@ impl GroupDraft<'_, ShareGroup> {
             .collect()
     }
 
+    /// Returns each member with the partitions that it may be assigned: those that are subscribed and initialized.
     fn subscriptions(&self) -> Vec<(MemberId, Partitions)> {
         let ready = |member| {
             self.partitions_of(member)
@@ -208,6 +217,7 @@ impl GroupDraft<'_, ShareGroup> {
         if member.epoch == epoch && !has_new_topics && !self.group.membership.needs_assignment() {
             return;
         }
+
         let target = self.group.membership.target(id);
         let assigned = self.partitions_of(&member).filter(|partition| target.contains(partition)).collect();
         let previous_epoch = if member.epoch == epoch { member.previous_epoch } else { member.epoch };

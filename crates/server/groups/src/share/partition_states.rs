@@ -10,8 +10,8 @@ use super::{Initialization, Partitions, check_empty};
 use crate::consumer::TransientState;
 use crate::share_streams_common::GroupDraft;
 
-/// The attempt that stands for a deletion in flight. DeleteShareGroupState has no epoch, so a retry of it would
-/// erase state that was initialized meanwhile. No initialization starts until it has ended or expired.
+/// The attempt that stands for a deletion in flight. DeleteShareGroupState has no epoch, so a retried deletion would
+/// erase state that was initialized meanwhile. No initialization starts until the deletion has ended or expired.
 const DELETION: (u64, i32) = (0, -1);
 
 impl GroupDraft<'_, ShareGroup> {
@@ -45,6 +45,7 @@ impl GroupDraft<'_, ShareGroup> {
         Ok(self.start_attempt(transient_state, partitions))
     }
 
+    /// Marks the partitions as initializing, and makes this the group's attempt in flight.
     fn start_attempt(
         &mut self,
         transient_state: &mut TransientState,
@@ -58,11 +59,14 @@ impl GroupDraft<'_, ShareGroup> {
             states.deleting.retain(|deleting| !partitions.iter().any(|(topic, _)| topic == deleting));
             states.initializing.extend(&partitions);
         });
+
         let attempts = &mut transient_state.attempts;
         attempts.last += 1;
         let until =
             self.context.after_ms(self.context.coordinator.config.group_share_initialize_retry_interval_ms);
         attempts.in_flight.insert(self.id.clone(), ((attempts.last, self.group.membership.epoch), until));
+
+        // A partition above its topic's last initialized partition was added to a topic that the group already reads.
         let initialized = &self.group.states.initialized;
         let is_added = |(topic, index): &(TopicId, PartitionIndex)| {
             let last = initialized
@@ -74,6 +78,7 @@ impl GroupDraft<'_, ShareGroup> {
         Initialization { state_epoch: self.group.membership.epoch, partitions, added, attempt: attempts.last }
     }
 
+    /// Handles the result of an initialization, if it is the group's attempt in flight.
     pub(super) fn initialized(
         &mut self,
         transient_state: &mut TransientState,
@@ -88,9 +93,10 @@ impl GroupDraft<'_, ShareGroup> {
         {
             return Err(Refusal::of(ErrorCode::COORDINATOR_NOT_AVAILABLE));
         }
+
         transient_state.attempts.in_flight.remove(&self.id);
-        // A deleted group of the same name left state behind. Each retry has a higher epoch, until it passes
-        // that state's.
+        // A deleted group of the same name may have left state behind. Each retry has a higher epoch, until it exceeds
+        // the epoch of that state.
         if is_fenced {
             self.bump_epoch();
         }
@@ -111,6 +117,7 @@ impl GroupDraft<'_, ShareGroup> {
         check_empty(&self.group)?;
         transient_state.attempts.in_flight.remove(&self.id);
         transient_state.request_refresh(&self.id);
+
         let states = self.group.states.clone();
         let stored = states
             .initialized
@@ -126,6 +133,7 @@ impl GroupDraft<'_, ShareGroup> {
             states.deleting.retain(|topic| !wanted.contains(topic));
             states.deleting.extend(&wanted);
         });
+
         if wanted.iter().any(|id| self.context.coordinator.image.topic_by_id(*id).is_some()) {
             let retry_ms = self.context.coordinator.config.group_share_initialize_retry_interval_ms;
             transient_state
@@ -133,10 +141,12 @@ impl GroupDraft<'_, ShareGroup> {
                 .in_flight
                 .insert(self.id.clone(), (DELETION, self.context.after_ms(retry_ms)));
         }
+
         let existing = wanted.iter().filter_map(|id| self.context.coordinator.image.topic_by_id(*id));
         Ok(existing.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index))).collect())
     }
 
+    /// Handles the report that the state of these topics is deleted, and ends the deletion once no topic is left.
     pub(super) fn deleted(&mut self, transient_state: &mut TransientState, topics: &[TopicId]) {
         self.update_states(|states| states.deleting.retain(|topic| !topics.contains(topic)));
         let image = &self.context.coordinator.image;
@@ -153,6 +163,7 @@ impl GroupDraft<'_, ShareGroup> {
         }
     }
 
+    /// Applies `update` to a copy of the partition states, and writes their record if they changed.
     fn update_states(&mut self, update: impl FnOnce(&mut PartitionStates)) {
         let mut states = self.group.states.as_ref().clone();
         update(&mut states);

@@ -1,20 +1,20 @@
 //! The `sticky` assignor of streams groups.
 //!
-//! Members' active tasks differ in number by at most one. A task stays with its member if that allows it, and
-//! otherwise prefers a member that has a standby of it. The standbys of a stateful task go to other
-//! processes.
+//! Members' active tasks differ in number by at most one. A task stays with its member if the balance allows it, and
+//! otherwise prefers a member that has a standby of it. The standbys of a stateful task go to other processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::group::{Task, Tasks};
 
+/// A member as the assignor sees it: its process id and its previous target assignment.
 pub(super) struct Candidate<'a> {
     pub(super) process: &'a str,
     pub(super) previous: Arc<Tasks>,
 }
 
-/// Returns the tasks of each candidate. `tasks` says whether each is stateful.
+/// Returns the tasks of each candidate. `tasks` maps each task to whether it is stateful.
 pub(super) fn assign(
     tasks: &BTreeMap<Task, bool>,
     candidates: &[Candidate<'_>],
@@ -24,8 +24,14 @@ pub(super) fn assign(
     if candidates.is_empty() {
         return targets;
     }
+
     let owners = assign_active(tasks, candidates);
-    owners.iter().for_each(|(task, member)| _ = targets[*member].active.insert((*task).clone()));
+    for (task, member) in &owners {
+        targets[*member].active.insert((*task).clone());
+    }
+
+    // A standby goes to a member that had the task before, or else to the least loaded member. No process holds a task
+    // twice.
     let stateful = || owners.iter().filter(|(task, _)| standby_replicas > 0 && tasks[**task]);
     let quota = (tasks.len() + stateful().count() * standby_replicas).div_ceil(candidates.len());
     let mut loads = Loads::new(targets.iter().map(|target| target.active.len()));
@@ -39,7 +45,7 @@ pub(super) fn assign(
                 .into_iter()
                 .flatten()
                 .copied()
-                .find(|member| is_free(member) && loads.of[*member] < quota);
+                .find(|member| is_free(member) && loads.by_member[*member] < quota);
             let Some(member) = sticky.or_else(|| loads.ascending().find(is_free)) else { break };
             processes.insert(candidates[member].process);
             targets[member].standby.insert((*task).clone());
@@ -49,30 +55,38 @@ pub(super) fn assign(
     targets
 }
 
+/// Returns the index of the candidate that runs each task as active.
 fn assign_active<'t>(
     tasks: &'t BTreeMap<Task, bool>,
     candidates: &[Candidate<'_>],
 ) -> BTreeMap<&'t Task, usize> {
-    let (quota, mut extra) = (tasks.len() / candidates.len(), tasks.len() % candidates.len());
+    let quota = tasks.len() / candidates.len();
+    let mut extra = tasks.len() % candidates.len();
     let mut loads = Loads::new(candidates.iter().map(|_| 0));
     let mut owners = BTreeMap::new();
-    // Partition by partition, so that a member that gives tasks away keeps a share of each subtopology.
+
+    // Tasks are visited partition by partition, so that a member that gives tasks away keeps a share of each
+    // subtopology.
     let mut by_partition: Vec<&Task> = tasks.keys().collect();
     by_partition.sort_by_key(|(_, partition)| *partition);
     let previous = previous_holders(candidates);
+
+    // Tasks first stay with their active member, and then move to a member that had a standby of them.
     for keeps_role in [true, false] {
         for task in &by_partition {
             let holders = previous.get(*task).into_iter().flatten().copied();
             let mut holders =
                 holders.filter(|member| !keeps_role || candidates[*member].previous.active.contains(*task));
-            let has_room = |member: &usize| loads.of[*member] < quota + usize::from(extra > 0);
+            let has_room = |member: &usize| loads.by_member[*member] < quota + usize::from(extra > 0);
             if let Some(member) = holders.find(has_room).filter(|_| !owners.contains_key(task)) {
-                extra -= usize::from(loads.of[member] == quota);
+                extra -= usize::from(loads.by_member[member] == quota);
                 owners.insert(*task, member);
                 loads.add(member);
             }
         }
     }
+
+    // The remaining tasks go to the least loaded members.
     for task in tasks.keys() {
         let least_loaded = loads.ascending().next();
         if let Some(member) = least_loaded.filter(|_| !owners.contains_key(task)) {
@@ -83,26 +97,31 @@ fn assign_active<'t>(
     owners
 }
 
-/// The members that had each task: the active one first.
+/// Returns the members that had each task, with the active member first.
 fn previous_holders<'a>(candidates: &'a [Candidate<'_>]) -> BTreeMap<&'a Task, Vec<usize>> {
     let mut holders: BTreeMap<&Task, Vec<usize>> = BTreeMap::new();
     for (member, candidate) in candidates.iter().enumerate() {
-        candidate.previous.active.iter().for_each(|task| holders.entry(task).or_default().insert(0, member));
-        candidate.previous.standby.iter().for_each(|task| holders.entry(task).or_default().push(member));
+        for task in &candidate.previous.active {
+            holders.entry(task).or_default().insert(0, member);
+        }
+        for task in &candidate.previous.standby {
+            holders.entry(task).or_default().push(member);
+        }
     }
     holders
 }
 
 /// The number of tasks of each member.
 struct Loads {
-    of: Vec<usize>,
+    by_member: Vec<usize>,
+    /// Pairs of a load and a member, least loaded first.
     sorted: BTreeSet<(usize, usize)>,
 }
 
 impl Loads {
     fn new(loads: impl Iterator<Item = usize>) -> Self {
-        let of: Vec<usize> = loads.collect();
-        Self { sorted: of.iter().copied().zip(0..).collect(), of }
+        let by_member: Vec<usize> = loads.collect();
+        Self { sorted: by_member.iter().copied().zip(0..).collect(), by_member }
     }
 
     fn ascending(&self) -> impl Iterator<Item = usize> + use<'_> {
@@ -110,8 +129,8 @@ impl Loads {
     }
 
     fn add(&mut self, member: usize) {
-        self.sorted.remove(&(self.of[member], member));
-        self.of[member] += 1;
-        self.sorted.insert((self.of[member], member));
+        self.sorted.remove(&(self.by_member[member], member));
+        self.by_member[member] += 1;
+        self.sorted.insert((self.by_member[member], member));
     }
 }

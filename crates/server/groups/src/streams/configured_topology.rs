@@ -12,6 +12,7 @@ use protocol::records::streams_group_topology_value::{CopartitionGroup, Subtopol
 use super::MISSING_INTERNAL_TOPICS;
 use super::group::Topology;
 
+/// Status codes of a heartbeat response.
 const MISSING_SOURCE_TOPICS: i8 = 1;
 const INCORRECTLY_PARTITIONED_TOPICS: i8 = 2;
 
@@ -23,13 +24,14 @@ pub(super) struct ConfiguredTopology<'a> {
     /// The required partition count of each source and internal topic.
     pub(super) partitions: BTreeMap<&'a str, i32>,
     pub(super) missing_topics: Vec<CreatableTopic>,
-    /// Why no task can be assigned.
+    /// The reason why no task can be assigned, if there is one.
     pub(super) problem: Option<Status>,
 }
 
 enum Problem {
     /// The topology is valid, but the cluster's topics do not fit it.
     Topics(i8, String),
+    /// The topology itself is invalid, for this reason.
     Invalid(String),
 }
 
@@ -42,14 +44,16 @@ pub(super) fn sources(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
         .map(String::as_str)
 }
 
-/// The topics that must exist.
+/// Returns the source, repartition and changelog topics, all of which must exist before tasks are assigned.
 pub(super) fn required_topics(topology: &Topology) -> impl Iterator<Item = &str> {
-    topology.subtopologies.iter().flat_map(|one| {
-        sources(one).chain(one.state_changelog_topics.iter().map(|topic| topic.name.as_str()))
+    topology.subtopologies.iter().flat_map(|subtopology| {
+        sources(subtopology).chain(subtopology.state_changelog_topics.iter().map(|topic| topic.name.as_str()))
     })
 }
 
 impl<'a> ConfiguredTopology<'a> {
+    /// Configures a topology. Topics that are missing or do not fit are reported in `problem`, not as an error.
+    ///
     /// # Errors
     /// STREAMS_INVALID_TOPOLOGY.
     pub(super) fn new(topology: &'a Topology, image: &Image) -> Result<Self, Refusal> {
@@ -66,10 +70,12 @@ impl<'a> ConfiguredTopology<'a> {
         Ok(configured)
     }
 
+    /// Fills in the partition counts, the task counts and the missing internal topics. Each step needs the counts of
+    /// the previous one: source topics, repartition topics, then changelog topics.
     fn derive(&mut self, subtopologies: &'a [Subtopology], image: &Image) -> Result<(), Problem> {
         let existing = |name: &str| image.topic_by_name(name).map(|topic| topic.partitions.len() as i32);
         let mut missing = BTreeSet::new();
-        for name in subtopologies.iter().flat_map(|one| &one.source_topics) {
+        for name in subtopologies.iter().flat_map(|subtopology| &subtopology.source_topics) {
             match existing(name) {
                 Some(count) => drop(self.partitions.insert(name, count)),
                 None => drop(missing.insert(name.as_str())),
@@ -81,13 +87,14 @@ impl<'a> ConfiguredTopology<'a> {
                 format!("Source topics {} are missing.", summary(missing.into_iter())),
             ));
         }
+
         self.count_repartition_topics(subtopologies)?;
         for subtopology in subtopologies {
-            subtopology
-                .copartition_groups
-                .iter()
-                .try_for_each(|group| self.copartition(subtopology, group))?;
+            for group in &subtopology.copartition_groups {
+                self.copartition(subtopology, group)?;
+            }
         }
+
         let mut internal: BTreeMap<&str, &TopicInfo> = BTreeMap::new();
         for subtopology in subtopologies {
             let id = subtopology.subtopology_id.as_str();
@@ -107,6 +114,7 @@ impl<'a> ConfiguredTopology<'a> {
                     .map(|topic| (topic.name.as_str(), topic)),
             );
         }
+
         let mut missing = Vec::new();
         for (name, topic) in internal {
             let expected = self.partitions[name];
@@ -121,36 +129,34 @@ impl<'a> ConfiguredTopology<'a> {
             }
         }
         self.missing_topics = missing;
-        match self.missing_topics.is_empty() {
-            true => Ok(()),
-            false => Err(Problem::Topics(
-                MISSING_INTERNAL_TOPICS,
-                format!(
-                    "Internal topics are missing: {}",
-                    summary(self.missing_topics.iter().map(|topic| topic.name.as_str()))
-                ),
-            )),
+
+        if self.missing_topics.is_empty() {
+            return Ok(());
         }
+        let names = summary(self.missing_topics.iter().map(|topic| topic.name.as_str()));
+        Err(Problem::Topics(MISSING_INTERNAL_TOPICS, format!("Internal topics are missing: {names}")))
     }
 
     fn most_partitions<'b>(&self, topics: impl Iterator<Item = &'b str>) -> Option<i32> {
         topics.filter_map(|name| self.partitions.get(name).copied()).max()
     }
 
-    /// Derives the partition counts of repartition topics. One without a fixed count gets the largest known
-    /// source count of the first subtopology that writes to it.
+    /// Derives the partition counts of repartition topics. A topic without a fixed count gets the largest known source
+    /// count of the first subtopology that writes to it.
     fn count_repartition_topics(&mut self, subtopologies: &'a [Subtopology]) -> Result<(), Problem> {
-        let read = || subtopologies.iter().flat_map(|one| &one.repartition_source_topics);
+        let read = || subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
         self.partitions.extend(
             read().filter(|topic| topic.partitions != 0).map(|topic| (topic.name.as_str(), topic.partitions)),
         );
+
         let mut readers: BTreeMap<&str, Vec<&Subtopology>> = BTreeMap::new();
         for subtopology in subtopologies {
-            subtopology
-                .repartition_source_topics
-                .iter()
-                .for_each(|topic| readers.entry(&topic.name).or_default().push(subtopology));
+            for topic in &subtopology.repartition_source_topics {
+                readers.entry(&topic.name).or_default().push(subtopology);
+            }
         }
+
+        // Once a sink topic has a count, the subtopologies that read it are visited again.
         let mut queue: std::collections::VecDeque<&Subtopology> = subtopologies.iter().collect();
         while let Some(subtopology) = queue.pop_front() {
             let Some(count) = self.most_partitions(sources(subtopology)) else { continue };
@@ -159,6 +165,7 @@ impl<'a> ConfiguredTopology<'a> {
                 queue.extend(readers.remove(sink.as_str()).unwrap_or_default());
             }
         }
+
         let failed = |reason: &str| {
             Err(Problem::Invalid(format!(
                 "Failed to compute number of partitions for all repartition topics{reason}."
@@ -166,7 +173,7 @@ impl<'a> ConfiguredTopology<'a> {
         };
         if subtopologies
             .iter()
-            .flat_map(|one| &one.repartition_sink_topics)
+            .flat_map(|subtopology| &subtopology.repartition_sink_topics)
             .any(|sink| !self.partitions.contains_key(sink.as_str()))
         {
             return failed(". There may be loops in the topology that cannot be resolved");
@@ -188,15 +195,19 @@ impl<'a> ConfiguredTopology<'a> {
                 )
             })
         }
+
         let sources = pick(&subtopology.source_topics, &group.source_topics)?;
         let repartitioned = pick(&subtopology.repartition_source_topics, &group.repartition_source_topics)?;
-        let binding: BTreeMap<&str, i32> = match sources.is_empty() {
-            false => sources.iter().map(|name| (name.as_str(), self.partitions[name.as_str()])).collect(),
-            true => repartitioned
+
+        // The source topics set the count. Without any, the repartition topics that have a fixed count do.
+        let binding: BTreeMap<&str, i32> = if sources.is_empty() {
+            repartitioned
                 .iter()
                 .filter(|topic| topic.partitions != 0)
                 .map(|topic| (topic.name.as_str(), topic.partitions))
-                .collect(),
+                .collect()
+        } else {
+            sources.iter().map(|name| (name.as_str(), self.partitions[name.as_str()])).collect()
         };
         if binding.values().min() != binding.values().max() {
             let counts: Vec<String> = binding.iter().map(|(name, count)| format!("{name}={count}")).collect();
@@ -205,6 +216,7 @@ impl<'a> ConfiguredTopology<'a> {
                 counts.join(", ")
             )));
         }
+
         let flexible = || self.most_partitions(repartitioned.iter().map(|topic| topic.name.as_str()));
         let Some(count) = binding.into_values().next().or_else(flexible) else { return Ok(()) };
         for TopicInfo { name, partitions, .. } in repartitioned {
@@ -223,6 +235,7 @@ fn mispartitioned(detail: String) -> Problem {
     Problem::Topics(INCORRECTLY_PARTITIONED_TOPICS, detail)
 }
 
+/// Lists the first few topic names, and counts the rest.
 fn summary<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     const SHOWN: usize = 3;
     let more = names.len().saturating_sub(SHOWN);

@@ -18,6 +18,7 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
         let refusal = groups.not_found(id, "streams");
         return DescribedGroup { error_code: refusal.code, error_message: refusal.message, ..described };
     };
+
     let membership = &group.membership;
     DescribedGroup {
         assignor_name: Some("sticky".to_owned()),
@@ -27,18 +28,23 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
         topology: group
             .topology
             .as_deref()
-            .map(|one| topology(one, &coordinator.coordinator_context().image)),
-        members: membership.members.iter().map(|(id, one)| member(id, one, &membership.target(id))).collect(),
+            .map(|topology| describe_topology(topology, &coordinator.coordinator_context().image)),
+        members: membership
+            .members
+            .iter()
+            .map(|(id, member)| describe_member(id, member, &membership.target(id)))
+            .collect(),
         ..described
     }
 }
 
-fn member(id: &str, member: &group::Member, target: &Tasks) -> Member {
+fn describe_member(id: &str, member: &group::Member, target: &Tasks) -> Member {
     let lists = |tasks| {
         by_subtopology(tasks)
             .map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions })
             .collect()
     };
+
     let metadata = member.metadata.clone();
     Member {
         member_id: id.to_owned(),
@@ -72,11 +78,12 @@ fn member(id: &str, member: &group::Member, target: &Tasks) -> Member {
 }
 
 /// The topology, with the derived partition counts if its topics are ready.
-fn topology(topology: &group::Topology, image: &Image) -> Topology {
+fn describe_topology(topology: &group::Topology, image: &Image) -> Topology {
     let configured = ConfiguredTopology::new(topology, image)
         .ok()
         .filter(|configured| configured.problem.is_none())
         .unwrap_or_default();
+
     let topics = |topics: &[stored::TopicInfo]| {
         let mut topics: Vec<TopicInfo> = topics
             .iter()
@@ -101,12 +108,13 @@ fn topology(topology: &group::Topology, image: &Image) -> Topology {
     let sorted = |names: &[String]| {
         names.iter().cloned().collect::<std::collections::BTreeSet<_>>().into_iter().collect()
     };
-    let subtopologies = topology.subtopologies.iter().map(|one| Subtopology {
-        subtopology_id: one.subtopology_id.clone(),
-        source_topics: sorted(&one.source_topics),
-        repartition_sink_topics: sorted(&one.repartition_sink_topics),
-        state_changelog_topics: topics(&one.state_changelog_topics),
-        repartition_source_topics: topics(&one.repartition_source_topics),
+
+    let subtopologies = topology.subtopologies.iter().map(|subtopology| Subtopology {
+        subtopology_id: subtopology.subtopology_id.clone(),
+        source_topics: sorted(&subtopology.source_topics),
+        repartition_sink_topics: sorted(&subtopology.repartition_sink_topics),
+        state_changelog_topics: topics(&subtopology.state_changelog_topics),
+        repartition_source_topics: topics(&subtopology.repartition_source_topics),
     });
     Topology { epoch: topology.epoch, subtopologies: Some(subtopologies.collect()) }
 }

@@ -25,12 +25,14 @@ use protocol::records::streams_group_topology_value::StreamsGroupTopologyValue;
 use crate::list::GroupState;
 use crate::share_streams_common::{Membership, RecordEffect, ReplayedGroup};
 
+/// The key under which the group's record stores the standby replica count of its last assignment.
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 
 /// A subtopology id and a partition.
 pub(super) type Task = (Arc<str>, i32);
 pub(super) type Topology = StreamsGroupTopologyValue;
 
+/// A streams group, as replayed from its records.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct StreamsGroup {
     pub(crate) membership: Membership<Member, Tasks>,
@@ -48,13 +50,14 @@ pub(crate) struct Tasks {
     pub(super) standby: BTreeSet<Task>,
 }
 
+/// A member's reconciliation state, with the numbers that its record stores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum MemberState {
     #[default]
     Stable = 1,
-    /// It must revoke tasks before it moves to the next epoch.
+    /// The member must revoke tasks before it moves to the next epoch.
     Unrevoked = 2,
-    /// It waits for tasks that other members have not revoked yet.
+    /// The member waits for tasks that other members have not revoked yet.
     Unreleased = 3,
 }
 
@@ -133,7 +136,9 @@ pub(super) use task_set;
 
 pub(super) fn by_subtopology(tasks: &BTreeSet<Task>) -> impl Iterator<Item = (String, Vec<i32>)> {
     let mut lists: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    tasks.iter().for_each(|(id, partition)| lists.entry(id).or_default().push(*partition));
+    for (id, partition) in tasks {
+        lists.entry(id).or_default().push(*partition);
+    }
     lists.into_iter().map(|(id, partitions)| (id.to_owned(), partitions))
 }
 
@@ -161,7 +166,8 @@ impl ReplayedGroup for StreamsGroup {
         let membership = &mut self.membership;
         match record {
             GroupRecord::StreamsGroupMetadata(_, Some(value)) => {
-                (membership.epoch, membership.metadata_hash) = (value.epoch, value.metadata_hash);
+                membership.epoch = value.epoch;
+                membership.metadata_hash = value.metadata_hash;
                 self.validated_topology_epoch = value.validated_topology_epoch;
                 let standby = value
                     .last_assignment_configs
@@ -180,8 +186,8 @@ impl ReplayedGroup for StreamsGroup {
                 drop(membership.members.remove(key.member_id.as_str()))
             }
             GroupRecord::StreamsGroupTargetAssignmentMetadata(_, value) => {
-                let value = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (membership.assignment_epoch, membership.assignment_time_ms) = value.unwrap_or((-1, 0));
+                membership.assignment_epoch = value.as_ref().map_or(-1, |value| value.assignment_epoch);
+                membership.assignment_time_ms = value.as_ref().map_or(0, |value| value.assignment_timestamp);
             }
             GroupRecord::StreamsGroupTargetAssignmentMember(key, value) => {
                 let tasks = value.as_ref().map(|value| Tasks {
@@ -193,7 +199,7 @@ impl ReplayedGroup for StreamsGroup {
             GroupRecord::StreamsGroupCurrentMemberAssignment(key, Some(value)) => {
                 membership.member_mut(&key.member_id).replay(value)
             }
-            // The tombstone of a member's assignment is followed by that of the member.
+            // The tombstone of a member's assignment needs no handling, because the member's own tombstone follows it.
             _ => {}
         }
     }
@@ -201,18 +207,22 @@ impl ReplayedGroup for StreamsGroup {
 
 impl Member {
     fn replay(&mut self, value: &StreamsGroupCurrentMemberAssignmentValue) {
-        (self.epoch, self.previous_epoch) = (value.member_epoch, value.previous_member_epoch);
+        self.epoch = value.member_epoch;
+        self.previous_epoch = value.previous_member_epoch;
         self.state = match value.state {
             1 => MemberState::Stable,
             2 => MemberState::Unrevoked,
             _ => MemberState::Unreleased,
         };
+
         self.assigned =
             Tasks { active: task_set!(&value.active_tasks), standby: task_set!(&value.standby_tasks) };
         self.revoking = Tasks {
             active: task_set!(&value.active_tasks_pending_revocation),
             standby: task_set!(&value.standby_tasks_pending_revocation),
         };
+
+        // A task without a stored assignment epoch gets the member epoch.
         self.assigned_at.clear();
         for list in value.active_tasks.iter().chain(&value.active_tasks_pending_revocation) {
             let id: Arc<str> = list.subtopology_id.as_str().into();
@@ -329,6 +339,7 @@ pub(super) fn current_record(id: &str, member_id: &str, member: Option<&Member>)
             ..Default::default()
         }
     });
+
     let key =
         StreamsGroupCurrentMemberAssignmentKey { group_id: id.to_owned(), member_id: member_id.to_owned() };
     GroupRecord::StreamsGroupCurrentMemberAssignment(key, value.map(Box::new))

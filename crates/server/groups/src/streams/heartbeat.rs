@@ -12,7 +12,7 @@ use protocol::messages::streams_group_heartbeat_response::{
 
 use super::assign::{Candidate, assign};
 use super::configured_topology::{ConfiguredTopology, required_topics, sources};
-use super::group::{self, MemberState, StreamsGroup, Task, Tasks, Topology, by_subtopology};
+use super::group::{self, Member, MemberState, StreamsGroup, Task, Tasks, Topology, by_subtopology};
 use super::{Settings, StreamsReply, StreamsTimer, request};
 use crate::MemberId;
 use crate::consumer::TransientState;
@@ -20,16 +20,50 @@ use crate::coordinator::Timer;
 use crate::share_streams_common::{GroupDraft, check_epoch, may_assign, require};
 use crate::topic_hash::metadata_hash;
 
+/// Status codes of a heartbeat response.
 const STALE_TOPOLOGY: i8 = 0;
 const SHUTDOWN_APPLICATION: i8 = 4;
 const ASSIGNMENT_DELAYED: i8 = 5;
 const MISSING_CLIENT_TAGS: i8 = 6;
+
 /// Kafka's defaults for how often a member reports its task offsets, and the lag at which it does so early.
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 
 fn status(status_code: i8, detail: impl Into<String>) -> Status {
     Status { status_code, status_detail: detail.into() }
+}
+
+/// Returns the status for a member that runs an older topology than the group's.
+fn stale_topology_status(member: &Member, topology: &Topology) -> Option<Status> {
+    let topology_epoch = member.metadata.topology_epoch;
+    if topology_epoch >= topology.epoch {
+        return None;
+    }
+    let detail = format!(
+        "The member's topology epoch {topology_epoch} is behind the group's topology epoch {}.",
+        topology.epoch
+    );
+    Some(status(STALE_TOPOLOGY, detail))
+}
+
+/// Returns the status for a member that lacks client tags which the group requires. A request of version 0 gets none.
+fn missing_tags_status(member: &Member, required_tags: Vec<String>, api_version: i16) -> Option<Status> {
+    let mut missing = required_tags;
+    missing.retain(|tag| member.metadata.client_tags.iter().all(|own| own.key != *tag));
+    if missing.is_empty() || api_version < 1 {
+        return None;
+    }
+    let tags = missing.join(", ");
+    Some(status(
+        MISSING_CLIENT_TAGS,
+        format!("Missing required client tags: [{tags}]. Set client.tag.<key>."),
+    ))
+}
+
+/// Converts tasks to their form in a response.
+fn task_ids(tasks: &BTreeSet<Task>) -> Vec<TaskIds> {
+    by_subtopology(tasks).map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions }).collect()
 }
 
 impl GroupDraft<'_, StreamsGroup> {
@@ -44,6 +78,7 @@ impl GroupDraft<'_, StreamsGroup> {
             transient_state.streams.entry(self.id.clone()).or_default().shutdown_by.get_or_insert(id.clone());
         }
         self.remove_member(transient_state, &id);
+
         let response = StreamsGroupHeartbeatResponse {
             member_id: id.to_string(),
             member_epoch: request.member_epoch,
@@ -53,22 +88,27 @@ impl GroupDraft<'_, StreamsGroup> {
         Ok(StreamsReply { response, missing_topics: Vec::new() })
     }
 
+    /// Handles a joining or regular heartbeat. Updates the member's metadata, the group epoch and the target
+    /// assignment, in that order, and then reconciles the member one step.
     pub(super) fn heartbeat(
         &mut self,
         transient_state: &mut TransientState,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<StreamsReply, Refusal> {
-        let (id, owned) = (MemberId::from(request.member_id.as_str()), request::owned(request));
-        let (coordinator_context, settings) =
-            (self.context.coordinator, Settings::of(self.context, &self.id));
+        let id = MemberId::from(request.member_id.as_str());
+        let owned = request::owned(request);
+        let coordinator_context = self.context.coordinator;
+        let settings = Settings::of(self.context, &self.id);
         self.check_member(&id, request.member_epoch, owned.as_ref())?;
-        let (before, was_empty) =
-            (self.group.membership.member(&id), self.group.membership.members.is_empty());
+
+        let before = self.group.membership.member(&id);
+        let was_empty = self.group.membership.members.is_empty();
         let metadata = request::metadata(&before.metadata, request, self.context.client);
         let is_changed = metadata != before.metadata;
         if is_changed {
             self.write(group::member_record(&self.id, &id, Some(metadata)));
         }
+
         let topology = self.accept_topology(request)?;
         let configured = ConfiguredTopology::new(&topology, &coordinator_context.image)?;
         check_tasks(
@@ -80,38 +120,14 @@ impl GroupDraft<'_, StreamsGroup> {
         self.update_epoch(transient_state, &topology, &configured, &settings, is_changed);
 
         let transient = transient_state.streams.entry(self.id.clone()).or_default();
-        if was_empty && settings.initial_delay_ms > 0 && !std::mem::replace(&mut transient.is_delayed, true) {
+        if was_empty && settings.initial_delay_ms > 0 && !transient.is_delayed {
+            transient.is_delayed = true;
             self.arm(Timer::Streams(self.id.clone(), StreamsTimer::InitialDelay), settings.initial_delay_ms);
         }
+
         let mut statuses = Vec::new();
-        let topology_epoch = self.group.membership.member(&id).metadata.topology_epoch;
-        if topology_epoch < topology.epoch {
-            statuses.push(status(
-                STALE_TOPOLOGY,
-                format!(
-                    "The member's topology epoch {topology_epoch} is behind the group's topology epoch {}.",
-                    topology.epoch
-                ),
-            ));
-        }
-        if transient.is_delayed {
-            statuses.push(status(
-                ASSIGNMENT_DELAYED,
-                "Assignment delayed due to the configured initial rebalance delay.",
-            ));
-        } else if self.group.membership.needs_assignment() {
-            match may_assign(
-                self.context,
-                self.group.membership.assignment_time_ms,
-                settings.assignment_interval_ms,
-            ) {
-                true => self.assign(&topology, &configured),
-                false => statuses.push(status(
-                    ASSIGNMENT_DELAYED,
-                    "Assignment delayed due to the configured assignment interval.",
-                )),
-            }
-        }
+        statuses.extend(stale_topology_status(&self.group.membership.member(&id), &topology));
+        statuses.extend(self.assign_unless_delayed(&topology, &configured, &settings, transient.is_delayed));
         self.reconcile_member(&id, owned.as_ref());
         self.arm(
             Timer::Streams(self.id.clone(), StreamsTimer::Session(id.clone())),
@@ -127,6 +143,7 @@ impl GroupDraft<'_, StreamsGroup> {
             acceptable_recovery_lag: ACCEPTABLE_RECOVERY_LAG,
             ..Default::default()
         };
+
         let is_reassigned = request.member_epoch == 0 || member.assigned != before.assigned;
         let is_overdue = transient.is_assignment_overdue(
             &id,
@@ -137,33 +154,26 @@ impl GroupDraft<'_, StreamsGroup> {
         // Warm-up tasks can only be left from an Apache Kafka coordinator.
         let has_warmups = request.warmup_tasks.as_ref().is_some_and(|tasks| !tasks.is_empty());
         if is_reassigned || is_overdue || has_warmups || request.member_epoch != before.epoch {
-            let lists = |tasks| {
-                Some(
-                    by_subtopology(tasks)
-                        .map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions })
-                        .collect(),
-                )
-            };
-            (response.active_tasks, response.standby_tasks, response.warmup_tasks) =
-                (lists(&member.assigned.active), lists(&member.assigned.standby), Some(Vec::new()));
+            response.active_tasks = Some(task_ids(&member.assigned.active));
+            response.standby_tasks = Some(task_ids(&member.assigned.standby));
+            response.warmup_tasks = Some(Vec::new());
         }
-        transient.endpoint_epoch = transient
-            .endpoint_epoch
-            .wrapping_add(i32::from(is_reassigned && member.metadata.user_endpoint.is_some()));
+
+        if is_reassigned && member.metadata.user_endpoint.is_some() {
+            transient.endpoint_epoch = transient.endpoint_epoch.wrapping_add(1);
+        }
         if transient.endpoint_epoch != request.endpoint_information_epoch {
             response.partitions_by_user_endpoint = Some(self.endpoints(&topology, &configured));
         }
         response.endpoint_information_epoch = transient.endpoint_epoch;
+
         statuses.extend(configured.problem);
-        let mut missing = settings.required_tags;
-        missing.retain(|tag| member.metadata.client_tags.iter().all(|own| own.key != *tag));
-        if !missing.is_empty() && self.context.client.api_version >= 1 {
-            let tags = missing.join(", ");
-            statuses.push(status(
-                MISSING_CLIENT_TAGS,
-                format!("Missing required client tags: [{tags}]. Set client.tag.<key>."),
-            ));
-        }
+        statuses.extend(missing_tags_status(
+            &member,
+            settings.required_tags,
+            self.context.client.api_version,
+        ));
+
         if request.shutdown_application {
             transient.shutdown_by.get_or_insert(id);
         }
@@ -174,11 +184,45 @@ impl GroupDraft<'_, StreamsGroup> {
         Ok(StreamsReply { response, missing_topics: configured.missing_topics })
     }
 
+    /// Computes the target assignment if the group needs one. If the initial rebalance delay or the assignment
+    /// interval holds it back, returns the status that tells the member so.
+    fn assign_unless_delayed(
+        &mut self,
+        topology: &Topology,
+        configured: &ConfiguredTopology<'_>,
+        settings: &Settings,
+        is_in_initial_delay: bool,
+    ) -> Option<Status> {
+        if is_in_initial_delay {
+            return Some(status(
+                ASSIGNMENT_DELAYED,
+                "Assignment delayed due to the configured initial rebalance delay.",
+            ));
+        }
+        if !self.group.membership.needs_assignment() {
+            return None;
+        }
+        if !may_assign(
+            self.context,
+            self.group.membership.assignment_time_ms,
+            settings.assignment_interval_ms,
+        ) {
+            return Some(status(
+                ASSIGNMENT_DELAYED,
+                "Assignment delayed due to the configured assignment interval.",
+            ));
+        }
+
+        self.assign(topology, configured);
+        None
+    }
+
     pub(super) fn remove_member(&mut self, transient_state: &mut TransientState, id: &MemberId) {
         let had_endpoint = self.group.membership.member(id).metadata.user_endpoint.is_some();
         self.write(group::current_record(&self.id, id, None));
         self.write(group::target_record(&self.id, id, None));
         self.write(group::member_record(&self.id, id, None));
+
         let group = &self.group;
         self.write(group::epoch_record(
             &self.id,
@@ -187,6 +231,7 @@ impl GroupDraft<'_, StreamsGroup> {
             group.validated_topology_epoch,
             group.standby_replicas,
         ));
+
         for timer in [StreamsTimer::Session, StreamsTimer::Rebalance] {
             self.cancel(Timer::Streams(self.id.clone(), timer(id.clone())));
         }
@@ -200,11 +245,10 @@ impl GroupDraft<'_, StreamsGroup> {
     }
 
     pub(super) fn end_initial_delay(&mut self, transient_state: &mut TransientState) {
-        transient_state
-            .streams
-            .get_mut(&self.id)
-            .into_iter()
-            .for_each(|transient| transient.is_delayed = false);
+        if let Some(transient) = transient_state.streams.get_mut(&self.id) {
+            transient.is_delayed = false;
+        }
+
         let Some(topology) = self.group.topology.clone() else { return };
         // If the topics changed, the next heartbeat raises the epoch and assigns.
         let image = &self.context.coordinator.image;
@@ -217,6 +261,7 @@ impl GroupDraft<'_, StreamsGroup> {
         }
     }
 
+    /// Checks that a joining member fits into the group, or that an existing member sent a valid epoch.
     fn check_member(&self, id: &str, epoch: i32, owned: Option<&Tasks>) -> Result<(), Refusal> {
         if epoch == 0 {
             return self.group.membership.check_size(
@@ -246,6 +291,7 @@ impl GroupDraft<'_, StreamsGroup> {
         })
     }
 
+    /// Bumps the group epoch if the member's metadata (`is_changed`), the topics or the standby replica count changed.
     fn update_epoch(
         &mut self,
         transient_state: &mut TransientState,
@@ -255,32 +301,40 @@ impl GroupDraft<'_, StreamsGroup> {
         is_changed: bool,
     ) {
         let group = &self.group;
-        let hash = match is_changed || transient_state.needs_refresh(&self.id, group.membership.epoch) {
-            true => metadata_hash(required_topics(topology), &self.context.coordinator.image),
-            false => group.membership.metadata_hash,
+        let hash = if is_changed || transient_state.needs_refresh(&self.id, group.membership.epoch) {
+            metadata_hash(required_topics(topology), &self.context.coordinator.image)
+        } else {
+            group.membership.metadata_hash
         };
-        let next = (
-            hash,
-            if configured.problem.is_none() { topology.epoch } else { -1 },
-            Some(settings.standby_replicas),
-        );
+        let validated_topology_epoch = if configured.problem.is_none() { topology.epoch } else { -1 };
+        let standby_replicas = Some(settings.standby_replicas);
+
         if is_changed
-            || next
-                != (group.membership.metadata_hash, group.validated_topology_epoch, group.standby_replicas)
+            || hash != group.membership.metadata_hash
+            || validated_topology_epoch != group.validated_topology_epoch
+            || standby_replicas != group.standby_replicas
         {
-            self.write(group::epoch_record(&self.id, group.membership.epoch + 1, next.0, next.1, next.2));
+            let epoch = group.membership.epoch + 1;
+            self.write(group::epoch_record(
+                &self.id,
+                epoch,
+                hash,
+                validated_topology_epoch,
+                standby_replicas,
+            ));
         }
         transient_state.mark_refreshed(&self.id, self.group.membership.epoch);
     }
 
-    /// Computes the target assignment. It is empty while the topics do not fit the topology.
+    /// Computes the target assignment, which is empty while the topics do not fit the topology.
     fn assign(&mut self, topology: &Topology, configured: &ConfiguredTopology<'_>) {
         let subtopologies = topology.subtopologies.iter().filter(|_| configured.problem.is_none());
-        let tasks = subtopologies.flat_map(|one| {
-            let (id, is_stateful) =
-                (Arc::<str>::from(one.subtopology_id.as_str()), !one.state_changelog_topics.is_empty());
+        let tasks = subtopologies.flat_map(|subtopology| {
+            let id = Arc::<str>::from(subtopology.subtopology_id.as_str());
+            let is_stateful = !subtopology.state_changelog_topics.is_empty();
             (0..configured.tasks[&*id]).map(move |partition| ((id.clone(), partition), is_stateful))
         });
+
         let membership = self.group.membership.clone();
         let candidates: Vec<_> = membership
             .members
@@ -290,6 +344,7 @@ impl GroupDraft<'_, StreamsGroup> {
                 previous: membership.target(id),
             })
             .collect();
+
         let standby_replicas = usize::try_from(self.group.standby_replicas.unwrap_or(0)).unwrap_or(0);
         for (id, target) in
             membership.members.keys().zip(assign(&tasks.collect(), &candidates, standby_replicas))
@@ -327,8 +382,11 @@ impl GroupDraft<'_, StreamsGroup> {
         let partitions = |tasks: &BTreeSet<Task>| {
             let mut topics = Vec::new();
             for (id, partitions) in by_subtopology(tasks) {
-                for topic in
-                    topology.subtopologies.iter().filter(|one| one.subtopology_id == id).flat_map(sources)
+                for topic in topology
+                    .subtopologies
+                    .iter()
+                    .filter(|subtopology| subtopology.subtopology_id == id)
+                    .flat_map(sources)
                 {
                     let count = configured.partitions.get(topic).copied().unwrap_or(0);
                     topics.push(TopicPartition {
@@ -339,6 +397,7 @@ impl GroupDraft<'_, StreamsGroup> {
             }
             topics
         };
+
         let members = self.group.membership.members.values();
         let endpoints = members.filter_map(|member| {
             let endpoint = member.metadata.user_endpoint.as_ref()?;
@@ -352,7 +411,7 @@ impl GroupDraft<'_, StreamsGroup> {
     }
 }
 
-/// A member may only own tasks of the topology, or tasks that it was assigned before the topics shrank.
+/// Checks that a member owns only tasks of the topology, or tasks that it was assigned before the topics shrank.
 fn check_tasks(
     configured: &ConfiguredTopology<'_>,
     owned: Option<&Tasks>,

@@ -27,6 +27,7 @@ impl StreamsGroup {
         if !is_transactional && api_version < MEMBER_EPOCHS_FROM {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
+
         let is_assigned_since = |topic: &str, partition: i32| {
             let since =
                 self.subtopology_of(topic).and_then(|id| member.assigned_at.get(&(id.into(), partition)));
@@ -34,7 +35,10 @@ impl StreamsGroup {
         };
         let are_all_assigned_since = || {
             request.topics.iter().all(|topic| {
-                topic.partitions.iter().all(|one| is_assigned_since(&topic.name, one.partition_index))
+                topic
+                    .partitions
+                    .iter()
+                    .all(|partition| is_assigned_since(&topic.name, partition.partition_index))
             })
         };
         if epoch == member.epoch || (epoch < member.epoch && are_all_assigned_since()) {
@@ -65,7 +69,7 @@ impl StreamsGroup {
             .as_ref()?
             .subtopologies
             .iter()
-            .find(|one| sources(one).any(|source| source == topic))?;
+            .find(|subtopology| sources(subtopology).any(|source| source == topic))?;
         Some(&subtopology.subtopology_id)
     }
 }

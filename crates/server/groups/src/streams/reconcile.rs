@@ -1,5 +1,5 @@
-//! Moves a member one step towards its target: it revokes first, and gets a task only when no other member
-//! holds it.
+//! Moves a member one step towards its target: the member revokes first, and gets a task only when no other member
+//! holds that task.
 
 use std::collections::BTreeSet;
 
@@ -40,6 +40,7 @@ impl StreamsGroup {
             MemberState::Unrevoked => (member.epoch + 1).min(target_epoch),
             MemberState::Stable | MemberState::Unreleased => member.epoch,
         };
+
         let revoking = member.assigned.minus(target);
         let mut next = Member {
             assigned: member.assigned.minus(&revoking),
@@ -47,7 +48,9 @@ impl StreamsGroup {
             ..member.clone()
         };
         if may_own(&revoking) {
-            (next.state, next.epoch, next.revoking) = (MemberState::Unrevoked, revoking_epoch, revoking);
+            next.state = MemberState::Unrevoked;
+            next.epoch = revoking_epoch;
+            next.revoking = revoking;
         } else {
             let granted = target.minus(&next.assigned).minus(&self.blocked(id, &member.metadata.process_id));
             next.assigned_at.extend(granted.active.iter().map(|task| (task.clone(), target_epoch)));
@@ -56,6 +59,7 @@ impl StreamsGroup {
             next.state = if next.assigned == *target { MemberState::Stable } else { MemberState::Unreleased };
             next.epoch = target_epoch;
         }
+
         next.assigned_at
             .retain(|task, _| next.assigned.active.contains(task) || next.revoking.active.contains(task));
         (next != *member).then_some(Member { previous_epoch: member.epoch, ..next })
@@ -63,7 +67,8 @@ impl StreamsGroup {
 
     /// The tasks that a member cannot get in each role, because of what the other members hold.
     fn blocked(&self, id: &str, process: &str) -> Tasks {
-        let (mut active, mut in_process) = (BTreeSet::<Task>::new(), BTreeSet::<Task>::new());
+        let mut active = BTreeSet::<Task>::new();
+        let mut in_process = BTreeSet::<Task>::new();
         for (_, other) in self.membership.members.iter().filter(|(other, _)| ***other != *id) {
             for held in [&other.assigned, &other.revoking] {
                 active.extend(held.active.iter().cloned());

@@ -37,6 +37,7 @@ pub fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
     require(!is_blank(&request.member_id), "MemberId can't be empty.")?;
     require(!is_blank(&request.group_id), "GroupId can't be empty.")?;
     require(!request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
+
     if epoch == 0 {
         require(request.rebalance_timeout_ms != -1, "RebalanceTimeoutMs must be provided in first request.")?;
         for (role, tasks) in tasks {
@@ -46,8 +47,9 @@ pub fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
             )?;
         }
         require(request.topology.is_some(), "Topology must be non-null when (re-)joining.")?;
-        if let Some(topic) =
-            subtopologies().flat_map(|one| &one.state_changelog_topics).find(|topic| topic.partitions != 0)
+        if let Some(topic) = subtopologies()
+            .flat_map(|subtopology| &subtopology.state_changelog_topics)
+            .find(|topic| topic.partitions != 0)
         {
             let message = format!(
                 "Changelog topic {} must have an undefined partition count, but it is set to {}.",
@@ -56,6 +58,7 @@ pub fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
             return Err(Refusal::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
         }
     }
+
     require(epoch != STATIC_LEAVE_EPOCH, "InstanceId can't be null.")?;
     require(
         epoch > STATIC_LEAVE_EPOCH,
@@ -81,9 +84,11 @@ pub(super) fn metadata(
     client: &Client,
 ) -> StreamsGroupMemberMetadataValue {
     let mut metadata = before.clone();
-    (metadata.client_id, metadata.client_host) = (client.id.clone(), client.host.to_string());
+    metadata.client_id = client.id.clone();
+    metadata.client_host = client.host.to_string();
     metadata.instance_id = None;
     metadata.rack_id = request.rack_id.clone().or(metadata.rack_id.filter(|rack| !rack.is_empty()));
+
     if request.rebalance_timeout_ms != -1 {
         metadata.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
@@ -107,6 +112,7 @@ pub(super) fn metadata(
     metadata
 }
 
+/// Converts a request's topology to the form in which it is stored.
 pub(super) fn topology(topology: &wire::Topology) -> Topology {
     let config = |config: &wire::KeyValue| TopicConfig {
         key: config.key.clone(),
@@ -126,14 +132,15 @@ pub(super) fn topology(topology: &wire::Topology) -> Topology {
         repartition_source_topics: group.repartition_source_topics.clone(),
         ..Default::default()
     };
-    let subtopologies = topology.subtopologies.iter().map(|one| Subtopology {
-        subtopology_id: one.subtopology_id.clone(),
-        source_topics: one.source_topics.clone(),
-        source_topic_regex: one.source_topic_regex.clone(),
-        state_changelog_topics: one.state_changelog_topics.iter().map(topic).collect(),
-        repartition_sink_topics: one.repartition_sink_topics.clone(),
-        repartition_source_topics: one.repartition_source_topics.iter().map(topic).collect(),
-        copartition_groups: one.copartition_groups.iter().map(group).collect(),
+
+    let subtopologies = topology.subtopologies.iter().map(|subtopology| Subtopology {
+        subtopology_id: subtopology.subtopology_id.clone(),
+        source_topics: subtopology.source_topics.clone(),
+        source_topic_regex: subtopology.source_topic_regex.clone(),
+        state_changelog_topics: subtopology.state_changelog_topics.iter().map(topic).collect(),
+        repartition_sink_topics: subtopology.repartition_sink_topics.clone(),
+        repartition_source_topics: subtopology.repartition_source_topics.iter().map(topic).collect(),
+        copartition_groups: subtopology.copartition_groups.iter().map(group).collect(),
         ..Default::default()
     });
     sorted(Topology { epoch: topology.epoch, subtopologies: subtopologies.collect(), ..Default::default() })

@@ -378,7 +378,7 @@ impl ScriptRunner {
 
 /// Parses `range:t+u,roundrobin:t` as protocols, each with its subscribed topics.
 fn protocols(text: &str) -> Vec<JoinGroupRequestProtocol> {
-    let one = |text: &str| {
+    let parse = |text: &str| {
         let (name, topics) = text.split_once(':').expect("protocol:topics");
         let topics = topics.split('+').map(str::to_owned).collect();
         let subscription = ConsumerProtocolSubscription { topics, ..ConsumerProtocolSubscription::default() };
@@ -387,7 +387,7 @@ fn protocols(text: &str) -> Vec<JoinGroupRequestProtocol> {
         subscription.encode(0, &mut out).expect("version 0 can say it");
         JoinGroupRequestProtocol { name: name.to_owned(), metadata: out.to_bytes().expect("it is in memory") }
     };
-    text.split(',').filter(|text| !text.is_empty()).map(one).collect()
+    text.split(',').filter(|text| !text.is_empty()).map(parse).collect()
 }
 
 fn text(bytes: &[u8]) -> &str {

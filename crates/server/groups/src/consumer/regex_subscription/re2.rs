@@ -17,7 +17,7 @@ const TOO_LARGE: &str = "expression is too large";
 /// Compiles an expression that matches whole names.
 ///
 /// # Errors
-/// The reason why it is invalid.
+/// The reason why the expression is invalid.
 pub(super) fn compile(expression: &str) -> Result<Regex, &'static str> {
     if expression.len() > LEN_MAX {
         return Err(TOO_LARGE);
@@ -74,14 +74,16 @@ impl AsciiSet {
         })
     }
 
+    /// Appends the set as a character class of the `regex` crate.
     fn write(self, out: &mut String) {
         if self == Self::NONE {
+            // The `regex` crate has no empty class, but the intersection of two distinct letters is empty.
             return out.push_str("[a&&b]");
         }
         out.push('[');
-        (0..128u8)
-            .filter(|character| self.has(*character))
-            .for_each(|one| out.push_str(&format!(r"\x{one:02x}")));
+        for character in (0..128u8).filter(|character| self.has(*character)) {
+            out.push_str(&format!(r"\x{character:02x}"));
+        }
         out.push(']');
     }
 }
@@ -146,7 +148,7 @@ fn unicode(name: &str) -> Option<AsciiSet> {
         "Any" => posix("ascii"),
         "Latin" => posix("alpha"),
         "Common" => posix("^alpha"),
-        // Surrogates, which the `regex` crate has no name for.
+        // `Cs` is the category of surrogates, which the `regex` crate has no name for.
         "Cs" => Some(AsciiSet::NONE),
         _ if is_among(CATEGORIES) => {
             let class = Regex::new(&format!(r"\p{{gc={name}}}")).ok()?;
@@ -158,6 +160,7 @@ fn unicode(name: &str) -> Option<AsciiSet> {
 
 /// Parses an expression from left to right and translates it for the `regex` crate.
 struct Parser<'a> {
+    /// The part of the expression that is not parsed yet.
     rest: &'a str,
     output: String,
     /// Whether matching is case-insensitive.
@@ -172,10 +175,17 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn new(rest: &'a str) -> Self {
-        let (output, outer_ignore_case, names) = Default::default();
-        Self { rest, output, ignore_case: false, outer_ignore_case, names, has_operand: false }
+        Self {
+            rest,
+            output: String::new(),
+            ignore_case: false,
+            outer_ignore_case: Vec::new(),
+            names: Vec::new(),
+            has_operand: false,
+        }
     }
 
+    /// Parses the whole expression into `output`.
     fn read(&mut self) -> Result<(), &'static str> {
         let mut was_repeated = false;
         while let Some(next) = self.rest.chars().next() {
@@ -194,7 +204,7 @@ impl<'a> Parser<'a> {
                 }
                 '.' => {
                     self.skip(1);
-                    self.put(AsciiSet::one('\n').negated_if(true));
+                    self.write_set(AsciiSet::one('\n').negated_if(true));
                 }
                 '[' => self.class()?,
                 '*' | '+' | '?' => {
@@ -215,6 +225,7 @@ impl<'a> Parser<'a> {
             }
             was_repeated = is_repeated;
         }
+
         if self.outer_ignore_case.is_empty() { Ok(()) } else { Err("missing closing )") }
     }
 
@@ -228,7 +239,7 @@ impl<'a> Parser<'a> {
         Some(next)
     }
 
-    fn put(&mut self, set: AsciiSet) {
+    fn write_set(&mut self, set: AsciiSet) {
         let set = if self.ignore_case { set.ignore_case() } else { set };
         set.write(&mut self.output);
         self.has_operand = true;
@@ -236,7 +247,7 @@ impl<'a> Parser<'a> {
 
     fn literal(&mut self) {
         if let Some(next) = self.next() {
-            self.put(AsciiSet::one(next));
+            self.write_set(AsciiSet::one(next));
         }
     }
 
@@ -263,9 +274,11 @@ impl<'a> Parser<'a> {
     /// Parses `{2}`, `{2,}` or `{2,5}`. Returns `None` if the brace is a literal.
     fn braces(&mut self) -> Result<Option<String>, &'static str> {
         let Some((inside, _)) = self.rest[1..].split_once('}') else { return Ok(None) };
-        let (least, most) = inside
-            .split_once(',')
-            .map_or((inside, Some(inside)), |(least, most)| (least, (!most.is_empty()).then_some(most)));
+        let (least, most) = match inside.split_once(',') {
+            None => (inside, Some(inside)),
+            Some((least, "")) => (least, None),
+            Some((least, most)) => (least, Some(most)),
+        };
         let is_number = |text: &str| {
             text.bytes().all(|byte| byte.is_ascii_digit())
                 && (text == "0" || !text.starts_with('0'))
@@ -274,15 +287,18 @@ impl<'a> Parser<'a> {
         if !is_number(least) || !most.is_none_or(is_number) {
             return Ok(None);
         }
+
         let number = |text: &str| text.parse::<u32>().ok().filter(|number| *number <= REPEATS_MAX);
         let (from, to) = (number(least), most.map(number));
         if from.is_none() || to.is_some_and(|to| to < from) {
             return Err("invalid repeat count");
         }
+
         self.skip(inside.len() + 2);
         Ok(Some(format!("{{{inside}}}")))
     }
 
+    /// Parses the start of a group: `(`, a named capture, or `(?` with flags.
     fn open(&mut self) -> Result<(), &'static str> {
         let named = self.rest.strip_prefix("(?P<").or_else(|| self.rest.strip_prefix("(?<"));
         if let Some(named) = named {
@@ -317,12 +333,20 @@ impl<'a> Parser<'a> {
     fn flags(&mut self) -> Result<(), &'static str> {
         const REFUSED: &str = "invalid or unsupported Perl syntax";
         let mut ignore_case = self.ignore_case;
-        let (mut is_off, mut names_any) = (false, false);
+        let mut is_off = false;
+        // A `-` must be followed by at least one flag.
+        let mut names_any = false;
         loop {
             match self.next().ok_or(REFUSED)? {
-                'i' => (ignore_case, names_any) = (!is_off, true),
+                'i' => {
+                    ignore_case = !is_off;
+                    names_any = true;
+                }
                 'm' | 's' | 'U' => names_any = true,
-                '-' if !is_off => (is_off, names_any) = (true, false),
+                '-' if !is_off => {
+                    is_off = true;
+                    names_any = false;
+                }
                 ':' | ')' if is_off && !names_any => return Err(REFUSED),
                 ':' => {
                     self.group(ignore_case);
@@ -358,14 +382,16 @@ impl<'a> Parser<'a> {
                 self.skip(2);
                 let (quoted, rest) = self.rest.split_once(r"\E").unwrap_or((self.rest, ""));
                 self.rest = rest;
-                quoted.chars().for_each(|character| self.put(AsciiSet::one(character)));
+                for character in quoted.chars() {
+                    self.write_set(AsciiSet::one(character));
+                }
             }
             _ => {
                 let set = match self.named_set()? {
                     Some(set) => set,
                     None => AsciiSet::one(self.escaped_character()?),
                 };
-                self.put(set);
+                self.write_set(set);
             }
         }
         Ok(())
@@ -383,6 +409,7 @@ impl<'a> Parser<'a> {
         if !matches!(letter, 'p' | 'P') {
             return Ok(None);
         }
+
         self.skip(2);
         let (name, rest) = match self.rest.strip_prefix('{') {
             Some(braced) => braced.split_once('}').ok_or(REFUSED)?,
@@ -392,6 +419,7 @@ impl<'a> Parser<'a> {
             Some(name) => (true, name),
             None => (false, name),
         };
+
         self.rest = rest;
         let set = unicode(name).ok_or(REFUSED)?;
         Ok(Some(set.negated_if(is_negated != (letter == 'P'))))
@@ -431,10 +459,12 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Parses a bracketed character class. A `]` in the first position is a literal.
     fn class(&mut self) -> Result<(), &'static str> {
         self.skip(1);
         let is_negated = self.rest.starts_with('^');
         self.skip(usize::from(is_negated));
+
         let mut set = AsciiSet::NONE;
         let mut is_first = true;
         while is_first || !self.rest.starts_with(']') {
