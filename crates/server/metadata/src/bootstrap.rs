@@ -1,8 +1,8 @@
 //! `bootstrap.checkpoint`: the records that the first controller of a new cluster writes.
 //!
-//! The file is in the root of a log directory and has the format of a snapshot. Formatting writes it. Kafka 4.4
-//! puts the records into the first snapshot instead (KIP-1170). Without either,
-//! a new cluster starts at the latest `metadata.version`, with no other feature.
+//! The file is in the root of a log directory and has the format of a snapshot. Formatting the storage writes it.
+//! Kafka 4.4 puts the records into the first snapshot instead (KIP-1170). Without either file, a new cluster starts at
+//! the latest `metadata.version`, with no other feature.
 
 use std::path::{Path, PathBuf};
 
@@ -37,6 +37,7 @@ fn read_records(disk: &dyn Disk, path: PathBuf) -> Result<Vec<MetadataRecord>, E
     let Some(bytes) = bytes else { return Ok(Vec::new()) };
     let snapshot =
         Snapshot::read(Bytes::from(bytes)).map_err(|error| Error::Quorum { path: path.clone(), error })?;
+
     let decode = |value: Bytes| MetadataRecord::decode(value).map(|(record, _)| record);
     let records = snapshot.records.into_iter().map(decode).collect::<Result<_, _>>();
     records.map_err(|error| Error::Quorum {

@@ -110,11 +110,13 @@ impl Controller {
             unclean: config.as_ref().is_ok_and(|config| config.unclean_leader_election_enable),
             min_insync_replicas: config.as_ref().map_or(1, |config| config.min_insync_replicas),
         };
+
         let sessions = Sessions::new(settings.broker_session_timeout_ms);
         let has_authorizer = config.as_ref().is_ok_and(|config| !config.authorizer_class_name.is_empty());
         let tokens = config.as_ref().map(delegation_tokens::Tokens::new).unwrap_or_default();
         let unclean_interval_ms =
             config.map_or(i64::MAX, |config| config.unclean_leader_election_interval_ms);
+
         Self {
             settings,
             local,
@@ -200,16 +202,18 @@ impl Controller {
     ) -> Decision<Self> {
         let id = NodeId(request.broker_id);
         let epoch = BrokerEpoch(request.broker_epoch);
-        // A heartbeat that says that the process has exited has no report, and may come from a controller.
+        // A heartbeat with both flags says that the process has exited. Such a heartbeat has no log report, and a
+        // controller may have sent it on the broker's behalf.
         let has_exited = request.want_fence && request.want_shut_down;
         let has_report = !has_exited && self.brokers(view).check_epoch(id, epoch).is_ok();
         let may_elect = has_report && self.log_reports.on_heartbeat(request);
+
         match Brokers::new(view, self.defaults, &self.log_reports).heartbeat(request, &mut self.sessions) {
             Ok(heartbeat) => {
                 let mut timers = vec![self.renew_session(id, epoch)];
-                timers.extend(
-                    may_elect.then_some(TimerChange::Arm(ControllerTimer::LogComparison(id), now.mono)),
-                );
+                if may_elect {
+                    timers.push(TimerChange::Arm(ControllerTimer::LogComparison(id), now.mono));
+                }
                 if heartbeat.response.should_shut_down {
                     self.sessions.end(id);
                 }
@@ -266,6 +270,7 @@ impl Controller {
         self.next_balance = self.settings.leader_balance_interval_ms.map(|ms| now.mono.plus_ms(ms));
     }
 
+    /// Returns the timer of the next periodic elections, preferred or unclean, whichever are due first.
     fn election_timer(&self, now: Now) -> TimerChange<ControllerTimer> {
         let unclean = now.mono.plus_ms(self.unclean_interval_ms);
         TimerChange::Arm(ControllerTimer::Balance, self.next_balance.map_or(unclean, |at| at.min(unclean)))
@@ -288,7 +293,7 @@ impl Controller {
         self.defaults.unclean = config.is_ok_and(|config| config.unclean_leader_election_enable);
     }
 
-    /// Writes config changes. One that concerns unclean elections applies to leaderless partitions at once.
+    /// Writes config changes. A change of `unclean.leader.election.enable` applies to leaderless partitions at once.
     fn write_configs(records: Vec<MetadataRecord>, reply: ControllerReply, now: Now) -> Decision<Self> {
         let is_unclean = |record: &MetadataRecord| matches!(record, MetadataRecord::Config(config) if config.name == UNCLEAN_LEADER_ELECTION);
         let timer =
@@ -297,6 +302,7 @@ impl Controller {
     }
 }
 
+/// Turns a handler's records and response into a decision.
 fn write<R>(
     (records, response): (Vec<MetadataRecord>, R),
     reply: fn(R) -> ControllerReply,
@@ -436,14 +442,15 @@ impl LeaderState for Controller {
         }
     }
 
-    /// Starts a full session for every registered broker, except this node's own. That one is still fenced if
-    /// it sends no heartbeat, but its next incarnation may register at once, because the previous one ended
-    /// with the previous process. Apache Kafka makes it wait for the session timeout.
+    /// Starts a full session for every registered broker, except the broker of this node. The local broker is still
+    /// fenced if it sends no heartbeat, but its next incarnation may register at once, because the previous
+    /// incarnation ended with the previous process. Apache Kafka makes it wait for the session timeout.
     fn elected(&mut self, view: View<'_, State>, now: Now) -> Decision<Self> {
         self.sessions.clear();
         self.sessions.set_now(now);
         let records =
             activation::records(view.replicated, &self.bootstrap, self.defaults.min_insync_replicas);
+
         let mut timers = Vec::new();
         for broker in view.replicated.published().brokers() {
             if broker.id == self.local {
@@ -453,6 +460,7 @@ impl LeaderState for Controller {
                 timers.push(self.renew_session(broker.id, broker.epoch));
             }
         }
+
         self.apply_dynamic_configs(&view);
         self.schedule_balance(now);
         timers.push(self.election_timer(now));
@@ -466,28 +474,25 @@ impl LeaderState for Controller {
         Vec::new()
     }
 
-    /// Nothing to undo: a session whose registration was rolled back has an epoch that matches no broker.
+    /// A rollback leaves nothing to undo: a session whose registration was rolled back has an epoch that matches no
+    /// broker.
     fn restored(&mut self, _: View<'_, State>, _: Now) -> Decision<Self> {
         Decision::nothing()
     }
 
     fn timer(&mut self, view: View<'_, State>, now: Now, timer: ControllerTimer) -> Decision<Self> {
-        let id = match timer {
-            ControllerTimer::Session(id) => id,
+        match timer {
+            ControllerTimer::Session(id) => self.fence_if_session_expired(view, now, id),
             ControllerTimer::TokenExpiry => {
                 let records = delegation_tokens::sweep(view.replicated.image(), now.wall);
-                return Decision {
-                    records,
-                    timers: self.tokens.next_sweep(now).into_iter().collect(),
-                    ..Decision::nothing()
-                };
+                let timers = self.tokens.next_sweep(now).into_iter().collect();
+                Decision { records, timers, ..Decision::nothing() }
             }
             ControllerTimer::LogComparison(id) => {
                 let records = self.log_reports.elect(view.replicated.image(), id, self.defaults, now.mono);
-                return Decision { records, ..Decision::nothing() };
+                Decision { records, ..Decision::nothing() }
             }
-            ControllerTimer::Balance => return self.run_periodic_elections(&view, now),
-        };
-        self.fence_if_session_expired(view, now, id)
+            ControllerTimer::Balance => self.run_periodic_elections(&view, now),
+        }
     }
 }

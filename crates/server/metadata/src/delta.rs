@@ -1,5 +1,5 @@
-//! The difference between two metadata images. It is normally built from the records, so its cost depends on
-//! the size of the change and not on the size of the image.
+//! The difference between two metadata images. A delta is normally built from the records, so its cost depends on the
+//! size of the change and not on the size of the image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use crate::image::{Image, Resource, ResourceType};
 pub struct Delta {
     /// Topics that were created, with all their partitions.
     pub topics_created: BTreeSet<TopicId>,
-    /// Topics that were deleted, with the names they had. A topic that was created and deleted since is in
-    /// neither.
+    /// Topics that were deleted, with the names they had. A topic that was both created and deleted between the two
+    /// images is neither here nor in `topics_created`.
     pub topics_deleted: BTreeMap<TopicId, Arc<str>>,
     /// Partitions of existing topics that were changed or added.
     pub partitions_changed: BTreeSet<(TopicId, PartitionIndex)>,
@@ -71,6 +71,7 @@ impl Delta {
                 }
             }
         }
+
         delta.brokers_changed.extend(before.brokers.diff(&after.brokers).map(|item| *key_of(&item)));
         delta.configs_changed.extend(before.configs.diff(&after.configs).map(|item| key_of(&item).clone()));
         let gone: BTreeSet<_> = delta.topics_deleted.values().cloned().collect();
@@ -78,6 +79,7 @@ impl Delta {
             let is_gone = gone.contains(&resource.name) && after.topic_by_name(&resource.name).is_none();
             resource.kind != ResourceType::Topic || !is_gone
         });
+
         delta.features_changed = before.features != after.features;
         delta.acls_changed = before.acls != after.acls;
         delta.client_quotas_changed = before.client_quotas != after.client_quotas;
@@ -170,6 +172,7 @@ impl Delta {
         }
     }
 
+    /// Drops the changes noted for a deleted topic, and notes its deletion unless this delta also created it.
     fn forget_topic(&mut self, id: TopicId, name: Arc<str>) {
         let first = (id, PartitionIndex(0));
         let gone: Vec<_> =
@@ -177,6 +180,7 @@ impl Delta {
         for partition in gone {
             self.partitions_changed.remove(&partition);
         }
+
         self.configs_changed.remove(&Resource::topic(name.clone()));
         if !self.topics_created.remove(&id) {
             self.topics_deleted.insert(id, name);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::image::ReplayError;
 
-/// An error that halts the node or prevents its start. None is retriable.
+/// An error that halts the node or prevents its start. No such error is retriable.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The disk failed, or a file is damaged.

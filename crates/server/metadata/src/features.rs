@@ -1,7 +1,7 @@
 //! Feature flags (KIP-584): their levels, and the defaults for a new cluster.
 //!
-//! A node advertises only the features that it implements ([`SUPPORTED`]). Any other stays at level 0, so
-//! that no peer relies on it. Formatting knows all of Kafka 4.4's features ([`ALL`]), because release
+//! A node advertises only the features that it implements ([`SUPPORTED`]). Any other feature stays at level 0, so that
+//! no peer relies on it. Formatting knows all of Kafka 4.4's features ([`ALL`]), because release
 //! versions are defined by them. A node refuses a cluster with any other level ([`check_level`]).
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub const STREAMS_VERSION: &str = "streams.version";
 /// A feature and a range of its levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// Its name.
+    /// The feature's name.
     pub name: &'static str,
     /// The lowest level, inclusive.
     pub min: i16,
@@ -52,9 +52,9 @@ pub const SUPPORTED: &[Feature] = &[
 /// A feature of Kafka 4.4.0. Every feature also has level 0, which means disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureDefinition {
-    /// Its name.
+    /// The feature's name.
     pub name: &'static str,
-    /// Its levels above 0, from 1 on without a gap.
+    /// The feature's levels above 0, from 1 on without a gap.
     pub levels: &'static [Level],
 }
 
@@ -65,7 +65,7 @@ pub struct Level {
     pub level: i16,
     /// The lowest `metadata.version` at which a new cluster gets this level, or a higher one, by default.
     pub since: i16,
-    /// Its dependencies, each a feature and a minimum level.
+    /// The level's dependencies, each a feature and a minimum level.
     pub needs: &'static [(&'static str, i16)],
 }
 
@@ -149,9 +149,9 @@ pub const METADATA_VERSIONS: &[(i16, &str)] = &[
 /// The unstable levels of Kafka 4.4.0. Their names are recognized, but no cluster is formatted with them.
 pub const UNSTABLE_METADATA_VERSIONS: &[(i16, &str)] = &[(34, "4.5-IV0")];
 
-/// Returns the features for a BrokerRegistration: [`SUPPORTED`], plus the cluster's [`unbuilt`] ones. Those
-/// are claimed only up to their finalized level; without them a directory of Apache Kafka could not be opened
-/// in place.
+/// Returns the features for a BrokerRegistration: [`SUPPORTED`], plus the cluster's [`unbuilt`] features. The unbuilt
+/// features are claimed only up to their finalized level. Without that claim, a directory of Apache Kafka could not be
+/// opened in place.
 pub fn registered(unbuilt: &[Feature]) -> Vec<broker_registration_request::Feature> {
     let feature = |feature: &Feature| broker_registration_request::Feature {
         name: feature.name.to_owned(),
@@ -193,11 +193,14 @@ pub struct UnsupportedLevel {
 /// # Errors
 /// The feature or the level is unknown.
 pub fn check_level(name: &str, level: i16) -> Result<(), UnsupportedLevel> {
-    let (min, max) = SUPPORTED.iter().find(|one| one.name == name).map_or((0, 0), |one| (one.min, one.max));
-    match (min..=max).contains(&level) {
-        true => Ok(()),
-        false => Err(UnsupportedLevel { name: name.to_owned(), level, min, max }),
+    let (min, max) = SUPPORTED
+        .iter()
+        .find(|feature| feature.name == name)
+        .map_or((0, 0), |feature| (feature.min, feature.max));
+    if !(min..=max).contains(&level) {
+        return Err(UnsupportedLevel { name: name.to_owned(), level, min, max });
     }
+    Ok(())
 }
 
 /// Returns [`SUPPORTED`] as a map.

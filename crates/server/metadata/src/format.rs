@@ -76,6 +76,7 @@ struct Target<'a> {
     path: &'a Path,
     directory_id: DirectoryId,
     voters: Option<VoterSet>,
+    /// How the output names this kind of directory.
     kind: &'static str,
 }
 
@@ -110,15 +111,20 @@ impl Format {
                 "SCRAM is only supported in metadata.version 3.5-IV2 or later.".to_owned(),
             ));
         }
+
         let empty = self.unformatted(disk, report)?;
         if empty.is_empty() {
             report("All of the log directories are already formatted.".to_owned());
             return Ok(());
         }
+
         let records = levels.records();
         report(format!("Bootstrap metadata: {}", describe(&records, levels.metadata_version)));
         let records = [&records, users].concat();
         let version = metadata_version_name(levels.metadata_version).unwrap_or("?");
+
+        // `meta.properties` is written last, so a directory whose formatting was interrupted still counts as
+        // unformatted.
         for path in empty {
             let target = self.target(path, random);
             report(format!(
@@ -151,6 +157,7 @@ impl Format {
                 }
             }
         }
+
         match formatted.first() {
             Some((path, _)) if !self.ignore_formatted => Err(Error::Refused(format!(
                 "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the \
@@ -184,6 +191,7 @@ impl Format {
         Ok(())
     }
 
+    /// Decides the directory id of `path` and, for the metadata directory, the initial voters to write.
     fn target<'a>(&self, path: &'a Path, random: &mut dyn Random) -> Target<'a> {
         let mut target = Target {
             path,
@@ -194,6 +202,7 @@ impl Format {
         if path != self.metadata_dir {
             return target;
         }
+
         target.kind = "metadata directory";
         if let InitialVoters::These(voters) = &self.voters {
             target.kind = "dynamic metadata directory";
@@ -254,8 +263,8 @@ fn write_files(
     disk.sync_dir(path).map_err(|error| io_error("sync", path, error))
 }
 
-/// Writes and fsyncs a file in place. It need not be atomic, because it is not read until `meta.properties`
-/// exists.
+/// Writes and fsyncs a file in place. The write need not be atomic, because the file is not read until
+/// `meta.properties` exists.
 fn write_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), Error> {
     let write = || -> io::Result<()> {
         let file = disk.open(path, OpenMode::Truncate)?;

@@ -1,9 +1,9 @@
 //! The cluster's metadata at one offset of the metadata log.
 //!
 //! An image is a persistent data structure. Cloning is O(1), because the maps share structure, and a clone is
-//! unaffected by later changes (tested by `a_delta_lists_only_the_change_and_the_rest_is_shared`). It is
-//! built by [`Image::replay`] and mirrors Kafka's records. It uses no config default, feature semantics or
-//! clock, so the same log gives the same image on every node.
+//! unaffected by later changes (tested by `a_delta_lists_only_the_change_and_the_rest_is_shared`). An image is built
+//! by [`Image::replay`] and mirrors Kafka's records. Replay uses no config default, feature semantics or clock, so the
+//! same log gives the same image on every node.
 
 mod broker;
 mod config;
@@ -34,7 +34,7 @@ pub use topic::{LeaderRecoveryState, Partition, Topic};
 
 /// The feature that selects which metadata record versions may be written.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The feature that selects whether the voter set is in the log. Its level is set by a Raft control record.
+/// The feature that selects whether the voter set is in the log. A Raft control record sets its level.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
 /// The metadata up to and including one offset.
@@ -215,8 +215,10 @@ impl Image {
 impl Image {
     /// Returns whether a replica's broker is registered and the replica is in one of its online directories.
     pub fn has_online_directory(&self, partition: &Partition, replica: NodeId) -> bool {
-        let found = self.broker(replica).zip(partition.directory(replica));
-        found.is_some_and(|(broker, directory)| broker.has_online_directory(directory))
+        match (self.broker(replica), partition.directory(replica)) {
+            (Some(broker), Some(directory)) => broker.has_online_directory(directory),
+            _ => false,
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 //!                                                                                          │
 //!                                                  Publish{image, delta} before Reply{id} ◄┘
 //! ```
-//! It has no thread and no clock, so the `ottla` binary and the simulator run the same code.
+//! The replica has no thread and no clock, so the `ottla` binary and the simulator run the same code.
 //!
 //! Invariants:
 //! - If a request writes metadata records, its successful reply comes after they are committed, and after the
@@ -88,9 +88,9 @@ pub struct NodeSettings {
     pub cluster_id: String,
     /// The log directory that holds the metadata log: `metadata.log.dir`, or the first of `log.dirs`.
     pub metadata_dir: PathBuf,
-    /// `directory.id` of that directory.
+    /// The `directory.id` of `metadata_dir`.
     pub directory_id: DirectoryId,
-    /// Its advertised controller listeners, the default one first.
+    /// This node's advertised controller listeners, the default one first.
     pub endpoints: Vec<Endpoint>,
     /// `controller.quorum.voters`; `None` when the log holds the voters.
     pub static_voters: Option<VoterSet>,
@@ -127,15 +127,15 @@ pub enum NodeEffect {
         /// The changes since the previously published image.
         delta: Delta,
     },
-    /// Send the response to a request. It is `NOT_CONTROLLER` if this node is not the leader, or lost
-    /// leadership first.
+    /// Send the response to a request. The response is `NOT_CONTROLLER` if this node is not the leader, or lost
+    /// leadership before the request completed.
     Reply {
         /// The id that the request was submitted with.
         id: u64,
         /// The response.
         response: Result<ControllerReply, ErrorCode>,
     },
-    /// Run this fsync on any thread, and pass the result to [`MetadataReplica::synced`]. At most one is in
+    /// Run this fsync on any thread, and pass the result to [`MetadataReplica::synced`]. At most one fsync is in
     /// flight.
     Sync(SyncJob),
 }
@@ -149,6 +149,7 @@ pub struct MetadataReplica {
     quorum: Quorum,
     shard: Shard<Controller>,
     snapshots: Snapshots,
+    /// The requests that wait for the next [`MetadataReplica::run`], each with its id.
     submitted: Vec<(u64, ControllerRequest)>,
     /// The requests waiting for a voter change, each with the function that builds its response.
     pending_voter_changes: BTreeMap<u64, voter_changes::ResponseBuilder>,
@@ -181,7 +182,7 @@ pub struct MetadataReplica {
 
 /// A batch that is appended but not yet published.
 struct UnpublishedBatch {
-    /// The offset after its last record.
+    /// The offset after the batch's last record.
     end: Offset,
     delta: Delta,
     timestamp: WallTime,
@@ -204,22 +205,28 @@ impl MetadataReplica {
         let dir = log_dir(&settings.metadata_dir);
         let mut committed = Committed::read(&disk, &dir)?;
         committed.check_not_halted()?;
+
         let config = settings.controller.configs.broker_config().ok();
         let (mut log, files) = open_log(&disk, &dir, config.as_ref(), committed.offset(), now)?;
         let loaded =
             load::load(&mut log, &files, &settings.cluster_id, settings.static_voters.as_ref(), now)?;
         let quorum = open_quorum(&settings, &log, &files, &loaded, now)?;
-        let (log_end, known) = (log.ends().log_end, committed.offset());
+
+        // A sole voter has no other replica from which to fetch the committed records that its log has lost.
+        let log_end = log.ends().log_end;
+        let known = committed.offset();
         if log_end < known && quorum.is_voter() && quorum.history().voters().len() == 1 {
             return Err(
                 committed.halt(&format!("the log ends at offset {log_end}, but {known} was committed here"))
             );
         }
         committed.set(known.min(log_end))?;
+
         let controller = Controller::new(settings.controller.clone(), settings.node_id, random, bootstrap);
         let mut shard = Shard::new(loaded.committed.clone(), controller);
         shard.load(loaded.committed, loaded.committed_end, loaded.state.clone(), log_end);
         let snapshots = Snapshots::new(&settings, loaded.snapshots, loaded.bytes_since_snapshot, now);
+
         let cluster_id = settings.cluster_id.clone();
         let mut node = Self {
             settings,
@@ -246,6 +253,7 @@ impl MetadataReplica {
             leader_high_watermark: Offset::ZERO,
         };
         node.snapshots.set_last_timestamp(loaded.last_timestamp);
+
         let mut effects = Vec::new();
         node.quorum.start(now, &mut effects);
         node.apply(effects, now)?;
@@ -267,6 +275,7 @@ impl MetadataReplica {
         self.quorum.durable(self.log.ends().durable_end, &mut due);
         self.quorum.tick(now, &mut due);
         self.apply(due, now)?;
+
         self.shard.tick(now, &mut self.outputs);
         self.handle_outputs(now);
         for (id, request) in std::mem::take(&mut self.submitted) {
@@ -274,10 +283,12 @@ impl MetadataReplica {
             self.shard.submit(id, request, now, &mut self.outputs);
             self.handle_outputs(now);
         }
+
         self.log.write_staged(now)?;
         self.record_committed()?;
         self.maintain(now)?;
         self.retry_delayed_fetches(now)?;
+
         effects.append(&mut self.effects);
         effects.extend(self.log.sync_job().map(NodeEffect::Sync));
         Ok(())
@@ -356,7 +367,7 @@ impl MetadataReplica {
         self.shard.committed().unclean_election(topic, index)
     }
 
-    /// Returns the topics deleted in the committed part of the retained log. It scans that whole part.
+    /// Returns the topics deleted in the committed part of the retained log. Each call scans that whole part.
     pub fn deleted_topics(&self) -> BTreeSet<TopicId> {
         load::deleted_topics(&self.log).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot search the metadata log for deleted topics");
@@ -393,7 +404,8 @@ impl MetadataReplica {
         Ok(())
     }
 
-    /// Records the high watermark, as far as no power loss can take the records below it.
+    /// Stores the high watermark in the `committed-offset` file, but never beyond the fsynced end of the log: a power
+    /// loss must not leave that offset above the log's end.
     fn record_committed(&mut self) -> Result<(), Error> {
         let durable = self.shard.high_watermark().min(self.log.ends().durable_end);
         self.committed.set(durable.max(self.committed.offset()))
@@ -426,7 +438,9 @@ impl MetadataReplica {
                     tracing::info!("no longer the leader of the metadata quorum");
                     let mut outputs = Vec::new();
                     self.shard.stepped_down(&mut outputs);
-                    outputs.into_iter().for_each(|output| self.release(output));
+                    for output in outputs {
+                        self.release(output);
+                    }
                 }
                 quorum::Effect::HighWatermark(offset) => self.commit(offset),
                 quorum::Effect::Replicate(bytes) => self.replicate(bytes, now)?,
@@ -468,44 +482,53 @@ impl MetadataReplica {
     fn commit(&mut self, high_watermark: Offset) {
         self.log.set_high_watermark(high_watermark);
         let mut outputs = Vec::new();
-        match self.quorum.is_leader() {
-            true => self.shard.committed_to(self.quorum.epoch(), high_watermark, &mut outputs),
-            false => self.shard.followed_to(high_watermark),
+        if self.quorum.is_leader() {
+            self.shard.committed_to(self.quorum.epoch(), high_watermark, &mut outputs);
+        } else {
+            self.shard.followed_to(high_watermark);
         }
+
         self.publish(high_watermark);
         for output in outputs {
             self.release(output);
         }
     }
 
+    /// Publishes the committed image with the delta since the last publication, unless the image is no newer than
+    /// that.
     fn publish(&mut self, high_watermark: Offset) {
         let mut delta = Delta::default();
         while let Some(appended) = self.unpublished.pop_front_if(|appended| appended.end <= high_watermark) {
             delta.merge(appended.delta);
             self.snapshots.committed(appended.size, appended.timestamp);
         }
+
         // The broker treats logs of unknown topics as strays, so the first image must include all committed
         // records.
         let is_partial = self.shard.committed_end() < high_watermark.min(self.log.ends().log_end);
         if !self.has_published && (is_partial || !self.is_current()) {
             return;
         }
+
         let image = self.shard.committed().published();
-        // After a reload from disk, the committed image may be older than the published one. Never go
+        // After a reload from disk, the committed image may be older than the published one. Publication must never go
         // backwards.
         let progress = |image: &Image| (image.offset(), image.kraft_version);
         if self.has_published && progress(image) <= progress(&self.published) {
             return;
         }
+
         let image = Arc::new(image.clone());
-        let has_more = self.shard.committed_end() < self.loaded_end;
-        if std::mem::replace(&mut self.needs_image_diff, has_more) {
+        if self.needs_image_diff {
             delta = Delta::between(&self.published, &image);
         }
+        // The records that were loaded from disk have no deltas, so images are compared until all are committed.
+        self.needs_image_diff = self.shard.committed_end() < self.loaded_end;
         if !self.has_published {
             delta = Delta::from_nothing(&image);
             self.has_published = true;
         }
+
         self.published = image.clone();
         self.effects.push(NodeEffect::Publish { image, delta });
     }
@@ -523,6 +546,7 @@ impl MetadataReplica {
         }
     }
 
+    /// Stages a decision's records in the log as one batch. If the log rejects the batch, the shard rolls it back.
     fn append(&mut self, epoch: LeaderEpoch, base: Offset, records: &[MetadataRecord], now: Now) {
         let end = base.plus(records.len() as i64);
         let metadata_version = self.shard.replicated_state().image().feature(METADATA_VERSION);
@@ -538,13 +562,17 @@ impl MetadataReplica {
                 return self.shard.append_failed(epoch, base, now, &mut self.outputs);
             }
         };
+
         self.quorum.appended(end);
         let mut delta = Delta::default();
-        records.iter().for_each(|record| delta.note(&self.appended, record));
+        for record in records {
+            delta.note(&self.appended, record);
+        }
         self.appended = self.shard.replicated_state().image().clone();
         self.unpublished.push_back(UnpublishedBatch { end, delta, timestamp: now.wall, size });
     }
 
+    /// Turns a reply of the shard into an effect for the caller.
     fn release(&mut self, output: Output<Controller>) {
         match output {
             Output::Reply(id, result) => {
@@ -569,6 +597,7 @@ impl MetadataReplica {
         Ok(())
     }
 
+    /// Writes a snapshot of the committed image and applies retention, unless a metadata transaction is open.
     fn snapshot(&mut self, now: Now) -> Result<(), Error> {
         let state = self.shard.committed();
         if self.has_published && state.open_transaction().is_none() {
@@ -613,12 +642,14 @@ fn open_log(
     now: Now,
 ) -> Result<(Log, Files), Error> {
     let topic_partition = TopicPartition::new(METADATA_TOPIC, 0);
-    let (parent, dir) = (dir.parent().unwrap_or(dir), dir.to_owned());
+    let parent = dir.parent().unwrap_or(dir);
+    let dir = dir.to_owned();
     disk.create_dir_all(&dir).map_err(|error| io_error("create", &dir, error))?;
     // The directory's entry must be durable before any file in it counts as durable.
     disk.sync_dir(parent).map_err(|error| io_error("sync", parent, error))?;
     let files = Files::new(disk.clone(), dir.clone());
     files.remove_leftovers()?;
+
     // Snapshot retention drives deletion: segments are deleted only below the log start offset.
     let default = LogConfig::default();
     let config = LogConfig {
@@ -639,6 +670,7 @@ fn open_log(
         topic_id: Some(TopicId::METADATA),
         config: Arc::new(config),
     };
+
     // The metadata log has no clean shutdown marker. It is small, so it is always recovered.
     let mut log =
         Log::open(spec, Recovery { clean: false, high_watermark: committed, ..Recovery::NEW }, now)?;
@@ -654,22 +686,28 @@ fn open_quorum(
     loaded: &load::Loaded,
     now: Now,
 ) -> Result<Quorum, Error> {
-    // The directory id differs between replicas, and the time between restarts.
+    // The seed differs between replicas by the directory id, and between restarts by the time.
     let seed = settings.directory_id.0.as_u128() as u64 ^ now.wall.0 as u64 ^ now.mono.0;
     let local = Voter {
         key: ReplicaKey::new(settings.node_id, settings.directory_id),
         endpoints: settings.endpoints.clone(),
         kraft_versions: KRAFT_VERSIONS,
     };
+
     let loaded = QuorumLoaded {
         state: files.read_state()?,
         history: loaded.history.clone(),
         log_end: log.ends().log_end,
         last_epoch: loaded.last_epoch,
     };
-    let (servers, is_controller) = (settings.servers.clone(), settings.is_controller);
-    let (auto_join, timing) = (settings.auto_join, settings.timing);
-    let settings = QuorumSettings { local, servers, is_controller, auto_join, timing, seed };
+    let settings = QuorumSettings {
+        local,
+        servers: settings.servers.clone(),
+        is_controller: settings.is_controller,
+        auto_join: settings.auto_join,
+        timing: settings.timing,
+        seed,
+    };
     let opened = Quorum::open(settings, loaded);
     opened.map_err(|error| Error::Quorum { path: log.dir().to_path_buf(), error })
 }

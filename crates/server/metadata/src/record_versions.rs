@@ -6,7 +6,7 @@ use protocol::metadata_record::MetadataRecord;
 
 /// The levels of `metadata.version` at which something changes that this crate writes.
 pub mod level {
-    /// The lowest that Kafka 4.x accepts (3.3-IV3).
+    /// The lowest level that Kafka 4.x accepts (3.3-IV3).
     pub const MINIMUM: i16 = 7;
     /// Controller registrations (3.7-IV0).
     pub const CONTROLLER_REGISTRATION: i16 = 15;
@@ -64,7 +64,7 @@ pub fn record_version(record: &MetadataRecord, metadata_version: i16) -> i16 {
             level::DIRECTORY_ASSIGNMENT.. => 1,
             _ => 0,
         },
-        // The lowest version that carries the change, as Kafka writes it.
+        // A registration change is written in the lowest version that carries it, as Kafka does.
         MetadataRecord::BrokerRegistrationChange(change) if change.cordoned_log_dirs.is_some() => 3,
         MetadataRecord::BrokerRegistrationChange(change) if !change.log_dirs.is_empty() => 2,
         MetadataRecord::BrokerRegistrationChange(change) if change.in_controlled_shutdown != 0 => 1,

@@ -21,7 +21,7 @@ pub struct State {
     transaction: Option<(Arc<Image>, Offset)>,
     /// The offset of each broker's last registration. A broker is caught up once it has replayed that offset.
     registrations: OrdMap<NodeId, Offset>,
-    /// The leader epoch of each partition's last unclean election. A snapshot does not have them.
+    /// The leader epoch of each partition's last unclean election. A snapshot does not store these epochs.
     unclean_elections: OrdMap<TopicId, OrdMap<PartitionIndex, LeaderEpoch>>,
 }
 
@@ -57,7 +57,7 @@ impl State {
         self.unclean_elections.get(&topic)?.get(&index).copied()
     }
 
-    /// Call it after the record is replayed.
+    /// Remembers the leader epoch if the record was an unclean election. The record must have been replayed already.
     fn note_election(&mut self, record: &PartitionChangeRecord) {
         let topic = TopicId(record.topic_id);
         let index = PartitionIndex(record.partition_id);
@@ -106,6 +106,7 @@ impl ReplicatedState for State {
             }
             _ => {}
         }
+
         self.image.replay(stamp, record)?;
         if let MetadataRecord::PartitionChange(record) = record {
             self.note_election(record);

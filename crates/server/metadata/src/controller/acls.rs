@@ -28,8 +28,11 @@ pub(super) fn create(
     request: &CreateAclsRequest,
     random: &mut dyn Random,
 ) -> (Vec<MetadataRecord>, CreateAclsResponse) {
-    let (mut records, mut results, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut records = Vec::new();
+    let mut results = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut copied = super::mirrors::copied_acls(image);
+
     for creation in request.creations.iter().cloned() {
         let record = AccessControlEntryRecord {
             id: random.uuid(),
@@ -45,10 +48,12 @@ pub(super) fn create(
         let acl = acl_of(&record);
         let (error_code, error_message) =
             told(check_request(has_authorizer, request.creations.len()).and_then(|()| validate(image, &acl)));
+
         if error_code.is_none()
             && let Some(id) = copied.remove(&acl)
         {
-            // With a new id it is this cluster's own, which no mirror deletes.
+            // A mirror has copied the same ACL. Under a new id the ACL belongs to this cluster, so that no mirror
+            // deletes it.
             records
                 .extend([RemoveAccessControlEntryRecord { id, ..Default::default() }.into(), record.into()]);
         } else if error_code.is_none() && !image.acl_index().contains(&acl) && seen.insert(acl) {
@@ -81,13 +86,23 @@ pub(super) fn delete(
     if let Err(refusal) = check_request(has_authorizer, request.filters.len()) {
         return refuse_all(refusal);
     }
+
+    // The ACLs are sorted by resource name, so that a filter with an exact name needs only a binary search.
     let mut acls: Vec<_> = image.acls().map(|record| (acl_of(record), record.id)).collect();
-    acls.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
-    let (mut ids, mut filter_results, mut matches) = (BTreeSet::new(), Vec::new(), 0);
-    for one in request.filters.iter().cloned() {
+    acls.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+
+    let mut ids = BTreeSet::new();
+    let mut filter_results = Vec::new();
+    let mut matches = 0;
+    for requested in request.filters.iter().cloned() {
         let filter = AclFilter::from_codes(
-            (one.resource_type_filter, one.resource_name_filter, one.pattern_type_filter),
-            (one.principal_filter, one.host_filter, one.operation, one.permission_type),
+            (requested.resource_type_filter, requested.resource_name_filter, requested.pattern_type_filter),
+            (
+                requested.principal_filter,
+                requested.host_filter,
+                requested.operation,
+                requested.permission_type,
+            ),
         );
         if filter.has_unknown() {
             filter_results.push(failure(Refusal::invalid_request("The filter has an unknown element.")));
@@ -100,6 +115,7 @@ pub(super) fn delete(
             }
             None => &acls,
         };
+
         let (matching_acls, matched): (Vec<_>, Vec<_>) = candidates
             .iter()
             .filter(|(acl, _)| filter.matches(acl))
@@ -119,6 +135,7 @@ pub(super) fn delete(
             error_message: None,
         });
     }
+
     let records = ids.into_iter().map(|id| {
         MetadataRecord::RemoveAccessControlEntry(RemoveAccessControlEntryRecord { id, ..Default::default() })
     });
@@ -132,6 +149,7 @@ fn check_request(has_authorizer: bool, items: usize) -> Result<(), Refusal> {
     check_record_count(items)
 }
 
+/// Checks that an ACL may be created: it is specific and complete, and its host is valid at this `metadata.version`.
 pub(super) fn validate(image: &Image, acl: &Acl) -> Result<(), Refusal> {
     if acl.host.contains('/') {
         if image.feature(METADATA_VERSION) < level::CIDR_ACLS {
@@ -142,6 +160,7 @@ pub(super) fn validate(image: &Image, acl: &Acl) -> Result<(), Refusal> {
             return Err(Refusal::invalid_request(format!("Invalid CIDR notation '{:.100}'", acl.host)));
         }
     }
+
     let is_filter = acl.resource_type == ResourceType::Any
         || matches!(acl.pattern, PatternType::Any | PatternType::Match)
         || acl.operation == Operation::Any
@@ -159,6 +178,7 @@ pub(super) fn validate(image: &Image, acl: &Acl) -> Result<(), Refusal> {
         (acl.name.is_empty(), "Invalid empty resource name"),
         (!acl.principal.contains(':'), "Could not parse the principal: expected Type:name"),
     ];
+
     problems
         .into_iter()
         .find(|(applies, _)| *applies)

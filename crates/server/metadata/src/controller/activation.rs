@@ -2,8 +2,8 @@
 //!
 //! If the previous controller left a metadata transaction open, it is aborted. An empty log gets the
 //! bootstrap records, in one transaction if the `metadata.version` has them, so that a partial bootstrap
-//! never takes effect (tested by `an_interrupted_bootstrap_is_aborted_and_repeated`). With ELR they include a
-//! cluster-wide `min.insync.replicas` (KIP-966).
+//! never takes effect (tested by `an_interrupted_bootstrap_is_aborted_and_repeated`). With ELR the bootstrap records
+//! include a cluster-wide `min.insync.replicas` (KIP-966).
 
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::abort_transaction_record::AbortTransactionRecord;
@@ -23,30 +23,39 @@ pub(crate) fn records(
     bootstrap: &[MetadataRecord],
     min_insync_replicas: i32,
 ) -> Vec<MetadataRecord> {
-    let open = state.open_transaction().is_some();
+    let has_open_transaction = state.open_transaction().is_some();
     let mut records = Vec::new();
-    if open {
+    if has_open_transaction {
         records.push(MetadataRecord::AbortTransaction(AbortTransactionRecord {
             reason: Some("Controller failover".to_owned()),
             ..Default::default()
         }));
     }
+
     let is_empty = state.published().feature(METADATA_VERSION) == 0;
     if is_empty {
         let transactional = bootstrap_level(bootstrap, METADATA_VERSION) >= level::METADATA_TRANSACTIONS;
-        let name = Some("Bootstrap records".to_owned());
-        let begin = MetadataRecord::BeginTransaction(BeginTransactionRecord { name, ..Default::default() });
-        records.extend(transactional.then_some(begin));
+        if transactional {
+            let name = Some("Bootstrap records".to_owned());
+            records.push(MetadataRecord::BeginTransaction(BeginTransactionRecord {
+                name,
+                ..Default::default()
+            }));
+        }
+
         records.extend_from_slice(bootstrap);
-        let shared = MetadataRecord::Config(ConfigRecord {
-            resource_type: ResourceType::Broker.number(),
-            name: MIN_INSYNC_REPLICAS.to_owned(),
-            value: Some(min_insync_replicas.to_string()),
-            ..Default::default()
-        });
-        records.extend((bootstrap_level(bootstrap, ELIGIBLE_LEADER_REPLICAS) > 0).then_some(shared));
-        let end = MetadataRecord::EndTransaction(EndTransactionRecord::default());
-        records.extend(transactional.then_some(end));
+        if bootstrap_level(bootstrap, ELIGIBLE_LEADER_REPLICAS) > 0 {
+            records.push(MetadataRecord::Config(ConfigRecord {
+                resource_type: ResourceType::Broker.number(),
+                name: MIN_INSYNC_REPLICAS.to_owned(),
+                value: Some(min_insync_replicas.to_string()),
+                ..Default::default()
+            }));
+        }
+
+        if transactional {
+            records.push(MetadataRecord::EndTransaction(EndTransactionRecord::default()));
+        }
     }
     records
 }

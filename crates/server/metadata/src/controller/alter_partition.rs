@@ -34,12 +34,15 @@ impl Brokers<'_> {
         if let Err(refusal) = self.check_epoch(leader, BrokerEpoch(request.broker_epoch)) {
             return (Vec::new(), AlterPartitionResponse { error_code: refusal.code, ..Default::default() });
         }
-        let (mut records, mut seen) = (Vec::new(), BTreeSet::new());
+
+        let mut records = Vec::new();
+        let mut seen = BTreeSet::new();
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|data| {
-                let result = match seen.insert((topic.topic_id, data.partition_index)) {
-                    true => self.alter(leader, TopicId(topic.topic_id), data, &mut records),
-                    false => Err(ErrorCode::INVALID_REQUEST),
+                let result = if seen.insert((topic.topic_id, data.partition_index)) {
+                    self.alter(leader, TopicId(topic.topic_id), data, &mut records)
+                } else {
+                    Err(ErrorCode::INVALID_REQUEST)
                 };
                 result.unwrap_or_else(|error_code| response::PartitionData {
                     partition_index: data.partition_index,
@@ -53,6 +56,7 @@ impl Brokers<'_> {
         (records, response)
     }
 
+    /// Validates one partition's new ISR, adds the record that applies it, and returns the partition's new state.
     fn alter(
         &self,
         leader: NodeId,
@@ -66,6 +70,9 @@ impl Brokers<'_> {
         let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         check_epochs(leader, partition, data)?;
         let isr = self.checked_isr(leader, partition, data)?;
+
+        // A partition that has recovered cannot become recovering again, and only its leader is in sync while it
+        // recovers.
         let recovery =
             LeaderRecoveryState::from_number(data.leader_recovery_state).ok_or(ErrorCode::INVALID_REQUEST)?;
         let recovering = LeaderRecoveryState::Recovering;
@@ -73,6 +80,7 @@ impl Brokers<'_> {
         if reenters_recovery || (recovery == recovering && isr.len() > 1) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
         let target = Target { isr, recovery, ..Target::of(partition) };
         let record = change(image, topic, index, target, self.defaults);
         let changed = |numbers: &Option<Vec<i32>>, before: &[NodeId]| {
@@ -81,6 +89,7 @@ impl Brokers<'_> {
         let change_record = record.clone().unwrap_or_default();
         let partition_epoch = partition.partition_epoch + i32::from(record.is_some());
         records.extend(record.map(MetadataRecord::PartitionChange));
+
         // Completing a reassignment may remove the leader. The change still applies, and the sender gets
         // NEW_LEADER_ELECTED.
         if change_record.leader != NO_LEADER_CHANGE && change_record.leader != leader.0 {
@@ -108,7 +117,7 @@ impl Brokers<'_> {
         data: &PartitionData,
     ) -> Result<Vec<NodeId>, ErrorCode> {
         let with_epochs =
-            data.new_isr_with_epochs.iter().map(|one| (NodeId(one.broker_id), one.broker_epoch));
+            data.new_isr_with_epochs.iter().map(|member| (NodeId(member.broker_id), member.broker_epoch));
         let without = data.new_isr.iter().map(|id| (NodeId(*id), -1));
         let members: Vec<(NodeId, i64)> = with_epochs.chain(without).collect();
         let distinct: BTreeSet<_> = members.iter().map(|(id, _)| *id).collect();
@@ -116,6 +125,7 @@ impl Brokers<'_> {
         if distinct.len() != members.len() || !is_subset || !distinct.contains(&leader) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
         let is_eligible = |(id, epoch): &(NodeId, i64)| {
             let image = self.state.image();
             let is_online = partition.isr.contains(id) || image.has_online_directory(partition, *id);
@@ -124,10 +134,10 @@ impl Brokers<'_> {
                     .broker(*id)
                     .is_some_and(|broker| broker.is_active() && (*epoch == -1 || broker.epoch.0 == *epoch))
         };
-        match members.iter().all(is_eligible) {
-            true => Ok(members.into_iter().map(|(id, _)| id).collect()),
-            false => Err(ErrorCode::INELIGIBLE_REPLICA),
+        if !members.iter().all(is_eligible) {
+            return Err(ErrorCode::INELIGIBLE_REPLICA);
         }
+        Ok(members.into_iter().map(|(id, _)| id).collect())
     }
 }
 

@@ -32,6 +32,7 @@ impl Brokers<'_> {
             return Err(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, message));
         }
         self.check_epoch(broker, BrokerEpoch(request.broker_epoch))?;
+
         let mut records = Vec::new();
         let mut directories = Vec::new();
         for directory in &request.directories {
@@ -65,6 +66,7 @@ impl Brokers<'_> {
         response::TopicData { topic_id: topic.topic_id, partitions }
     }
 
+    /// Returns the record that assigns one replica to a directory, or `None` if nothing changes.
     fn assign(
         &self,
         broker: NodeId,
@@ -78,6 +80,7 @@ impl Brokers<'_> {
         if !partition.replicas.contains(&broker) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
+
         // A running replica may leave the ISR only while enough others remain in it.
         let needed = match directory {
             DirectoryId::FULL => min_insync_replicas(image, topic, self.defaults),
@@ -87,6 +90,7 @@ impl Brokers<'_> {
         if partition.isr.iter().filter(|id| **id != broker).count() < needed {
             return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
         }
+
         let record =
             reassign_directory(image, topic, index, (broker, directory), self.defaults, self.reports);
         Ok(record.map(MetadataRecord::PartitionChange))

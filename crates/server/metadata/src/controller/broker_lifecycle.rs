@@ -38,6 +38,8 @@ pub(crate) struct Brokers<'a> {
     /// The offset that the first record will get.
     pub(crate) next_offset: Offset,
     pub(crate) defaults: Defaults,
+    /// The brokers' reports of their logs. `None` when no controller is active, as in an offline rebuild of the
+    /// quorum.
     pub(crate) reports: Option<&'a LogReports>,
 }
 
@@ -78,9 +80,12 @@ impl<'a> Brokers<'a> {
         let id = NodeId(request.broker_id);
         let known = self.image().broker(id);
         self.check_registration(request, known, sessions)?;
-        let same = known.filter(|known| known.incarnation_id == request.incarnation_id);
+
+        // A repeated registration of the same incarnation keeps its epoch and state. A new incarnation starts fenced,
+        // and first leaves its leaderships and ISRs.
+        let same_incarnation = known.filter(|known| known.incarnation_id == request.incarnation_id);
         let mut records = Vec::new();
-        let (epoch, fenced, shutting_down) = match same {
+        let (epoch, fenced, shutting_down) = match same_incarnation {
             Some(known) => (known.epoch, known.fenced, known.in_controlled_shutdown),
             None => {
                 let is_clean = known.is_none_or(|known| known.epoch.0 == request.previous_broker_epoch);
@@ -91,6 +96,7 @@ impl<'a> Brokers<'a> {
                 (BrokerEpoch(self.next_offset.0), true, false)
             }
         };
+
         let record = self.registration(request, epoch);
         let record = RegisterBrokerRecord { fenced, in_controlled_shutdown: shutting_down, ..record };
         records.push(MetadataRecord::RegisterBroker(record));
@@ -118,6 +124,7 @@ impl<'a> Brokers<'a> {
                  self-resolve once the heartbeat manager expires the broker's session.",
             ));
         }
+
         if request.is_migrating_zk_broker {
             let message = "Controller does not support registering ZK brokers.";
             return Err(Refusal::new(ErrorCode::BROKER_ID_NOT_REGISTERED, message));
@@ -140,6 +147,7 @@ impl<'a> Brokers<'a> {
         if directories.iter().collect::<BTreeSet<_>>().len() != directories.len() {
             return invalid("Duplicate directory ID in request".to_owned());
         }
+
         for directory in directories {
             match self.image().directory_owner(directory) {
                 Some(owner) if owner.0 != request.broker_id => {
@@ -158,6 +166,7 @@ impl<'a> Brokers<'a> {
             let message = "Request features do not contain 'metadata.version'";
             return Err(Refusal::new(ErrorCode::INVALID_REGISTRATION, message));
         }
+
         for (name, level) in self.image().finalized_features() {
             let feature = request.features.iter().find(|feature| *feature.name == *name);
             let range = feature.map_or(SupportedVersions { min: 0, max: 0 }, |feature| SupportedVersions {
@@ -190,6 +199,7 @@ impl<'a> Brokers<'a> {
             max_supported_version: feature.max_supported_version,
             ..Default::default()
         });
+
         let with_directories = self.metadata_version() >= level::DIRECTORY_ASSIGNMENT;
         RegisterBrokerRecord {
             broker_id: request.broker_id,
@@ -226,11 +236,13 @@ impl<'a> Brokers<'a> {
     ) -> Result<Heartbeat, Refusal> {
         let id = NodeId(request.broker_id);
         let broker = self.check_epoch(id, BrokerEpoch(request.broker_epoch))?;
+
         let registered = self.state.registration_offset(id).unwrap_or(Offset::ZERO);
         let is_caught_up = request.current_metadata_offset >= registered.0;
         let next = self.next_state(broker, request, is_caught_up, sessions);
         let mut records =
             if next == BrokerState::of(broker) { Vec::new() } else { self.transition(broker, next) };
+
         let fenced = matches!(next, BrokerState::Fenced | BrokerState::ShutdownNow);
         sessions.touch(
             id,
@@ -239,10 +251,12 @@ impl<'a> Brokers<'a> {
             Offset(request.current_metadata_offset),
         );
         sessions.set_disk_stall(id, request.disk_stall_ms);
+
         self.change_directories(broker, request, &mut records);
         if next == BrokerState::ControlledShutdown {
             sessions.set_controlled_shutdown_offset(id, self.next_offset.plus(records.len() as i64 - 1));
         }
+
         let response = BrokerHeartbeatResponse {
             is_caught_up,
             is_fenced: fenced,
@@ -270,27 +284,31 @@ impl<'a> Brokers<'a> {
             }
             BrokerState::Unfenced if request.want_shut_down => BrokerState::ControlledShutdown,
             BrokerState::Unfenced => BrokerState::Unfenced,
-            // The other brokers must learn the new leaders before this one stops serving.
+            // The other brokers must learn the new leaders before this broker stops serving.
             _ if leads_any(self.image(), broker.id) => BrokerState::ControlledShutdown,
             _ if sessions.others_have_seen_shutdown(broker.id) => BrokerState::ShutdownNow,
             _ => BrokerState::ControlledShutdown,
         }
     }
 
-    /// Returns whether to grant a broker's wish to be fenced. One whose disk hangs is fenced only if another replica can take
-    /// over. If several hang at once, none is: each partition would then depend on the one that was fenced last.
+    /// Returns whether to grant a broker's request to be fenced. A broker whose disk hangs is fenced only if another
+    /// replica can take over. If the disks of several brokers hang at once, none is fenced: each partition would then
+    /// depend on the broker that was fenced last.
     fn may_fence(&self, request: &BrokerHeartbeatRequest, sessions: &Sessions) -> bool {
         if request.disk_stall_ms < DISK_STUCK_MS {
             return true;
         }
         let id = NodeId(request.broker_id);
         let partitions = self.image().topics().flat_map(|topic| topic.partitions.values());
-        let mut shared = partitions.filter(|one| one.isr.len() > 1 && one.isr.contains(&id)).peekable();
+        let mut shared =
+            partitions.filter(|partition| partition.isr.len() > 1 && partition.isr.contains(&id)).peekable();
         let works = |other: &NodeId| *other != id && !sessions.has_slow_disk(*other);
-        shared.peek().is_some() && shared.all(|one| one.isr.iter().any(works))
+        shared.peek().is_some() && shared.all(|partition| partition.isr.iter().any(works))
     }
 
+    /// Returns the records that move a broker to the state `next`, with the elections that this causes.
     fn transition(&self, broker: &Broker, next: BrokerState) -> Vec<MetadataRecord> {
+        // In this record, 1 sets a flag, -1 clears it, and 0 leaves it unchanged.
         let change = |fenced: i8, in_controlled_shutdown: i8| {
             MetadataRecord::BrokerRegistrationChange(BrokerRegistrationChangeRecord {
                 fenced,
@@ -343,6 +361,7 @@ impl<'a> Brokers<'a> {
         (records, UnregisterBrokerResponse::default())
     }
 
+    /// Adds the records for the log directories that a heartbeat reports as offline or as cordoned.
     fn change_directories(
         &self,
         broker: &Broker,
@@ -365,6 +384,7 @@ impl<'a> Brokers<'a> {
                 }));
             }
         }
+
         let Some(cordoned) = &request.cordoned_log_dirs else { return };
         let mut sorted: Vec<_> = cordoned.iter().map(|id| DirectoryId(*id)).collect();
         sorted.sort_unstable();
@@ -378,6 +398,7 @@ impl<'a> Brokers<'a> {
         }
     }
 
+    /// Returns a registration change record for the broker that changes nothing yet.
     fn change_of(&self, broker: &Broker) -> BrokerRegistrationChangeRecord {
         BrokerRegistrationChangeRecord {
             broker_id: broker.id.0,

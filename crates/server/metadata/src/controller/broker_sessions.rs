@@ -21,15 +21,16 @@ pub(crate) struct Sessions {
     brokers: BTreeMap<NodeId, HeartbeatState>,
 }
 
+/// What a broker reported in its last heartbeat.
 #[derive(Clone, Copy, Debug)]
 struct HeartbeatState {
-    /// Neither fenced nor shutting down.
+    /// Whether the broker is neither fenced nor shutting down.
     active: bool,
-    /// The metadata offset in its last heartbeat; negative before the first.
+    /// The metadata offset in the broker's last heartbeat; negative before the first heartbeat.
     metadata_offset: Offset,
-    /// The metadata offset that all active brokers must reach before this one may shut down.
+    /// The metadata offset that all active brokers must reach before this broker may shut down.
     controlled_shutdown_offset: Offset,
-    /// For how long a log directory had not responded at its last heartbeat.
+    /// For how long a log directory had not responded at the broker's last heartbeat.
     disk_stall_ms: i32,
 }
 
@@ -46,7 +47,8 @@ impl Controller {
         TimerChange::Arm(ControllerTimer::Session(id), self.sessions.renew(id, epoch))
     }
 
-    /// Fences the broker unless it is fenced already or has renewed its session.
+    /// Fences the broker unless it is fenced already or has renewed its session. After what looks like a power loss,
+    /// the other silent brokers are fenced with it.
     pub(super) fn fence_if_session_expired(
         &mut self,
         view: View<'_, State>,
@@ -59,12 +61,15 @@ impl Controller {
                 let unfenced = view.replicated.image().brokers().filter(|other| !other.fenced);
                 let silent = unfenced.filter(|other| self.sessions.is_silent(other.id, other.epoch));
                 let silent: BTreeSet<NodeId> = silent.map(|other| other.id).collect();
+
                 let brokers = self.brokers(&view);
                 let (fenced, records) = match brokers.fence_with_silent(id, &silent, view.epoch) {
                     Some(records) => (silent, records),
                     None => (BTreeSet::from([id]), brokers.fence(broker)),
                 };
-                fenced.into_iter().for_each(|id| self.sessions.touch(id, true, false, Offset::NONE));
+                for id in fenced {
+                    self.sessions.touch(id, true, false, Offset::NONE);
+                }
                 Decision { records, ..Decision::nothing() }
             }
             _ => Decision::nothing(),
@@ -112,7 +117,7 @@ impl Sessions {
         self.brokers.entry(id).and_modify(|state| state.disk_stall_ms = stall_ms);
     }
 
-    /// Returns whether a log directory of the broker is stuck, or on its way there.
+    /// Returns whether a log directory of the broker has stalled for at least a quarter of [`DISK_STUCK_MS`].
     pub(crate) fn has_slow_disk(&self, id: NodeId) -> bool {
         self.brokers.get(&id).is_some_and(|state| state.disk_stall_ms >= DISK_STUCK_MS / 4)
     }

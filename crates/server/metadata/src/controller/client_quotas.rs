@@ -16,8 +16,11 @@ pub(super) fn alter(
     image: &Image,
     request: &AlterClientQuotasRequest,
 ) -> (Vec<MetadataRecord>, AlterClientQuotasResponse) {
-    let (mut records, mut entries, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut records = Vec::new();
+    let mut entries = Vec::new();
+    let mut seen = BTreeSet::new();
     let count = request.entries.iter().map(|entry| entry.ops.len()).sum();
+
     for entry in &request.entries {
         let mut entity: QuotaEntity = entry
             .entity
@@ -25,6 +28,7 @@ pub(super) fn alter(
             .map(|part| (part.entity_type.as_str().into(), part.entity_name.as_deref().map(Into::into)))
             .collect();
         entity.sort();
+
         let checked = if seen.insert(entity.clone()) {
             validate(image, &entity, &entry.ops)
         } else {
@@ -32,6 +36,7 @@ pub(super) fn alter(
         };
         let (error_code, error_message) =
             told(check_record_count(count).and(checked.map_err(Refusal::invalid_request)));
+
         if error_code.is_none() && !request.validate_only {
             let changes = entry
                 .ops
@@ -39,6 +44,7 @@ pub(super) fn alter(
                 .filter(|op| image.client_quota(&entity, &op.key) != (!op.remove).then_some(op.value));
             records.extend(changes.map(|op| record(&entity, op)));
         }
+
         let entity = entry
             .entity
             .iter()
@@ -65,6 +71,7 @@ fn validate(image: &Image, entity: &QuotaEntity, ops: &[OpData]) -> Result<(), S
             _ => return Err(format!("Unhandled client quota entity type: {kind}")),
         }
     }
+
     let is_ip = match entity.iter().map(|(kind, _)| &**kind).collect::<Vec<_>>()[..] {
         [] => return Err("Invalid empty client quota entity".to_owned()),
         [IP] => true,
@@ -75,24 +82,28 @@ fn validate(image: &Image, entity: &QuotaEntity, ops: &[OpData]) -> Result<(), S
             );
         }
     };
+
     let mut keys = BTreeSet::new();
-    ops.iter().try_for_each(|op| match keys.insert(&op.key) {
-        false => Err(format!("Duplicate quota key {}", op.key)),
-        true if op.remove => Ok(()),
-        true => validate_value(&op.key, op.value, is_ip),
-    })
+    for op in ops {
+        if !keys.insert(&op.key) {
+            return Err(format!("Duplicate quota key {}", op.key));
+        }
+        if !op.remove {
+            validate_value(&op.key, op.value, is_ip)?;
+        }
+    }
+    Ok(())
 }
 
 fn validate_value(key: &str, value: f64, is_ip: bool) -> Result<(), String> {
     let kind = QuotaType::from_key(key)
         .filter(|kind| (*kind == QuotaType::Connection) == is_ip)
         .ok_or_else(|| format!("Invalid configuration key {key}"))?;
+    let max = if is_ip { f64::from(i32::MAX) } else { i64::MAX as f64 };
     match kind {
         _ if value.is_nan() || value <= 0.0 => Err(format!("Quota {key} must be greater than 0")),
         QuotaType::Request | QuotaType::Mutation => Ok(()),
-        _ if value > if is_ip { i32::MAX.into() } else { i64::MAX as f64 } => {
-            Err(format!("Proposed value for {key} is too large"))
-        }
+        _ if value > max => Err(format!("Proposed value for {key} is too large")),
         _ if value.fract() > 1e-6 => Err(format!("{key} cannot be a fractional value.")),
         _ => Ok(()),
     }

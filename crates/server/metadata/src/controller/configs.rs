@@ -29,7 +29,7 @@ use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{ConfigOverrides, Image, METADATA_VERSION, Resource, ResourceType};
 use crate::record_versions::level;
 
-/// The longest error message that can be encoded. For a longer one, Kafka responds with UNKNOWN_SERVER_ERROR.
+/// The longest error message that can be encoded. For a longer message, Kafka responds with UNKNOWN_SERVER_ERROR.
 const MESSAGE_LENGTH_MAX: usize = i16::MAX as usize;
 
 /// The context for altering configs.
@@ -49,7 +49,7 @@ enum Operation {
     Subtract = 3,
 }
 
-/// The new value of each changed config; `None` deletes it.
+/// The new value of each changed config; `None` deletes the config.
 type Changes<'a> = BTreeMap<&'a str, Option<String>>;
 
 impl AlterConfigs<'_> {
@@ -66,6 +66,7 @@ impl AlterConfigs<'_> {
         };
         let are_operations_valid =
             request.resources.iter().all(|resource| resource.configs.iter().all(is_known));
+
         let mut records = Vec::new();
         let mut results = Vec::new();
         for resource in &request.resources {
@@ -78,6 +79,7 @@ impl AlterConfigs<'_> {
                 self.change(resource, random, now, &mut records).inspect_err(|_| records.truncate(earlier))
             }));
         }
+
         let (records, errors) = self.finish(request.validate_only, results, records);
         let rows = request.resources.iter().zip(errors).map(|(resource, (error_code, error_message))| {
             AlterConfigsResourceResponse {
@@ -103,6 +105,7 @@ impl AlterConfigs<'_> {
             let allowed = self.access.check_alter_configs(resource.resource_type, &resource.resource_name);
             results.push(allowed.and_then(|()| self.replace_one(resource, &mut records)));
         }
+
         let (records, errors) = self.finish(request.validate_only, results, records);
         let rows = request.resources.iter().zip(errors).map(|(resource, (error_code, error_message))| {
             AlterConfigsResourceResponse {
@@ -128,6 +131,7 @@ impl AlterConfigs<'_> {
         (records, results.into_iter().map(told))
     }
 
+    /// Adds the records of one resource of an IncrementalAlterConfigs.
     fn change(
         &self,
         request: &incremental_alter_configs_request::AlterConfigsResource,
@@ -137,6 +141,8 @@ impl AlterConfigs<'_> {
     ) -> Result<(), Refusal> {
         let resource = resource(request.resource_type, &request.resource_name)?;
         let current = self.image.visible_config(&resource);
+
+        // Mirror commands arrive as configs with a reserved prefix: for the cluster, or for one topic.
         let configs = request.configs.iter().map(|config| (&config.name, &config.value));
         if resource == Resource::broker("") {
             for command in mirrors::commands(self.access, configs, reports::mirrors::decode)? {
@@ -150,6 +156,7 @@ impl AlterConfigs<'_> {
             }
             TopicDraft::decide((self.image, &resource.name, now), commands, records)?;
         }
+
         let mut changes = Changes::new();
         for config in
             request.configs.iter().filter(|config| !config.name.starts_with(reports::mirrors::PREFIX))
@@ -160,7 +167,9 @@ impl AlterConfigs<'_> {
             let new = operation.apply(resource.kind, &config.name, old, given)?;
             changes.insert(&config.name, new);
         }
-        // A failover must not depend on whether the other configs are still valid.
+
+        // A request with only mirror commands skips validation, because a failover must not depend on whether the
+        // other configs are still valid.
         if changes.is_empty() && !request.configs.is_empty() {
             return Ok(());
         }
@@ -169,6 +178,7 @@ impl AlterConfigs<'_> {
         self.write(&resource, &current, changes, &[], is_from_mirror, records)
     }
 
+    /// Adds the records of one resource of an AlterConfigs, which deletes every config that it does not list.
     fn replace_one(
         &self,
         request: &alter_configs_request::AlterConfigsResource,
@@ -181,6 +191,7 @@ impl AlterConfigs<'_> {
             .iter()
             .map(|config| (config.name.as_str(), Some(config.value.clone().unwrap_or_default())))
             .collect();
+
         if changes.keys().any(|name| name.starts_with(reports::mirrors::PREFIX)) {
             return Err(mirrors::reserved());
         }
@@ -189,7 +200,8 @@ impl AlterConfigs<'_> {
         self.write(&resource, &current, changes, &dropped, false, records)
     }
 
-    /// Validates the resource's resulting configs, and adds records for those that change.
+    /// Validates the resource's resulting configs, and adds records for those that change. `dropped` names the configs
+    /// that an AlterConfigs deletes by omitting them.
     fn write(
         &self,
         resource: &Resource,
@@ -203,6 +215,7 @@ impl AlterConfigs<'_> {
             resource.kind == ResourceType::Broker || current.get(name).map(AsRef::as_ref) != new.as_deref()
         };
         let changes: Changes<'_> = changes.into_iter().filter(|(name, new)| is_new(name, new)).collect();
+
         let mut all: Properties =
             current.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect();
         let names = changes.iter().map(|(name, new)| (*name, new.as_deref()));
@@ -226,10 +239,12 @@ impl AlterConfigs<'_> {
                 }
             }
         }
+
         if !is_from_mirror {
             mirrors::check_not_copied(self.image, resource, changes.keys().chain(dropped).copied())?;
         }
         validation::resource(self.image, &self.settings.layers(self.image, self.local), resource, &all)?;
+
         let written = changes.into_iter().chain(dropped.iter().map(|name| (*name, None)));
         records.extend(written.map(|(name, value)| {
             MetadataRecord::Config(ConfigRecord {
@@ -296,7 +311,7 @@ impl Operation {
             .find(|operation| *operation as i8 == number)
     }
 
-    /// Returns the config's new value, given its `old` one. `None` deletes it.
+    /// Returns the config's new value, given its `old` value. `None` deletes the config.
     fn apply(
         self,
         kind: ResourceType,
@@ -309,11 +324,13 @@ impl Operation {
             Self::Delete => return Ok(None),
             Self::Append | Self::Subtract => {}
         }
+
         let Some(definition) = splittable(kind, name) else {
             let word = if self == Self::Append { "APPEND" } else { "SUBTRACT" };
             let message = format!("Can't {word} to key {name} because its type is not LIST.");
             return Err(Refusal::new(ErrorCode::INVALID_CONFIG, message));
         };
+
         let default = definition.default_value().map(|value| value.to_string());
         let old = old.or(default).unwrap_or_default();
         let mut entries: Vec<&str> = old.split(',').filter(|entry| !entry.is_empty()).collect();
@@ -341,7 +358,7 @@ fn splittable(kind: ResourceType, name: &str) -> Option<&'static Definition> {
         ResourceType::Topic => &TOPIC,
         ResourceType::Broker => &BROKER,
         ResourceType::Group => &GROUP,
-        // Kafka's controller does not look these up.
+        // Kafka's controller does not look up the definitions of client metrics configs.
         ResourceType::ClientMetrics => return None,
     };
     table.get(name).filter(|definition| definition.kind == Kind::List)

@@ -33,6 +33,7 @@ pub(crate) fn register(
             ..Default::default()
         }));
     }
+
     let endpoints = request.listeners.iter().map(|listener| ControllerEndpoint {
         name: listener.name.clone(),
         host: listener.host.clone(),
@@ -54,10 +55,9 @@ pub(crate) fn register(
         features: features.collect(),
         ..Default::default()
     });
-    {
-        let response = ControllerRegistrationResponse { error_message: None, ..Default::default() };
-        Decision::write(vec![record], ControllerReply::RegisterController(response))
-    }
+
+    let response = ControllerRegistrationResponse { error_message: None, ..Default::default() };
+    Decision::write(vec![record], ControllerReply::RegisterController(response))
 }
 
 /// Handles an UnregisterController request on the active controller `local`.
@@ -75,6 +75,7 @@ pub(crate) fn unregister(
         })
     };
     let refuse = |code, message: &str| Decision::reply(reply(code, Some(message.to_owned())));
+
     if id == local {
         return refuse(ErrorCode::INVALID_REQUEST, "Controller cannot unregister itself while it is active.");
     }
@@ -86,6 +87,7 @@ pub(crate) fn unregister(
         let message = format!("Controller ID {id} is not currently registered.");
         return refuse(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, &message);
     }
+
     let record = UnregisterControllerRecord { controller_id: id.0, ..Default::default() };
     Decision::write(vec![record.into()], reply(ErrorCode::NONE, None))
 }

@@ -63,6 +63,7 @@ impl Tokens {
         }
     }
 
+    /// Returns the timer of the next sweep for expired tokens, or `None` if tokens are disabled.
     pub(super) fn next_sweep(&self, now: Now) -> Option<TimerChange<ControllerTimer>> {
         self.secret_key
             .as_ref()
@@ -93,15 +94,17 @@ impl Tokens {
             token_id: id.to_string(),
             ..Default::default()
         };
+
         let mut response = CreateDelegationTokenResponse {
             principal_type: owner.kind,
             principal_name: owner.name,
             ..Default::default()
         };
         if version >= REQUESTER_FROM {
-            (response.token_requester_principal_type, response.token_requester_principal_name) =
-                (requester.kind, requester.name);
+            response.token_requester_principal_type = requester.kind;
+            response.token_requester_principal_name = requester.name;
         }
+
         response.error_code = match self.key(image) {
             _ if request.renewers.iter().any(|renewer| renewer.principal_type != Principal::USER) => {
                 ErrorCode::INVALID_PRINCIPAL_TYPE
@@ -167,7 +170,8 @@ impl Tokens {
         }
     }
 
-    /// Returns the record and the new expiry. A negative period removes the token.
+    /// Lets the token with this HMAC expire after `period_ms`, and returns the record and the new expiry. A negative
+    /// period removes the token.
     fn set_period(
         &self,
         image: &Image,
@@ -181,12 +185,14 @@ impl Tokens {
             .delegation_tokens()
             .find(|token| secrets_match(&token_hmac(key, &token.token_id), hmac))
             .ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)?;
+
         if period_ms >= 0 && token.expiration_timestamp < now.0 {
             return Err(ErrorCode::DELEGATION_TOKEN_EXPIRED);
         }
         if !is_held_by(token, &requester.to_string()) {
             return Err(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH);
         }
+
         if period_ms < 0 {
             return Ok((removal(token), now.0));
         }
@@ -207,6 +213,7 @@ impl Tokens {
     }
 }
 
+/// Returns the records that remove expired tokens, as many as fit into one batch.
 pub(super) fn sweep(image: &Image, now: WallTime) -> Vec<MetadataRecord> {
     image
         .delegation_tokens()
@@ -223,7 +230,7 @@ fn removal(token: &DelegationTokenRecord) -> MetadataRecord {
     })
 }
 
-/// A request can only shorten a configured period.
+/// Returns the period that applies. A request can only shorten the configured period.
 fn shortened(configured_ms: i64, requested_ms: i64) -> i64 {
     if requested_ms > 0 { configured_ms.min(requested_ms) } else { configured_ms }
 }

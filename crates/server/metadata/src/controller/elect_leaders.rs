@@ -1,7 +1,7 @@
 //! ElectLeaders (43): preferred and unclean leader elections.
 //!
-//! Both also run periodically: preferred elections with `auto.leader.rebalance.enable`, and unclean ones for
-//! topics with `unclean.leader.election.enable`.
+//! Both kinds of election also run periodically: preferred elections with `auto.leader.rebalance.enable`, and unclean
+//! elections for topics with `unclean.leader.election.enable`.
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, PartitionIndex};
@@ -27,6 +27,7 @@ pub(crate) fn elect_leaders(
         1 => ElectionType::Unclean,
         other => return (Vec::new(), refusal(request, &unknown_type(other))),
     };
+
     let mut records = Vec::new();
     let mut elect_one = |topic: &str, index: i32| {
         let elected = elect(image, topic, PartitionIndex(index), election_type, defaults);
@@ -54,6 +55,7 @@ pub(crate) fn elect_leaders(
             image.topics().map(&mut result).collect()
         }
     };
+
     if records.len() > RECORDS_PER_REQUEST_MAX {
         return (Vec::new(), refusal(request, &too_many_records()));
     }
@@ -78,13 +80,13 @@ pub fn refusal(request: &ElectLeadersRequest, refusal: &Refusal) -> ElectLeaders
     }
 }
 
-/// Elects the preferred leader of partitions that have another one, as many as fit into one batch.
+/// Elects the preferred leader of partitions that have a different leader, as many as fit into one batch.
 pub(crate) fn balance(image: &Image, defaults: Defaults) -> Vec<MetadataRecord> {
     let of_topic = |topic: &Topic| {
-        let away = topic.partitions.iter().filter(|(_, partition)| {
+        let misplaced = topic.partitions.iter().filter(|(_, partition)| {
             partition.leader != NodeId::NONE && partition.replicas.first() != Some(&partition.leader)
         });
-        let indexes: Vec<_> = away.map(|(index, _)| *index).collect();
+        let indexes: Vec<_> = misplaced.map(|(index, _)| *index).collect();
         indexes
             .into_iter()
             .filter_map(|index| elect(image, &topic.name, index, ElectionType::Preferred, defaults).ok())
@@ -116,6 +118,7 @@ fn elect(
     let topic = image.topic_by_name(name).ok_or_else(|| unknown(format!("No such topic as {name}")))?;
     let partition =
         topic.partition(index).ok_or_else(|| unknown(format!("No such partition as {name}-{index}")))?;
+
     let has_wanted_leader = match election_type {
         ElectionType::Preferred => partition.replicas.first() == Some(&partition.leader),
         _ => partition.leader != NodeId::NONE,
@@ -123,6 +126,7 @@ fn elect(
     if has_wanted_leader {
         return Err(Refusal::of(ErrorCode::ELECTION_NOT_NEEDED));
     }
+
     let record = change(image, topic, index, Target { election_type, ..Target::of(partition) }, defaults);
     let code = match election_type {
         ElectionType::Preferred => ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,

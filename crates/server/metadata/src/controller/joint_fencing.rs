@@ -1,7 +1,7 @@
 //! Fences several brokers in one batch.
 //!
-//! They then leave each ISR at the same high watermark, so each of them had every committed record. Fenced one after
-//! another, only the last would be known to.
+//! Brokers that are fenced together leave each ISR at the same high watermark, so each of them had every committed
+//! record. If they were fenced one after another, that would be known only of the last.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +16,14 @@ use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::image::{Image, Partition, ReplayError};
 use crate::state::State;
 
-/// Where a partition whose ISR ends below `min.insync.replicas` lists the members that are not in its ELR.
+/// Where to list the former ISR members of a partition whose ISR ends below `min.insync.replicas`, if they are not in
+/// its ELR already.
 #[derive(Clone, Copy)]
 enum FormerMembers {
-    /// Any of them can be elected.
+    /// In the ELR, so that any of the former members can be elected.
     InElr,
-    /// The elections stay as they are, but `log_comparison` need not wait for the last one.
+    /// In the last known ELR. The elections stay as they are, but `log_comparison` need not wait for the member that
+    /// was fenced last.
     InLastKnownElr,
 }
 
@@ -38,8 +40,8 @@ pub(crate) fn fence_offline(
 }
 
 impl Brokers<'_> {
-    /// Returns the records that fence the broker `expired` with all that are `silent`, if a partition has no other
-    /// in-sync replica. That is what a power loss looks like.
+    /// Returns the records that fence the broker `expired` together with all `silent` brokers, if some partition has
+    /// no other in-sync replica. That is what a power loss looks like. Returns `None` otherwise.
     pub(crate) fn fence_with_silent(
         &self,
         expired: NodeId,
@@ -50,15 +52,21 @@ impl Brokers<'_> {
         if silent.len() < 2 || image.feature(ELIGIBLE_LEADER_REPLICAS) == 0 {
             return None;
         }
-        let is_stranded = |one: &Partition| {
-            one.isr.len() > 1 && one.isr.contains(&expired) && one.isr.iter().all(|id| silent.contains(id))
+
+        let is_stranded = |partition: &Partition| {
+            partition.isr.len() > 1
+                && partition.isr.contains(&expired)
+                && partition.isr.iter().all(|id| silent.contains(id))
         };
-        if !image.topics().flat_map(|topic| topic.partitions.values()).any(|one| is_stranded(one)) {
+        if !image.topics().flat_map(|topic| topic.partitions.values()).any(|partition| is_stranded(partition))
+        {
             return None;
         }
         self.fence_all(silent.iter().copied(), epoch, FormerMembers::InLastKnownElr).ok()
     }
 
+    /// Returns the records that fence the brokers in turn. Each broker's records are replayed on a copy of the state,
+    /// so that the next broker's elections see them.
     fn fence_all(
         &self,
         brokers: impl Iterator<Item = NodeId>,
@@ -77,11 +85,13 @@ impl Brokers<'_> {
             }
             all.extend(records);
         }
+
         all.extend(list_former_members(self.state.image(), state.image(), former_members));
         Ok(all)
     }
 }
 
+/// Returns the records that add the ISR members which the fencing dropped to the list that `former_members` selects.
 fn list_former_members(before: &Image, after: &Image, former_members: FormerMembers) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for topic in after.topics() {
@@ -99,6 +109,7 @@ fn list_former_members(before: &Image, after: &Image, former_members: FormerMemb
             if ids.len() == list.len() {
                 continue;
             }
+
             let mut record =
                 PartitionChangeRecord { partition_id: index.0, topic_id: topic.id.0, ..Default::default() };
             match former_members {

@@ -7,11 +7,12 @@
 //!  leaderless ─► the would-be leader is back ─► all replicas have reported, or WAIT_MS have passed ─► the best leads
 //!            └─► it stays away, but a durable former member of the ISR is back ─► WAIT_MS have passed ──┘
 //! ```
-//! The best log has the latest epoch in its last batch, and then the highest end offset. It has every acknowledged
-//! record that any of the compared logs has, because a batch of a later epoch follows all that was committed before.
+//! The best log has the latest epoch in its last batch, and then the highest end offset. That log has every
+//! acknowledged record that any of the compared logs has, because a batch of a later epoch follows all that was
+//! committed before.
 //!
-//! Apache Kafka's brokers report nothing, so the usual rules apply to a partition with such a replica. Reports are kept
-//! in memory only: a new active controller collects them, and waits, again.
+//! Apache Kafka's brokers report nothing, so the usual rules apply to a partition with a replica on such a broker.
+//! Reports are kept in memory only: a new active controller collects them again, and waits again.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ use super::partition_leader_election::{Defaults, ElectionType, Target, change, w
 use super::topics::RECORDS_PER_REQUEST_MAX;
 use crate::image::{Image, Partition, Topic};
 
-/// How long a partition waits for its other replicas. It is checked at each heartbeat, and ends within 30 s.
+/// How long a partition waits for its other replicas. The deadline is checked at each heartbeat, so the wait ends
+/// within 30 s.
 const WAIT_MS: i64 = 25_000;
 
 type PartitionId = (TopicId, PartitionIndex);
@@ -41,6 +43,7 @@ pub(crate) struct LogReports {
 enum BrokerReport {
     /// The broker does not report its logs.
     Unsupported,
+    /// The broker's replicas of leaderless partitions, with their log ends.
     Leaderless(BTreeMap<PartitionId, LeaderlessReplica>),
 }
 
@@ -51,8 +54,8 @@ impl LogReports {
         let Some(replicas) = &request.leaderless_replicas else {
             return self.brokers.insert(broker, BrokerReport::Unsupported).is_none();
         };
-        let entry = |one: &LeaderlessReplica| {
-            ((TopicId(one.topic_id), PartitionIndex(one.partition_index)), one.clone())
+        let entry = |replica: &LeaderlessReplica| {
+            ((TopicId(replica.topic_id), PartitionIndex(replica.partition_index)), replica.clone())
         };
         self.brokers.insert(broker, BrokerReport::Leaderless(replicas.iter().map(entry).collect()));
         !replicas.is_empty()
@@ -76,6 +79,7 @@ impl LogReports {
         if partition.replicas.len() == 1 || partition.replicas.iter().any(is_unsupported) {
             return false;
         }
+
         // With ELR, a replica leaves both sets when it registers after an unclean shutdown.
         let is_eligible = partition.isr.contains(&candidate) || partition.elr.contains(&candidate);
         let is_last_known = !is_eligible && partition.last_known_elr.contains(&candidate);
@@ -98,7 +102,8 @@ impl LogReports {
         let mut records = Vec::new();
         for (topic, index) in self.partitions_of(image, broker) {
             let Some(topic) = image.topic_by_id(topic) else { continue };
-            let Some(partition) = topic.partition(index).filter(|one| one.leader == NodeId::NONE) else {
+            let Some(partition) = topic.partition(index).filter(|partition| partition.leader == NodeId::NONE)
+            else {
                 continue;
             };
             let Some(election_type) = self.decide(image, topic, index, partition, defaults, now) else {
@@ -114,14 +119,16 @@ impl LogReports {
         records
     }
 
+    /// Returns the broker's leaderless partitions: from its report, or else from the image.
     fn partitions_of(&self, image: &Image, broker: NodeId) -> Vec<PartitionId> {
         if let Some(BrokerReport::Leaderless(replicas)) = self.brokers.get(&broker) {
             return replicas.keys().copied().collect();
         }
         let mut found = Vec::new();
         for topic in image.topics() {
-            let leaderless = topic.partitions.iter().filter(|(_, one)| one.leader == NodeId::NONE);
-            let hosted = leaderless.filter(|(_, one)| one.replicas.contains(&broker));
+            let leaderless =
+                topic.partitions.iter().filter(|(_, partition)| partition.leader == NodeId::NONE);
+            let hosted = leaderless.filter(|(_, partition)| partition.replicas.contains(&broker));
             found.extend(hosted.map(|(index, _)| (topic.id, *index)));
         }
         found
@@ -142,17 +149,20 @@ impl LogReports {
         if candidate.is_some_and(|candidate| !self.must_compare(id, partition, candidate)) {
             return Some(ElectionType::KeepLeader);
         }
+
         let logs = self.logs(image, id, partition);
         let has_durable_member =
             logs.iter().any(|(replica, log)| log.is_durable && partition.last_known_elr.contains(replica));
         if candidate.is_none() && !has_durable_member {
             return None;
         }
+
         let expected = partition.replicas.iter().filter(|replica| !partition.is_lost(**replica)).count();
         let has_all = logs.len() == expected;
-        // Of equal logs this is the first in the assignment, which spreads the leaders.
+        // Of several equal logs, the first in the assignment wins, which spreads the leaders.
         let best = logs.iter().rev().max_by_key(|(_, log)| (log.last_batch_epoch, log.log_end_offset));
         let (leader, log_end) = best.map(|(replica, log)| (*replica, Offset(log.log_end_offset)))?;
+
         let deadline = *self.deadlines.entry((id, partition.leader_epoch)).or_insert(now.plus_ms(WAIT_MS));
         if !has_all && now < deadline {
             return None;

@@ -1,4 +1,4 @@
-//! Logs who has asked for a change that destroys records, or may. The brokers log the offsets.
+//! Logs who has asked for a change that destroys records, or may destroy them. The brokers log the offsets.
 
 use base::ids::TopicId;
 use protocol::metadata_record::MetadataRecord;
@@ -10,6 +10,7 @@ use crate::image::{Image, LeaderRecoveryState, ResourceType};
 pub(super) fn log_request(image: &Image, records: &[MetadataRecord], client: Option<&Client>) {
     let Some(Client { principal, id, address }) = client else { return };
     let name_of = |id| image.topic_by_id(TopicId(id)).map(|topic| topic.name.to_string());
+
     let mut deleted = Vec::new();
     let mut elected = Vec::new();
     let mut configs = Vec::new();
@@ -22,7 +23,7 @@ pub(super) fn log_request(image: &Image, records: &[MetadataRecord], client: Opt
                 elected
                     .extend(name_of(change.topic_id).map(|topic| format!("{topic}-{}", change.partition_id)));
             }
-            // No config of a topic is a secret.
+            // No topic config is a secret, so the values may be logged.
             MetadataRecord::Config(config) if config.resource_type == ResourceType::Topic as i8 => {
                 let value = config.value.as_deref().unwrap_or("the default");
                 configs.push(format!("{}: {}={value}", config.resource_name, config.name));
@@ -30,6 +31,7 @@ pub(super) fn log_request(image: &Image, records: &[MetadataRecord], client: Opt
             _ => {}
         }
     }
+
     if !deleted.is_empty() {
         tracing::info!(topics = deleted.join(", "), %principal, %address, client_id = id, "deleting topics");
     }

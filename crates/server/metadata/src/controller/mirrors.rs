@@ -1,4 +1,4 @@
-//! The commands that create, change and delete mirrors. They arrive as configs; see [`mirror_api`].
+//! The commands that create, change and delete mirrors. The commands arrive as configs; see [`reports::mirrors`].
 
 mod topic;
 
@@ -20,7 +20,7 @@ use super::{Access, Random, acls, configs, topic_names};
 use crate::image::{Image, Resource, acl_of};
 pub(super) use topic::TopicDraft;
 
-/// Returns the commands among a resource's configs.
+/// Decodes the mirror commands among a resource's configs. Sending any requires permission to alter the cluster.
 pub(super) fn commands<'a, T>(
     access: &dyn Access,
     configs: impl Iterator<Item = (&'a String, &'a Option<String>)>,
@@ -36,6 +36,7 @@ pub(super) fn commands<'a, T>(
     own.map(|config| command(config).ok_or_else(reserved)).collect()
 }
 
+/// Returns the error for a config with the reserved prefix that is not a valid command.
 pub(super) fn reserved() -> Refusal {
     Refusal::new(
         ErrorCode::INVALID_CONFIG,
@@ -43,8 +44,8 @@ pub(super) fn reserved() -> Refusal {
     )
 }
 
-/// Refuses a user's change to a config that a mirror copies. Before the mirror could undo it, the cleaner
-/// might remove records.
+/// Refuses a user's change to a config that a mirror copies. Before the mirror could undo such a change, the log
+/// cleaner might remove records.
 pub(super) fn check_not_copied<'a>(
     image: &Image,
     resource: &Resource,
@@ -57,6 +58,7 @@ pub(super) fn check_not_copied<'a>(
     else {
         return Ok(());
     };
+
     // The copy of a topic that is not tiered may be tiered here.
     let is_tiered = image
         .topic_config(&resource.name)
@@ -81,7 +83,7 @@ pub(super) fn replaced_topic(image: &Image, name: &str, commands: &[TopicCommand
     commands.iter().any(replaces).then_some(topic.id)
 }
 
-/// Makes the topics writable again that a mirror has reserved, and will no longer replace.
+/// Makes the topics that a mirror has reserved writable again, because the mirror will no longer replace them.
 fn release_topics(image: &Image, mirror: &str, records: &mut Vec<MetadataRecord>) -> Result<(), Refusal> {
     for (topic, stored) in image.mirror_topics(&reservation(mirror)) {
         let commands = vec![TopicCommand::Release { mirror: mirror.to_owned() }];
@@ -127,6 +129,32 @@ fn acl_record(id: Uuid, entry: AclEntry) -> AccessControlEntryRecord {
     }
 }
 
+/// Removes the mirror state from all topics of a mirror that is being deleted. Refuses if one is still mirrored.
+fn detach_topics(image: &Image, mirror: &str, records: &mut Vec<MetadataRecord>) -> Result<(), Refusal> {
+    release_topics(image, mirror, records)?;
+    for (topic, stored) in image.mirror_topics(mirror) {
+        if stored.state != State::Stopped {
+            return refuse(format!("The topic {topic} is still mirrored. Promote it or fail over first."));
+        }
+        let (resource, configs) = (Resource::topic(topic), image.topic_config(topic));
+        let own = configs.keys().filter(|name| name.starts_with(PREFIX));
+        records.extend(own.map(|name| config_record(&resource, name, None)));
+    }
+    Ok(())
+}
+
+/// Replaces an ACL of this cluster by `record`, the same ACL under a mirror's id. An ACL that is missing, or is
+/// already a mirror's copy, is left alone.
+fn adopt_acl(image: &Image, record: AccessControlEntryRecord, records: &mut Vec<MetadataRecord>) {
+    let acl = acl_of(&record);
+    let Some(own) = image.acls().find(|own| acl_of(own) == acl) else { return };
+    let removal = RemoveAccessControlEntryRecord { id: own.id, ..Default::default() }.into();
+    let is_copy = image.mirrors().into_iter().any(|(_, mirror)| mirror.owns_acl(own.id.as_u128()));
+    if !is_copy && !records.contains(&removal) {
+        records.extend([removal, record.into()]);
+    }
+}
+
 /// Adds the records of a command for the mirror `name`.
 pub(super) fn decide(
     image: &Image,
@@ -139,24 +167,32 @@ pub(super) fn decide(
         (MirrorCommand::Create { .. }, Err(_)) => Definition::default(),
         (_, found) => found?,
     };
-    let (cluster, key, owner) = (Resource::broker(""), reports::mirrors::key(&name), mirror.id);
+
+    let cluster = Resource::broker("");
+    let key = reports::mirrors::key(&name);
+    // The upper half of a copied ACL's id is the id of the mirror that owns it.
+    let owner = mirror.id;
     let acl_id = |low: u64| Uuid::from_bytes((u128::from(owner) << 64 | u128::from(low)).to_be_bytes());
+
+    // The ACL commands and Delete return early. The others change `mirror`, which is validated and stored below.
     match command {
         MirrorCommand::Create { settings, started } => {
             if topic_names::validate(&name).is_err() {
                 return refuse("A mirror's name may have letters, digits, '.', '_' and '-'.");
             }
-            (mirror.id, mirror.state) = (random.bits() as u64, State::Mirroring);
-            (mirror.settings, mirror.started) = (settings, started);
+            mirror.id = random.bits() as u64;
+            mirror.state = State::Mirroring;
+            mirror.settings = settings;
+            mirror.started = started;
         }
         MirrorCommand::Update(settings) => {
             let source = mirror.settings.get(SOURCE_CLUSTER_ID).cloned();
             for (name, value) in settings {
-                _ = if value.is_empty() {
-                    mirror.settings.remove(&name)
+                if value.is_empty() {
+                    mirror.settings.remove(&name);
                 } else {
-                    mirror.settings.insert(name, value)
-                };
+                    mirror.settings.insert(name, value);
+                }
             }
             if source.is_some() && source.as_ref() != mirror.settings.get(SOURCE_CLUSTER_ID) {
                 return refuse(format!("{SOURCE_CLUSTER_ID} cannot change. Create another mirror."));
@@ -180,17 +216,7 @@ pub(super) fn decide(
             mirror.state = state;
         }
         MirrorCommand::Delete => {
-            release_topics(image, &name, records)?;
-            for (topic, stored) in image.mirror_topics(&name) {
-                if stored.state != State::Stopped {
-                    return refuse(format!(
-                        "The topic {topic} is still mirrored. Promote it or fail over first."
-                    ));
-                }
-                let (resource, configs) = (Resource::topic(topic), image.topic_config(topic));
-                let own = configs.keys().filter(|name| name.starts_with(PREFIX));
-                records.extend(own.map(|name| config_record(&resource, name, None)));
-            }
+            detach_topics(image, &name, records)?;
             records.push(config_record(&cluster, &key, None));
             return Ok(());
         }
@@ -198,23 +224,18 @@ pub(super) fn decide(
             let record = acl_record(acl_id(random.bits() as u64), entry);
             let acl = acl_of(&record);
             acls::validate(image, &acl)?;
-            records.extend((!image.acl_index().contains(&acl)).then(|| record.into()));
+            if !image.acl_index().contains(&acl) {
+                records.push(record.into());
+            }
             return Ok(());
         }
         MirrorCommand::AdoptAcl(entry) => {
-            let record = acl_record(acl_id(random.bits() as u64), entry);
-            let acl = acl_of(&record);
-            let Some(own) = image.acls().find(|own| acl_of(own) == acl) else { return Ok(()) };
-            let removal = RemoveAccessControlEntryRecord { id: own.id, ..Default::default() }.into();
-            let is_copy = image.mirrors().into_iter().any(|(_, mirror)| mirror.owns_acl(own.id.as_u128()));
-            if !is_copy && !records.contains(&removal) {
-                records.extend([removal, record.into()]);
-            }
+            adopt_acl(image, acl_record(acl_id(random.bits() as u64), entry), records);
             return Ok(());
         }
         MirrorCommand::RemoveAcl(low) => {
             let record = RemoveAccessControlEntryRecord { id: acl_id(low), ..Default::default() }.into();
-            // Removing an ACL twice cannot be replayed.
+            // Replay would reject a second removal of the same ACL.
             if image.acl(acl_id(low)).is_some() && !records.contains(&record) {
                 records.push(record);
             }
@@ -222,6 +243,7 @@ pub(super) fn decide(
         }
         _ => return Err(reserved()),
     }
+
     Settings::parse(&mirror.settings)
         .map_err(|error| Refusal::new(ErrorCode::INVALID_CONFIG, error.to_string()))?;
     mirror.version += 1;

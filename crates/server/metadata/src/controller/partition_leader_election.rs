@@ -1,4 +1,4 @@
-//! Partition leader election and ISR changes, like Kafka's `PartitionChangeBuilder`. It runs when a broker is
+//! Partition leader election and ISR changes, like Kafka's `PartitionChangeBuilder`. An election runs when a broker is
 //! fenced, is unfenced or loses a directory, and for AlterPartition, ElectLeaders and reassignments.
 //!
 //! ```text
@@ -20,9 +20,9 @@
 //! the ISR below `min.insync.replicas` joins the ELR, unless it shut down uncleanly and may have lost
 //! records. Tested by `with_elr_the_last_member_of_an_isr_stays_eligible_unless_it_may_have_lost_records`.
 //!
-//! A replica in [`DirectoryId::LOST`] is known to lack records. It never joins the ELR, and is the last
+//! A replica in [`DirectoryId::LOST`] is known to lack records. Such a replica never joins the ELR, and is the last
 //! choice in an unclean election. While a complete replica may return, only ElectLeaders or the periodic unclean
-//! election chooses it, so that it does not win by starting first.
+//! election chooses the lost replica, so that it does not win by starting first.
 
 use base::ids::{DirectoryId, NodeId, PartitionIndex, TopicId};
 use base::uuid::Uuid;
@@ -39,6 +39,7 @@ use crate::record_versions::level;
 pub(crate) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
 /// The config whose change invalidates the ELR (KIP-966).
 pub(crate) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
 /// The node's defaults, for topics with no topic-level or cluster-level override.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Defaults {
@@ -53,7 +54,7 @@ pub(crate) struct Defaults {
 pub(crate) struct BrokerEvent {
     /// This broker is fenced or shutting down: it loses its leaderships and leaves the ISRs.
     pub(crate) leaving: Option<NodeId>,
-    /// Like `leaving`, for a broker that shut down uncleanly. It also leaves the ELRs.
+    /// Like `leaving`, for a broker that shut down uncleanly. Such a broker also leaves the ELRs.
     pub(crate) unclean: Option<NodeId>,
     /// This broker is unfenced, and may become a leader.
     pub(crate) joining: Option<NodeId>,
@@ -72,6 +73,7 @@ pub(crate) fn elect(
     let mut records = Vec::new();
     for topic in image.topics() {
         let affected = topic.partitions.iter().filter(|(_, partition)| change.affects(partition));
+        // The topic's configs are resolved only once one of its partitions is affected.
         let mut election = None;
         for (index, partition) in affected {
             let election = election.get_or_insert_with(|| Election {
@@ -85,8 +87,9 @@ pub(crate) fn elect(
     records
 }
 
-/// Returns the record that assigns a replica to another log directory, or `None` if it is already there. A
-/// replica assigned to an offline directory leaves the ISR; one moved out of it may be elected again.
+/// Returns the record that assigns a replica to another log directory, or `None` if it is already there. A replica
+/// that is assigned to an offline directory leaves the ISR. A replica that is moved out of an offline directory may be
+/// elected again.
 pub(crate) fn reassign_directory(
     image: &Image,
     topic: &Topic,
@@ -100,15 +103,18 @@ pub(crate) fn reassign_directory(
     if partition.directories.get(position) == Some(&directory) {
         return None;
     }
+
     partition.directories.resize(partition.replicas.len(), DirectoryId::UNASSIGNED);
     partition.directories[position] = directory;
+
     let is_online = image.broker(replica).is_some_and(|broker| broker.has_online_directory(directory));
     let change = if is_online { BrokerEvent::default() } else { BrokerEvent::lost(replica, directory) };
     let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
     let election = Election { reports, ..Election::of(image, topic, change, has_elr, defaults) };
     let is_candidate = partition.elr.contains(&replica) || partition.last_known_elr.contains(&replica);
     let elects = change.affects(&partition) || partition.leader == NodeId::NONE || is_candidate;
-    let record = elects.then(|| election.run(topic.id, index, &partition)).flatten();
+    let record = if elects { election.run(topic.id, index, &partition) } else { None };
+
     let mut record = record.unwrap_or_else(|| PartitionChangeRecord {
         partition_id: index.0,
         topic_id: topic.id.0,
@@ -153,7 +159,7 @@ pub(crate) fn min_insync_replicas(image: &Image, topic: &Topic, defaults: Defaul
     Election::of(image, topic, BrokerEvent::default(), true, defaults).min_insync_replicas.unwrap_or(1)
 }
 
-/// The target state of a partition. The leader is elected from it.
+/// The target state of a partition, from which its leader is elected.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     /// The replica assignment: the preferred leader first, and the replicas being removed last.
@@ -211,6 +217,7 @@ pub(crate) fn leads_any(image: &Image, broker: NodeId) -> bool {
 struct Election<'a> {
     image: &'a Image,
     change: BrokerEvent,
+    /// The topic's `unclean.leader.election.enable`.
     unclean: bool,
     /// The topic's `min.insync.replicas`, or `None` if ELR is disabled.
     min_insync_replicas: Option<usize>,
@@ -223,6 +230,7 @@ enum Leader {
     Clean(NodeId),
     /// The leader may lack committed records.
     Unclean(NodeId),
+    /// No replica can lead.
     Offline,
 }
 
@@ -280,12 +288,14 @@ impl<'a> Election<'a> {
         let of_topic = image.config(&Resource::topic(topic.name.clone()));
         let of_all = image.config(&Resource::broker(""));
         let config = |name: &str| of_topic.get(name).or_else(|| of_all.get(name));
+
         let unclean = config(UNCLEAN_LEADER_ELECTION)
             .map_or(defaults.unclean, |value| value.trim().eq_ignore_ascii_case("true"));
         let min_insync_replicas = config(MIN_INSYNC_REPLICAS)
             .and_then(|value| value.trim().parse().ok())
             .unwrap_or(defaults.min_insync_replicas);
         let min_insync_replicas = usize::try_from(min_insync_replicas).unwrap_or(1);
+
         Self {
             image,
             change,
@@ -295,6 +305,7 @@ impl<'a> Election<'a> {
         }
     }
 
+    /// Returns the record that applies the broker event to one partition, or `None` if nothing changes.
     fn run(
         &self,
         topic: TopicId,
@@ -307,6 +318,8 @@ impl<'a> Election<'a> {
         self.change(topic, index, partition, target)
     }
 
+    /// Elects a leader for `target`, and returns the record with the fields that differ from the partition's current
+    /// state, or `None` if none does.
     fn change(
         &self,
         topic: TopicId,
@@ -320,26 +333,32 @@ impl<'a> Election<'a> {
         elr.retain(|id| replicas.contains(id));
         let mut record =
             PartitionChangeRecord { partition_id: index.0, topic_id: topic.0, ..Default::default() };
+
         let leader = self.leader(partition, &target, &elr);
-        let must_wait = partition.leader == NodeId::NONE
-            && (self.reports.zip(leader.replica())).is_some_and(|(reports, candidate)| {
+        let must_wait = match (self.reports, leader.replica()) {
+            (Some(reports), Some(candidate)) if partition.leader == NodeId::NONE => {
                 reports.must_compare((topic, index), partition, candidate)
-            });
+            }
+            _ => false,
+        };
         let (id, is_clean) = match leader {
             _ if must_wait => (NodeId::NONE, true),
             Leader::Clean(id) => (id, true),
             Leader::Unclean(id) => (id, false),
             Leader::Offline => (NodeId::NONE, true),
         };
+
         // Removing a replica must fence it. Setting the leader, even to the same one, bumps the leader epoch.
         let removes_replica = partition.replicas.iter().any(|id| !replicas.contains(id));
         if id != partition.leader || removes_replica {
             record.leader = id.0;
         }
+
         let recovery = if is_clean { *recovery } else { LeaderRecoveryState::Recovering };
         if recovery != partition.leader_recovery_state {
             record.leader_recovery_state = recovery.number();
         }
+
         // A leader from outside the ISR becomes its only member. The rest of the ELR stays eligible only if
         // the election was clean.
         let resets_isr = id != NodeId::NONE && (!is_clean || !isr.contains(&id));
@@ -357,6 +376,7 @@ impl<'a> Election<'a> {
                 last_known.insert(0, partition.leader);
             }
         }
+
         record.eligible_leader_replicas = (elr != partition.elr).then(|| numbers(&elr));
         record.last_known_elr = (last_known != partition.last_known_elr).then(|| numbers(&last_known));
         if *replicas != partition.replicas {
@@ -365,12 +385,13 @@ impl<'a> Election<'a> {
         }
         record.adding_replicas = (*adding != partition.adding_replicas).then(|| numbers(adding));
         record.removing_replicas = (*removing != partition.removing_replicas).then(|| numbers(removing));
+
         let nothing =
             PartitionChangeRecord { partition_id: index.0, topic_id: topic.0, ..Default::default() };
         (record != nothing).then_some(record)
     }
 
-    /// Returns the directory of each replica in the new assignment. Remaining replicas keep theirs.
+    /// Returns the directory of each replica in the new assignment. A replica that stays keeps its directory.
     fn directories(&self, partition: &Partition, replicas: &[NodeId]) -> Option<Vec<Uuid>> {
         let directory =
             |id: &NodeId| partition.directory(*id).unwrap_or_else(|| default_directory(self.image, *id)).0;
@@ -386,9 +407,12 @@ impl<'a> Election<'a> {
         if isr.len() >= min_insync_replicas.min(partition.replicas.len()) {
             return Default::default();
         }
+
         let left = partition.isr.iter().filter(|id| !partition.elr.contains(id));
         let mut elr: Vec<_> = partition.elr.iter().chain(left).copied().collect();
         elr.retain(|id| !isr.contains(id) && !partition.is_lost(*id));
+
+        // A broker that shut down uncleanly moves from the ELR to the last known ELR.
         let mut last_known = partition.last_known_elr.clone();
         let unclean = elr.extract_if(.., |id| Some(*id) == self.change.unclean);
         last_known.extend(unclean.filter(|id| !partition.last_known_elr.contains(id)));
@@ -398,11 +422,13 @@ impl<'a> Election<'a> {
         (elr, last_known)
     }
 
+    /// Chooses the leader by the rules at the top of this file.
     fn leader(&self, partition: &Partition, target: &Target, elr: &[NodeId]) -> Leader {
         let Target { replicas, isr, election_type, .. } = target;
         if let ElectionType::BestLog(id) = election_type {
             return Leader::Unclean(*id);
         }
+
         let eligible = |id: &NodeId| isr.contains(id) || (isr.is_empty() && elr.contains(id));
         let can_lead = |id: &NodeId| self.can_lead(partition, *id);
         let preferred = replicas.first().filter(|_| *election_type == ElectionType::Preferred);
@@ -413,6 +439,7 @@ impl<'a> Election<'a> {
         if let Some(id) = replicas.iter().find(|id| eligible(id) && can_lead(id)) {
             return Leader::Clean(*id);
         }
+
         if self.min_insync_replicas.is_some()
             && isr.is_empty()
             && elr.is_empty()
@@ -422,6 +449,7 @@ impl<'a> Election<'a> {
         {
             return Leader::Unclean(*last);
         }
+
         let allows_unclean = self.unclean || *election_type == ElectionType::Unclean;
         let lost = || {
             let allows_lost =
@@ -436,6 +464,7 @@ impl<'a> Election<'a> {
         self.is_active(id) && self.image.has_online_directory(partition, id)
     }
 
+    /// Returns whether the broker is active once the broker event has taken effect.
     fn is_active(&self, id: NodeId) -> bool {
         let broker = self.image.broker(id).filter(|_| Some(id) != self.change.removed());
         broker.is_some_and(|broker| Some(id) == self.change.joining || broker.is_active())

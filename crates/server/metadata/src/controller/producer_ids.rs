@@ -1,9 +1,9 @@
 //! AllocateProducerIds (67): gives a broker a block of producer ids, which it then assigns locally.
 //!
-//! The metadata log alone does not prove that an id is unused: it may have been restored from an old copy, or
-//! rebuilt from a lagging node. A partition that knows a reused id drops the new producer's batches as
-//! duplicates, and acknowledges them. Each such recovery starts a new quorum epoch, so after the first epoch
-//! a block also starts above the wall clock.
+//! The metadata log alone does not prove that an id is unused: the log may have been restored from an old copy, or
+//! rebuilt from a lagging node. A partition that knows a reused id drops the new producer's batches as duplicates, and
+//! acknowledges them. Each such recovery starts a new quorum epoch, so after the first epoch a block also starts above
+//! an id that is derived from the wall clock.
 
 use base::error_code::ErrorCode;
 use base::ids::{LeaderEpoch, ProducerId};
@@ -33,6 +33,7 @@ pub(crate) fn allocate(
             "Exhausted all producerIds as the next block's end producerId has exceeded the int64 type limit";
         return Err(Refusal::new(ErrorCode::UNKNOWN_SERVER_ERROR, message));
     };
+
     let record = MetadataRecord::ProducerIds(ProducerIdsRecord {
         broker_id: request.broker_id,
         broker_epoch: request.broker_epoch,

@@ -12,15 +12,19 @@ impl Target {
         if !self.is_reassigning() {
             return;
         }
+
         let stays = |id: &&NodeId| !self.removing.contains(id);
         let isr: Vec<_> = self.isr.iter().filter(stays).copied().collect();
         let replicas: Vec<_> = self.replicas.iter().filter(stays).copied().collect();
+
         let shrinks = self.adding.len() < self.removing.len();
         let needed = if shrinks { &replicas } else { &self.adding };
         let are_enough = isr.len() >= min_in_sync.min(replicas.len()).max(1);
         if are_enough && needed.iter().chain(&self.adding).all(|id| isr.contains(id)) {
-            (self.replicas, self.isr) = (replicas, isr);
-            (self.adding, self.removing) = Default::default();
+            self.replicas = replicas;
+            self.isr = isr;
+            self.adding = Vec::new();
+            self.removing = Vec::new();
         }
     }
 }

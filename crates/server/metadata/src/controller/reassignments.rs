@@ -45,6 +45,7 @@ pub(crate) fn alter(
         partitions: topic.partitions.iter().map(|wanted| of_partition(&topic.name, wanted)).collect(),
     });
     let responses = responses.collect();
+
     if records.len() > RECORDS_PER_REQUEST_MAX {
         return (Vec::new(), refusal(request, &too_many_records()));
     }
@@ -80,6 +81,7 @@ pub fn refusal(
     }
 }
 
+/// Returns the record that starts, replaces or cancels one partition's reassignment, or `None` if nothing changes.
 fn alter_one(
     image: &Image,
     name: &str,
@@ -93,6 +95,7 @@ fn alter_one(
         image.topic_by_name(name).ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
     let partition =
         topic.partition(index).ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
+
     let target = match &wanted.replicas {
         Some(replicas) => {
             let replicas: Vec<_> = replicas.iter().map(|id| NodeId(*id)).collect();
@@ -117,6 +120,7 @@ fn reassign_to(
         let message = format!("The replication factor is changed from {before} to {}", replicas.len());
         return Err(Refusal::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
     }
+
     let without = |all: &[NodeId], some: &[NodeId]| -> Vec<NodeId> {
         all.iter().filter(|id| !some.contains(id)).copied().collect::<BTreeSet<_>>().into_iter().collect()
     };
@@ -138,10 +142,12 @@ fn cancel(
     if !target.is_reassigning() {
         return Err(Refusal { code: ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, message: None });
     }
+
     let added = std::mem::take(&mut target.adding);
     target.removing.clear();
     target.replicas.retain(|id| !added.contains(id));
     target.isr.retain(|id| !added.contains(id));
+
     if target.isr.is_empty() {
         if !may_elect_uncleanly(image, topic, defaults) {
             return Err(Refusal::new(
@@ -173,6 +179,7 @@ pub(crate) fn list(
         let name = topic.name.to_string();
         (!partitions.is_empty()).then_some(OngoingTopicReassignment { name, partitions })
     };
+
     let topics = match &request.topics {
         None => {
             image.topics().filter_map(|topic| ongoing(topic, &mut topic.partitions.keys().copied())).collect()

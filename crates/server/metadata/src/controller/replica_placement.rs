@@ -105,7 +105,7 @@ struct Racks {
 struct Rack {
     unfenced: VecDeque<NodeId>,
     fenced: VecDeque<NodeId>,
-    /// How many partitions its brokers lead.
+    /// How many of the partitions placed so far are led by this rack's brokers.
     led: usize,
 }
 
@@ -121,11 +121,13 @@ impl Racks {
             let list = if is_fenced { &mut rack.fenced } else { &mut rack.unfenced };
             list.push_back(id);
         }
+
         let mut racks: Vec<Rack> = racks.into_values().collect();
         for rack in &mut racks {
             rotate(&mut rack.unfenced, random);
             rotate(&mut rack.fenced, random);
         }
+
         let next = below(racks.len(), random);
         let brokers: usize = racks.iter().map(|rack| rack.unfenced.len()).sum();
         let first_shift = if brokers > 2 { below(1 << 20, random) } else { 0 };
@@ -140,6 +142,8 @@ impl Racks {
         let first = first.into_iter().find(|rack| !self.racks[*rack].unfenced.is_empty());
         let first = first.expect("a broker is unfenced");
         self.next = (first + 1) % racks;
+
+        // The leader comes from the home rack. `shift` varies the followers each time the same broker leads again.
         let home = &self.racks[first];
         let (turn, size) = (home.led, home.unfenced.len());
         let shift = self.first_shift + turn / size;
@@ -152,6 +156,7 @@ impl Racks {
             let rack = &self.racks[(first + 1 + (shift + step) % (racks - 1)) % racks];
             rack.broker(turn + shift / (racks - 1), round)
         };
+
         let rounds = (0..count).flat_map(|round| {
             at_home(round).into_iter().chain((1..racks).filter_map(move |step| elsewhere(round, step)))
         });

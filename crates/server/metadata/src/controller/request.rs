@@ -224,15 +224,15 @@ pub struct Client {
 
 /// The caller's permissions on single resources, and its mutation quota.
 pub trait Access: Send + Sync {
-    /// CREATE on the topic or the cluster.
+    /// Whether the caller has CREATE on the topic or the cluster.
     fn may_create(&self, topic: &str) -> bool;
-    /// ALTER on the topic.
+    /// Whether the caller has ALTER on the topic.
     fn may_alter(&self, topic: &str) -> bool;
-    /// DELETE on the topic.
+    /// Whether the caller has DELETE on the topic.
     fn may_delete(&self, topic: &str) -> bool;
-    /// DESCRIBE on the topic.
+    /// Whether the caller has DESCRIBE on the topic.
     fn may_describe(&self, topic: &str) -> bool;
-    /// DESCRIBE_CONFIGS on the topic.
+    /// Whether the caller has DESCRIBE_CONFIGS on the topic.
     fn may_describe_configs(&self, topic: &str) -> bool;
 
     /// Checks ALTER_CONFIGS on a config resource.
@@ -256,7 +256,7 @@ pub trait Access: Send + Sync {
     }
 }
 
-/// Everything is allowed: no authorizer is configured.
+/// The [`Access`] that allows everything, for when no authorizer is configured.
 #[derive(Clone, Copy, Debug)]
 pub struct AllowAll;
 

@@ -36,11 +36,10 @@ pub(super) fn alter(
     image: &Image,
     request: &AlterUserScramCredentialsRequest,
 ) -> (Vec<MetadataRecord>, AlterUserScramCredentialsResponse) {
-    let deletions = request.deletions.iter().map(|one| (&one.name, delete(image, one)));
+    let deletions = request.deletions.iter().map(|deletion| (&deletion.name, delete(image, deletion)));
+    let upsertions = request.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(image, upsertion)));
     let mut by_user: BTreeMap<&String, Result<MetadataRecord, Refusal>> = BTreeMap::new();
-    for (user, change) in
-        deletions.chain(request.upsertions.iter().map(|one| (&one.name, upsert(image, one))))
-    {
+    for (user, change) in deletions.chain(upsertions) {
         let change = match by_user.remove(user) {
             Some(earlier) => earlier.and(Err(Refusal::new(
                 ErrorCode::DUPLICATE_RESOURCE,
@@ -50,7 +49,10 @@ pub(super) fn alter(
         };
         by_user.insert(user, change);
     }
-    let (count, mut records, mut results) = (by_user.len(), Vec::new(), Vec::new());
+
+    let count = by_user.len();
+    let mut records = Vec::new();
+    let mut results = Vec::new();
     for (user, change) in by_user {
         let (error_code, error_message) =
             told(check_record_count(count).and(change).map(|record| records.push(record)));

@@ -17,7 +17,7 @@ const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
 /// The most records that one request may produce, because they form one batch.
 pub(crate) const RECORDS_PER_REQUEST_MAX: usize = 10_000;
 
-/// Returns the error for a request that would produce too many records. None of it is applied.
+/// Returns the error for a request that would produce too many records. No part of such a request is applied.
 pub(crate) fn too_many_records() -> Refusal {
     Refusal::new(ErrorCode::POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
 }
@@ -45,7 +45,7 @@ fn new_partition(image: &Image, replicas: Vec<NodeId>) -> Option<Partition> {
     })
 }
 
-/// Validates a manual replica assignment.
+/// Validates a manual replica assignment. `factor` is the replica count of the topic's other partitions, if any.
 pub(crate) fn check_assignment(
     image: &Image,
     replicas: &[NodeId],
@@ -54,6 +54,7 @@ pub(crate) fn check_assignment(
     if replicas.is_empty() {
         return Err("The manual partition assignment includes an empty replica list.".to_owned());
     }
+
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
     for (place, id) in sorted.iter().enumerate() {
@@ -66,6 +67,7 @@ pub(crate) fn check_assignment(
             return Err(format!("The manual partition assignment includes the broker {id} more than once."));
         }
     }
+
     match factor {
         Some(factor) if factor != replicas.len() => Err(format!(
             "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with \

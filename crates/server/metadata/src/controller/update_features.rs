@@ -45,10 +45,12 @@ impl UpdateFeatures<'_> {
         request: &UpdateFeaturesRequest,
         api_version: i16,
     ) -> (Vec<MetadataRecord>, UpdateFeaturesResponse) {
+        // Dependencies between features are checked against the levels that the whole request would produce.
         let mut levels: BTreeMap<Arc<str>, i16> = self.image.finalized_features().into_iter().collect();
         for update in &request.feature_updates {
             levels.insert(update.feature.as_str().into(), update.max_version_level);
         }
+
         let mut records = Vec::new();
         let mut outcome = Ok(());
         for update in &request.feature_updates {
@@ -68,15 +70,17 @@ impl UpdateFeatures<'_> {
         if outcome.is_err() || request.validate_only {
             records.clear();
         }
-        let all = |refusal: Refusal| {
+
+        let for_all_features = |refusal: Refusal| {
             let reason = refusal.message.unwrap_or_default();
             let message = format!(
                 "The update failed for all features since the following feature had an error: {reason}"
             );
             Refusal::new(refusal.code, message)
         };
-        let (error_code, error_message) = told(outcome.map_err(all));
-        // Up to version 1 the response also has a result per feature. They are set only on success.
+        let (error_code, error_message) = told(outcome.map_err(for_all_features));
+
+        // Up to version 1 the response also has a result per feature. Those results are set only on success.
         let results = request.feature_updates.iter().filter(|_| error_code == ErrorCode::NONE);
         let results = results.map(|update| UpdatableFeatureResult {
             feature: update.feature.clone(),
@@ -87,6 +91,7 @@ impl UpdateFeatures<'_> {
         (records, UpdateFeaturesResponse { error_code, error_message, results, ..Default::default() })
     }
 
+    /// Validates the change of one feature to the level `to`, and returns its records. `kind` is the upgrade type.
     fn update(
         &self,
         feature: &str,
@@ -107,6 +112,7 @@ impl UpdateFeatures<'_> {
         if let Some(reason) = self.unsupported(feature, to) {
             return refuse(reason);
         }
+
         let from = self.image.feature(feature);
         if to < from && kind == UPGRADE {
             return refuse(
@@ -118,6 +124,7 @@ impl UpdateFeatures<'_> {
         if to > from && kind != UPGRADE {
             return refuse("Can't downgrade to a newer version.".to_owned());
         }
+
         if feature == METADATA_VERSION {
             return check_metadata_version(from, to, kind).map(|()| vec![feature_level(feature, to)]);
         }
@@ -127,12 +134,14 @@ impl UpdateFeatures<'_> {
         if feature == KRAFT_VERSION {
             return Ok(Vec::new());
         }
+
         let needs = FeatureDefinition::find(feature).map_or(&[][..], |known| known.needs(to));
         if let Some((other, least)) = needs.iter().find(|(other, least)| levels.get(*other) < Some(least)) {
             let message =
                 format!("{feature} could not be set to {to} because it depends on {other} level {least}");
             return refuse(message);
         }
+
         let mut records = vec![feature_level(feature, to)];
         if feature == ELIGIBLE_LEADER_REPLICAS && from == 0 && to > 0 {
             records.extend(self.pin_min_insync_replicas());
@@ -152,11 +161,12 @@ impl UpdateFeatures<'_> {
                 ..Default::default()
             })
         };
-        let own = self.image.brokers().map(|broker| broker.id.to_string());
-        let own = own.filter(|name| {
+
+        let overriding_brokers = self.image.brokers().map(|broker| broker.id.to_string());
+        let overriding_brokers = overriding_brokers.filter(|name| {
             self.image.config(&Resource::broker(name.as_str())).contains_key(MIN_INSYNC_REPLICAS)
         });
-        let mut records: Vec<_> = own.map(|name| config(name, None)).collect();
+        let mut records: Vec<_> = overriding_brokers.map(|name| config(name, None)).collect();
         if !self.image.config(&Resource::broker("")).contains_key(MIN_INSYNC_REPLICAS) {
             records.push(config(String::new(), Some(self.defaults.min_insync_replicas.to_string())));
         }
@@ -176,7 +186,8 @@ impl UpdateFeatures<'_> {
             }
             Some(range) => Some(format!("{node} only supports versions {}-{}", range.min, range.max)),
         };
-        let own = reason(format!("Local controller {}", self.local), self.supported.get(feature).copied());
+
+        let local = reason(format!("Local controller {}", self.local), self.supported.get(feature).copied());
         let controllers = self.image.controllers().filter(|controller| controller.id != self.local);
         let controllers = controllers.filter_map(|controller| {
             let range = controller.features.get(feature).copied();
@@ -185,7 +196,7 @@ impl UpdateFeatures<'_> {
         let brokers = self.image.brokers().filter_map(|broker| {
             reason(format!("Broker {}", broker.id), broker.features.get(feature).copied())
         });
-        own.into_iter().chain(controllers).chain(brokers).next()
+        local.into_iter().chain(controllers).chain(brokers).next()
     }
 }
 

@@ -50,12 +50,14 @@ pub fn format_empty(
     if formatted.is_none() && !all_empty(dirs)? {
         return Ok(Vec::new());
     }
+
     let is_new = formatted.is_none();
     let cluster_id = match formatted.and_then(|meta| meta.cluster_id).or_else(|| format.cluster_id.clone()) {
         Some(id) => id,
         None => draw_id(random).to_string(),
     };
     let levels = effective_levels(&Default::default(), None, &InitialVoters::Unknown)?;
+
     let mut paths = Vec::new();
     for dir in dirs.iter_mut().filter(|dir| dir.meta().is_none()) {
         if !is_empty(dir)? {
@@ -69,6 +71,7 @@ pub fn format_empty(
                 dir.path().display()
             )));
         }
+
         format_one(dir, format, &cluster_id, &levels, now, random)?;
         paths.push(dir.path().display().to_string());
     }

@@ -34,6 +34,7 @@ pub fn effective_levels(
     let metadata_version = metadata_version(requested, release_version)?;
     let dynamic = *voters != InitialVoters::Configured;
     let kraft_version = kraft_version(requested.get(KRAFT_VERSION).copied(), dynamic)?;
+
     let mut others = BTreeMap::new();
     for (name, level) in
         requested.iter().filter(|(name, _)| *name != METADATA_VERSION && *name != KRAFT_VERSION)
@@ -48,6 +49,7 @@ pub fn effective_levels(
                 "Feature {name} is not built yet: leave it out, or set it to 0 with --feature {name}=0"
             )));
         }
+
         let unmet = known
             .needs(*level)
             .iter()
@@ -59,6 +61,8 @@ pub fn effective_levels(
         }
         others.insert(name.clone(), *level);
     }
+
+    // Each feature that was not requested gets its default level for this `metadata.version`.
     for built in SUPPORTED.iter().filter(|built| built.name != KRAFT_VERSION) {
         if let Some(known) = FeatureDefinition::find(built.name) {
             let level = known.default_level(metadata_version).min(built.max);
@@ -75,16 +79,7 @@ fn metadata_version(requested: &BTreeMap<String, i16>, release_version: Option<&
         )),
         (Some(number), None) => match metadata_version_name(*number) {
             Some(_) => Ok(*number),
-            None => Err(refused(
-                match UNSTABLE_METADATA_VERSIONS.iter().find(|(unstable, _)| unstable == number) {
-                    Some((_, name)) => format!("{METADATA_VERSION} {name} is not yet stable."),
-                    None => format!(
-                        "No MetadataVersion with feature level {number}. Valid feature levels are from {} to {}.",
-                        level::MINIMUM,
-                        UNSTABLE_METADATA_VERSIONS.last().map_or(level::LATEST, |(level, _)| *level)
-                    ),
-                },
-            )),
+            None => Err(unusable_metadata_version(*number)),
         },
         (None, Some(name)) => metadata_version_by_name(name).ok_or_else(|| {
             let names: Vec<_> = METADATA_VERSIONS.iter().map(|(_, name)| *name).collect();
@@ -95,6 +90,19 @@ fn metadata_version(requested: &BTreeMap<String, i16>, release_version: Option<&
     }
 }
 
+/// Returns the error for a level of `metadata.version` that is unstable or unknown.
+fn unusable_metadata_version(number: i16) -> Error {
+    refused(match UNSTABLE_METADATA_VERSIONS.iter().find(|(unstable, _)| *unstable == number) {
+        Some((_, name)) => format!("{METADATA_VERSION} {name} is not yet stable."),
+        None => format!(
+            "No MetadataVersion with feature level {number}. Valid feature levels are from {} to {}.",
+            level::MINIMUM,
+            UNSTABLE_METADATA_VERSIONS.last().map_or(level::LATEST, |(level, _)| *level)
+        ),
+    })
+}
+
+/// Returns the level of `kraft.version`: 1 for a dynamic quorum, and 0 for static voters.
 fn kraft_version(requested: Option<i16>, dynamic: bool) -> Result<i16, Error> {
     match requested {
         Some(0) if dynamic => Err(refused(

@@ -8,26 +8,26 @@ use base::uuid::Uuid;
 /// A broker's registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// Its `node.id`.
+    /// The broker's `node.id`.
     pub id: NodeId,
     /// The epoch of this incarnation.
     pub epoch: BrokerEpoch,
     /// The incarnation id, generated at each process start.
     pub incarnation_id: Uuid,
-    /// Its advertised listeners, in registration order.
+    /// The broker's advertised listeners, in registration order.
     pub endpoints: Vec<Endpoint>,
-    /// The feature levels it supports.
+    /// The feature levels that the broker supports.
     pub features: BTreeMap<String, SupportedVersions>,
-    /// Its `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
-    /// Whether it is fenced: it has not caught up, or its session expired. A fenced broker is neither elected
+    /// Whether the broker is fenced: it has not caught up, or its session expired. A fenced broker is neither elected
     /// nor listed to clients.
     pub fenced: bool,
-    /// Whether it is in controlled shutdown.
+    /// Whether the broker is in controlled shutdown.
     pub in_controlled_shutdown: bool,
-    /// Whether it is a ZooKeeper broker in migration; only in very old logs.
+    /// Whether this is a ZooKeeper broker in migration, which occurs only in very old logs.
     pub is_migrating_zk_broker: bool,
-    /// The ids of its log directories that are online, sorted.
+    /// The ids of the broker's log directories that are online, sorted.
     pub directories: Vec<DirectoryId>,
     /// The directories that must not get new replicas; `None` until the broker reports them (KIP-1066).
     pub cordoned_directories: Option<Vec<DirectoryId>>,
@@ -36,15 +36,15 @@ pub struct Broker {
 /// A controller's registration (KIP-919).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Controller {
-    /// Its `node.id`.
+    /// The controller's `node.id`.
     pub id: NodeId,
     /// The incarnation id, generated at each process start.
     pub incarnation_id: Uuid,
-    /// Whether it could have taken part in a migration from ZooKeeper.
+    /// Whether the controller could have taken part in a migration from ZooKeeper.
     pub zk_migration_ready: bool,
-    /// Its advertised listeners.
+    /// The controller's advertised listeners.
     pub endpoints: Vec<Endpoint>,
-    /// The feature levels it supports.
+    /// The feature levels that the controller supports.
     pub features: BTreeMap<String, SupportedVersions>,
 }
 
@@ -57,7 +57,7 @@ pub struct Endpoint {
     pub host: String,
     /// The advertised port.
     pub port: u16,
-    /// The number of its security protocol: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// The number of the listener's security protocol: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
 }
 
@@ -81,8 +81,8 @@ impl Broker {
         self.endpoints.iter().find(|endpoint| endpoint.name == listener)
     }
 
-    /// Returns whether the directory is online. All count as online if the broker registered none, and so do
-    /// `UNASSIGNED` and `MIGRATING`.
+    /// Returns whether the directory is online. Every directory counts as online if the broker registered none, and
+    /// `UNASSIGNED` and `MIGRATING` always do.
     pub fn has_online_directory(&self, directory: DirectoryId) -> bool {
         self.directories.is_empty()
             || directory == DirectoryId::UNASSIGNED

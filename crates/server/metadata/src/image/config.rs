@@ -12,7 +12,8 @@ pub type ConfigOverrides = OrdMap<Arc<str>, Arc<str>>;
 pub struct Resource {
     /// The resource type.
     pub kind: ResourceType,
-    /// Its name: a topic's name, a broker's id in digits, a group's id. Empty for the default of all brokers.
+    /// The resource's name: a topic's name, a broker's id in digits, or a group's id. Empty for the default of all
+    /// brokers.
     pub name: Arc<str>,
 }
 

@@ -24,7 +24,8 @@ impl Image {
         decode(self.config(&Resource::broker("")).get(key(name).as_str())?)
     }
 
-    /// Returns the state of a topic that is or was mirrored. An unreadable one counts as paused, so it stays read-only.
+    /// Returns the state of a topic that is or was mirrored. A state that cannot be decoded counts as paused, so that
+    /// the topic stays read-only.
     pub fn topic_mirror(&self, topic: &str) -> Option<TopicMirror> {
         Some(decode(self.topic_config(topic).get(PREFIX)?).unwrap_or_default())
     }

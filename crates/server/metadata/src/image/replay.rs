@@ -73,7 +73,8 @@ impl Image {
             MetadataRecord::Config(record) => return self.set_config(record),
             MetadataRecord::FeatureLevel(record) => {
                 let name = record.name.as_str();
-                // The records that follow may be unknown, or have another meaning.
+                // A newer `metadata.version` is refused, because the records that follow it may be unknown or have
+                // another meaning.
                 if name == super::METADATA_VERSION
                     && record.feature_level > crate::record_versions::level::LATEST
                 {
@@ -131,6 +132,7 @@ impl Image {
                 SupportedVersions { min: feature.min_supported_version, max: feature.max_supported_version };
             (feature.name.clone(), range)
         });
+
         let broker = Broker {
             id: NodeId(record.broker_id),
             epoch: BrokerEpoch(record.broker_epoch),
@@ -147,6 +149,7 @@ impl Image {
         self.brokers.insert(broker.id, Arc::new(broker));
     }
 
+    /// Returns a registered broker, or an error unless it has this broker epoch.
     fn broker_of(&self, id: i32, epoch: i64) -> Result<&Arc<Broker>, String> {
         let broker = self.brokers.get(&NodeId(id)).ok_or_else(|| format!("no broker {id} is registered"))?;
         if broker.epoch != BrokerEpoch(epoch) {
@@ -157,6 +160,7 @@ impl Image {
 
     fn change_broker(&mut self, record: &BrokerRegistrationChangeRecord) -> Outcome {
         let mut broker = Broker::clone(self.broker_of(record.broker_id, record.broker_epoch)?);
+
         match record.fenced {
             0 => {}
             1 => broker.fenced = true,
@@ -168,6 +172,7 @@ impl Image {
             1 => broker.in_controlled_shutdown = true,
             other => return Err(format!("unknown value {other} of inControlledShutdown")),
         }
+
         if !record.log_dirs.is_empty() {
             broker.directories = sorted_directories(&record.log_dirs);
         }
@@ -196,6 +201,7 @@ impl Image {
                 SupportedVersions { min: feature.min_supported_version, max: feature.max_supported_version };
             (feature.name.clone(), range)
         });
+
         let controller = Controller {
             id: NodeId(record.controller_id),
             incarnation_id: record.incarnation_id,
@@ -211,11 +217,13 @@ impl Image {
         if let Some(other) = self.topic_ids.get(name) {
             return Err(format!("topic {name} with id {id} already exists with id {other}"));
         }
+
         let name: Arc<str> = name.into();
         let topic = Topic { id, name: name.clone(), partitions: OrdMap::new() };
         if self.topics.insert(id, Arc::new(topic)).is_some() {
             return Err(format!("topic id {id} already exists"));
         }
+
         if let Some(key) = collision_key(&name) {
             let mut names = self.colliding.get(key.as_str()).cloned().unwrap_or_default();
             names.insert(name.clone());
@@ -260,12 +268,14 @@ impl Image {
         Arc::make_mut(partition).change(record)
     }
 
+    /// Clears the ELR and the last known ELR of one topic, or of all topics if `name` is empty.
     fn clear_elr(&mut self, name: &str) -> Outcome {
         let topics: Vec<TopicId> = if name.is_empty() {
             self.topic_ids.values().copied().collect()
         } else {
             vec![*self.topic_ids.get(name).ok_or_else(|| format!("there is no topic {name}"))?]
         };
+
         for id in topics {
             let Some(topic) = self.topics.get_mut(&id) else { continue };
             let has_elr =
@@ -276,6 +286,8 @@ impl Image {
                 .filter(|(_, partition)| has_elr(partition))
                 .map(|(index, _)| *index)
                 .collect();
+
+            // Only partitions that change are copied, so that the rest stays shared with earlier images.
             for index in changed {
                 let Some(partition) = Arc::make_mut(topic).partitions.get_mut(&index) else { continue };
                 let partition = Arc::make_mut(partition);
@@ -291,6 +303,7 @@ impl Image {
             return Err(format!("unknown resource type {} of a config", record.resource_type));
         };
         let resource = Resource { kind, name: record.resource_name.as_str().into() };
+
         let mut overrides = self.configs.get(&resource).cloned().unwrap_or_default();
         match &record.value {
             Some(value) => overrides.insert(record.name.as_str().into(), value.as_str().into()),
@@ -320,6 +333,7 @@ impl Image {
         });
         let mut entity: Vec<_> = entity.collect();
         entity.sort();
+
         let mut quotas = self.client_quotas.get(&entity).cloned().unwrap_or_default();
         if record.remove {
             quotas.remove(record.key.as_str());
@@ -365,6 +379,7 @@ impl Partition {
         if let Some(list) = &record.directories {
             self.directories = directories(list, self.replicas.len())?;
         }
+
         let fields = [
             (&mut self.isr, &record.isr),
             (&mut self.removing_replicas, &record.removing_replicas),
@@ -377,6 +392,7 @@ impl Partition {
                 *field = nodes(change);
             }
         }
+
         if record.leader != NO_LEADER_CHANGE {
             self.leader = NodeId(record.leader);
             self.leader_epoch = LeaderEpoch(self.leader_epoch.0 + 1);

@@ -46,6 +46,7 @@ impl Image {
     pub fn delegation_token(&self, id: &str) -> Option<&DelegationTokenRecord> {
         self.delegation_tokens.get(id).map(Arc::as_ref)
     }
+
     /// Returns all access control entries, sorted by id.
     pub fn acls(&self) -> impl Iterator<Item = &AccessControlEntryRecord> {
         self.acls.values().map(Arc::as_ref)

@@ -1,8 +1,8 @@
 //! Converts an image to records, for a snapshot.
 //!
-//! Replaying them into an empty image gives the same image, except for the offset and epoch (tested by
-//! `a_snapshot_of_apaches_image_gives_the_same_image_back`). Fields that the `metadata.version` does not
-//! support are omitted.
+//! Replaying those records into an empty image gives the same image, except for the offset and epoch (tested by
+//! `a_snapshot_of_apaches_image_gives_the_same_image_back`). Fields that the `metadata.version` does not support are
+//! omitted.
 
 use protocol::metadata_record::MetadataRecord;
 use protocol::records::client_quota_record::{ClientQuotaRecord, EntityData};
@@ -20,51 +20,62 @@ use super::{Broker, Controller, Image, METADATA_VERSION, Partition, Topic};
 use crate::record_versions::level;
 
 impl Image {
-    /// Passes each record to `take`: `metadata.version` first, then in Kafka's order features, brokers,
+    /// Passes each record to `emit`: `metadata.version` first, then in Kafka's order features, brokers,
     /// controllers, topics, configs, quotas, producer ids, ACLs, SCRAM credentials and tokens.
-    pub fn for_each_record(&self, mut take: impl FnMut(MetadataRecord)) {
+    pub fn for_each_record(&self, mut emit: impl FnMut(MetadataRecord)) {
         let metadata_version = self.feature(METADATA_VERSION);
-        self.write_features(metadata_version, &mut take);
+        self.write_features(metadata_version, &mut emit);
+
         for broker in self.brokers() {
-            take(MetadataRecord::RegisterBroker(broker.to_record(metadata_version)));
+            emit(MetadataRecord::RegisterBroker(broker.to_record(metadata_version)));
         }
         if metadata_version >= level::CONTROLLER_REGISTRATION {
-            self.controllers().for_each(|one| take(MetadataRecord::RegisterController(one.to_record())));
+            for controller in self.controllers() {
+                emit(MetadataRecord::RegisterController(controller.to_record()));
+            }
         }
+
         for topic in self.topics() {
-            topic.write(metadata_version, &mut take);
+            topic.write(metadata_version, &mut emit);
         }
-        self.write_configs(&mut take);
-        self.write_quotas(&mut take);
+        self.write_configs(&mut emit);
+        self.write_quotas(&mut emit);
         if let Some(next) = self.next_producer_id {
-            take(MetadataRecord::ProducerIds(ProducerIdsRecord {
+            emit(MetadataRecord::ProducerIds(ProducerIdsRecord {
                 broker_id: -1,
                 broker_epoch: -1,
                 next_producer_id: next.0,
                 ..Default::default()
             }));
         }
-        self.acls().for_each(|record| take(MetadataRecord::AccessControlEntry(record.clone())));
-        self.scram_credentials().for_each(|record| take(MetadataRecord::UserScramCredential(record.clone())));
-        self.delegation_tokens().for_each(|record| take(MetadataRecord::DelegationToken(record.clone())));
+
+        for record in self.acls() {
+            emit(MetadataRecord::AccessControlEntry(record.clone()));
+        }
+        for record in self.scram_credentials() {
+            emit(MetadataRecord::UserScramCredential(record.clone()));
+        }
+        for record in self.delegation_tokens() {
+            emit(MetadataRecord::DelegationToken(record.clone()));
+        }
     }
 
     /// Writes `metadata.version` first, because readers need it to interpret the rest.
-    fn write_features(&self, metadata_version: i16, take: &mut impl FnMut(MetadataRecord)) {
+    fn write_features(&self, metadata_version: i16, emit: &mut impl FnMut(MetadataRecord)) {
         if metadata_version > 0 {
-            take(feature_level(METADATA_VERSION, metadata_version));
+            emit(feature_level(METADATA_VERSION, metadata_version));
         }
         for (name, level) in &self.features {
             if name.as_ref() != METADATA_VERSION {
-                take(feature_level(name, *level));
+                emit(feature_level(name, *level));
             }
         }
     }
 
-    fn write_configs(&self, take: &mut impl FnMut(MetadataRecord)) {
+    fn write_configs(&self, emit: &mut impl FnMut(MetadataRecord)) {
         for (resource, overrides) in &self.configs {
             for (name, value) in overrides {
-                take(MetadataRecord::Config(ConfigRecord {
+                emit(MetadataRecord::Config(ConfigRecord {
                     resource_type: resource.kind.number(),
                     resource_name: resource.name.to_string(),
                     name: name.to_string(),
@@ -75,14 +86,14 @@ impl Image {
         }
     }
 
-    fn write_quotas(&self, take: &mut impl FnMut(MetadataRecord)) {
+    fn write_quotas(&self, emit: &mut impl FnMut(MetadataRecord)) {
         for (entity, key, value) in self.client_quotas() {
             let part = |(kind, name): &(std::sync::Arc<str>, Option<std::sync::Arc<str>>)| EntityData {
                 entity_type: kind.to_string(),
                 entity_name: name.as_ref().map(ToString::to_string),
                 ..Default::default()
             };
-            take(MetadataRecord::ClientQuota(ClientQuotaRecord {
+            emit(MetadataRecord::ClientQuota(ClientQuotaRecord {
                 entity: entity.iter().map(part).collect(),
                 key: key.to_owned(),
                 value,
@@ -103,15 +114,15 @@ pub(crate) fn feature_level(name: &str, level: i16) -> MetadataRecord {
 }
 
 impl Topic {
-    fn write(&self, metadata_version: i16, take: &mut impl FnMut(MetadataRecord)) {
-        take(MetadataRecord::Topic(TopicRecord {
+    fn write(&self, metadata_version: i16, emit: &mut impl FnMut(MetadataRecord)) {
+        emit(MetadataRecord::Topic(TopicRecord {
             name: self.name.to_string(),
             topic_id: self.id.0,
             ..Default::default()
         }));
         for (index, partition) in &self.partitions {
             let record = partition.to_record(self.id.0, index.0, metadata_version);
-            take(MetadataRecord::Partition(record));
+            emit(MetadataRecord::Partition(record));
         }
     }
 }
@@ -125,9 +136,10 @@ impl Partition {
         metadata_version: i16,
     ) -> PartitionRecord {
         let ids = |nodes: &[base::ids::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
-        let some = |nodes: &[base::ids::NodeId]| (!nodes.is_empty()).then(|| ids(nodes));
+        let non_empty = |nodes: &[base::ids::NodeId]| (!nodes.is_empty()).then(|| ids(nodes));
         let with_elr = metadata_version >= level::ELIGIBLE_LEADER_REPLICAS;
         let with_directories = metadata_version >= level::DIRECTORY_ASSIGNMENT;
+
         PartitionRecord {
             partition_id: index,
             topic_id: topic,
@@ -144,8 +156,8 @@ impl Partition {
             } else {
                 Vec::new()
             },
-            eligible_leader_replicas: some(&self.elr).filter(|_| with_elr),
-            last_known_elr: some(&self.last_known_elr).filter(|_| with_elr),
+            eligible_leader_replicas: non_empty(&self.elr).filter(|_| with_elr),
+            last_known_elr: non_empty(&self.last_known_elr).filter(|_| with_elr),
             ..Default::default()
         }
     }
@@ -170,6 +182,7 @@ impl Broker {
         let with_directories = metadata_version >= level::DIRECTORY_ASSIGNMENT;
         let cordoned =
             self.cordoned_directories.as_ref().filter(|_| metadata_version >= level::CORDONED_LOG_DIRS);
+
         RegisterBrokerRecord {
             broker_id: self.id.0,
             is_migrating_zk_broker: self.is_migrating_zk_broker,

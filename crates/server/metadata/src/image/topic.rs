@@ -12,7 +12,7 @@ pub struct Topic {
     pub id: TopicId,
     /// The topic name, which may be reused after deletion.
     pub name: Arc<str>,
-    /// Its partitions by index: 0, 1, 2 … without a gap once the topic's records are all replayed.
+    /// The topic's partitions by index: 0, 1, 2 … without a gap once the topic's records are all replayed.
     pub partitions: OrdMap<PartitionIndex, Arc<Partition>>,
 }
 
@@ -47,10 +47,10 @@ pub struct Partition {
 /// The leader recovery state (KIP-704).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum LeaderRecoveryState {
-    /// It was elected from the ISR, or has recovered since.
+    /// The leader was elected from the ISR, or has recovered since its election.
     #[default]
     Recovered,
-    /// It was elected uncleanly and is alone in the ISR until it has recovered.
+    /// The leader was elected uncleanly, and is alone in the ISR until it has recovered.
     Recovering,
 }
 

@@ -38,26 +38,28 @@ const REMEDY: &str = "the metadata quorum has lost committed records, and this n
 pub(super) struct Committed {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// The `committed-offset` file, which is opened at the first write.
     file: Option<Arc<dyn File>>,
     offset: Offset,
     probe: Option<Probe>,
     /// The last epoch for which a probe was prepared.
     probed_epoch: Option<LeaderEpoch>,
-    /// Whether the leader of that epoch has the probe's batch.
+    /// Whether the leader of `probed_epoch` has the probe's batch.
     is_confirmed: bool,
 }
 
-/// The last committed batch, until the leader has confirmed it.
+/// The last committed batch, which the replica fetches again to confirm that the leader has it too.
 struct Probe {
     batch: Bytes,
     base: Offset,
+    /// The leader epoch of the record before the batch, which the Fetch must name.
     epoch_before: LeaderEpoch,
-    /// The number of the request that fetches it.
+    /// The number of the request that fetches the batch.
     request: Option<u64>,
 }
 
 impl Committed {
-    /// Reads the committed offset of the metadata log in `dir`. It is zero if the file is missing or torn.
+    /// Reads the committed offset of the metadata log in `dir`. The offset is zero if the file is missing or torn.
     pub(super) fn read(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Self, Error> {
         let text = read_text(&**disk, &dir.join(COMMITTED_OFFSET_FILE))?.unwrap_or_default();
         let stored = text.trim_end().split_once(' ').filter(|(first, second)| first == second);
@@ -83,20 +85,24 @@ impl Committed {
         self.offset > Offset::ZERO && !self.is_confirmed
     }
 
+    /// Writes a new committed offset to the file, without an fsync.
     pub(super) fn set(&mut self, offset: Offset) -> Result<(), Error> {
         if offset == self.offset {
             return Ok(());
         }
+
         let path = self.dir.join(COMMITTED_OFFSET_FILE);
         let failed = |error| io_error("write", &path, error);
         let file = match self.file.take() {
             Some(file) => file,
             None => self.disk.open(&path, OpenMode::Create).map_err(failed)?,
         };
-        // Written twice, so that a torn write is detected.
+
+        // The offset is written twice, so that a torn write is detected.
         let text = format!("{0:020} {0:020}\n", offset.0);
         file.write_at(&mut [IoSlice::new(text.as_bytes())], 0).map_err(failed)?;
-        (self.file, self.offset) = (Some(file), offset);
+        self.file = Some(file);
+        self.offset = offset;
         Ok(())
     }
 
@@ -151,14 +157,20 @@ impl Committed {
         Some(Probe { batch: bytes.slice(..batch.size()), base, epoch_before, request: None })
     }
 
-    /// Turns a Fetch into the one for the probe, until the leader of its epoch has confirmed that.
+    /// Makes a Fetch ask for the probe's batch instead, until the leader of the request's epoch has confirmed that
+    /// batch.
     pub(super) fn redirect(&mut self, number: u64, request: &mut RaftRequest, log: &Log) {
         let RaftRequest::Fetch { epoch, offset, last_epoch, .. } = request else { return };
-        if self.probed_epoch.replace(*epoch) != Some(*epoch) {
-            (self.probe, self.is_confirmed) = (self.read_probe(log), self.offset == Offset::ZERO);
+        if self.probed_epoch != Some(*epoch) {
+            self.probed_epoch = Some(*epoch);
+            self.probe = self.read_probe(log);
+            self.is_confirmed = self.offset == Offset::ZERO;
         }
+
         if let Some(probe) = &mut self.probe {
-            (*offset, *last_epoch, probe.request) = (probe.base, probe.epoch_before, Some(number));
+            *offset = probe.base;
+            *last_epoch = probe.epoch_before;
+            probe.request = Some(number);
         }
     }
 
@@ -171,6 +183,7 @@ impl Committed {
         let Some(probe) = self.probe.take_if(|probe| is_served && probe.request == Some(number)) else {
             return Ok(());
         };
+
         self.is_confirmed = matches!(response.content, Payload::Batches { .. });
         let conflicts = match std::mem::replace(&mut response.content, Payload::Nothing) {
             Payload::Batches { bytes, .. } if bytes.len() < probe.batch.len() => {
@@ -181,17 +194,18 @@ impl Committed {
             // The leader has only a snapshot for that offset.
             _ => false,
         };
-        match conflicts {
-            true => Err(self.halt(&format!(
+        if conflicts {
+            return Err(self.halt(&format!(
                 "the leader's log lacks the batch at offset {}, which was committed here",
                 probe.base
-            ))),
-            false => Ok(()),
+            )));
         }
+        Ok(())
     }
 }
 
-/// Describes a value that never decreases, and is lower in `later` than in `committed`.
+/// Looks for a value that never decreases in one history, but is lower in `later` than in `committed`: a partition
+/// epoch, a broker epoch or the next producer id. Returns a description of what has regressed.
 pub(super) fn find_regression(committed: &Image, later: &Image) -> Option<String> {
     let partition = committed.topics().find_map(|topic| {
         let present = &later.topic_by_id(topic.id)?.partitions;
@@ -200,12 +214,18 @@ pub(super) fn find_regression(committed: &Image, later: &Image) -> Option<String
         })?;
         Some(format!("partition {}-{index}", topic.name))
     });
+    if partition.is_some() {
+        return partition;
+    }
+
     let broker = committed
         .brokers()
         .find(|broker| later.broker(broker.id).is_some_and(|present| present.epoch < broker.epoch));
-    partition.or(broker.map(|broker| format!("broker {}", broker.id))).or_else(|| {
-        (later.next_producer_id() < committed.next_producer_id()).then(|| "the producer ids".to_owned())
-    })
+    if let Some(broker) = broker {
+        return Some(format!("broker {}", broker.id));
+    }
+
+    (later.next_producer_id() < committed.next_producer_id()).then(|| "the producer ids".to_owned())
 }
 
 fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, Error> {

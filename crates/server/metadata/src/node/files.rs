@@ -30,7 +30,7 @@ const CHUNK_BYTES_MAX: usize = 8 << 20;
 pub(super) struct SnapshotFile {
     pub(super) id: SnapshotId,
     pub(super) size: u64,
-    /// The append time of the last record in it.
+    /// The append time of the last record that the snapshot contains.
     pub(super) timestamp: WallTime,
 }
 
@@ -76,6 +76,7 @@ impl Files {
         let mut read = || read_full(&*self.disk.open(path, OpenMode::Read)?, &mut bytes, 0);
         let length = read().map_err(|error| io_error("read", path, error))?;
         bytes.truncate(length);
+
         let header = LogBatches::new(Bytes::from(bytes)).next().and_then(Result::ok);
         let records = match header.map(|batch| batch.content) {
             Some(Content::Control(records)) => records,
@@ -111,6 +112,7 @@ impl Files {
             bytes.truncate(length);
             Ok(Ok((size, Bytes::from(bytes))))
         };
+
         match read() {
             _ if !is_fetchable(id) => Ok(Err(ErrorCode::SNAPSHOT_NOT_FOUND)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Err(ErrorCode::SNAPSHOT_NOT_FOUND)),
@@ -157,7 +159,7 @@ impl Files {
         replace_file(&*self.disk, &path, text.as_bytes()).map_err(|error| io_error("write", &path, error))
     }
 
-    /// Durably copies the log's files, without this node's vote and halt.
+    /// Durably copies the log's files, without this node's `quorum-state` and `halted` files.
     pub(super) fn copy_log(&self, disk: &dyn Disk, to: &Path) -> Result<(), Error> {
         let copy = || {
             disk.create_dir_all(to)?;
@@ -177,7 +179,7 @@ impl Files {
         copy().map_err(|error| io_error("copy", &self.dir, error))
     }
 
-    /// Copies the log to a new `-stray` folder beside it, and returns that.
+    /// Copies the log to a new `-stray` folder beside it, and returns the folder's path.
     pub(super) fn copy_to_quarantine(&self, now: Now) -> Result<PathBuf, Error> {
         let stray = self.unused_stray(now);
         self.copy_log(&*self.disk, &stray).map(|()| stray)

@@ -81,6 +81,7 @@ impl MetadataReplica {
                 RequestFailure::Unknown
             })
         });
+
         let mut effects = Vec::new();
         let mut reply = match reply {
             Ok(reply) => reply,
@@ -89,17 +90,23 @@ impl MetadataReplica {
                 return self.apply(effects, now);
             }
         };
+
         self.committed.check_probe(number, &mut reply)?;
         let diverges = matches!(reply.content, Payload::Diverges { .. });
-        self.quorum.on_response(number, reply, now, &mut effects).map_err(|error| match diverges {
-            true => self.committed.halt(&error.to_string()),
-            false => Error::Quorum { path: self.log.dir().to_path_buf(), error },
+        self.quorum.on_response(number, reply, now, &mut effects).map_err(|error| {
+            if diverges {
+                self.committed.halt(&error.to_string())
+            } else {
+                Error::Quorum { path: self.log.dir().to_path_buf(), error }
+            }
         })?;
         self.apply(effects, now)
     }
 
     /// Decodes, appends and replays fetched batches.
     pub(super) fn replicate(&mut self, bytes: Bytes, now: Now) -> Result<(), Error> {
+        // All batches are decoded before any is stored, so that the log never holds a record that this version
+        // cannot read.
         let whole = bytes.slice(..whole_batches(&bytes));
         let mut batches = Vec::new();
         for batch in LogBatches::new(whole.clone()) {
@@ -107,6 +114,7 @@ impl MetadataReplica {
             let records = self.read(&batch)?;
             batches.push((batch, records));
         }
+
         let staged = self.log.stage_replicated(now, self.quorum.epoch(), whole);
         let staged = staged.map_err(|refusal| {
             let reason = refusal.message.unwrap_or(refusal.reason);
@@ -114,6 +122,7 @@ impl MetadataReplica {
         })?;
         let Some(appended) = staged else { return Ok(()) };
         self.log.write_staged(now)?;
+
         let end = appended.last_offset.next();
         let mut last_epoch = LeaderEpoch(0);
         for (batch, records) in batches.into_iter().take_while(|(batch, _)| batch.end <= end) {
@@ -138,6 +147,7 @@ impl MetadataReplica {
         values.iter().map(read).collect()
     }
 
+    /// Applies an appended batch: control records to the quorum, and metadata records to the state.
     fn replay(&mut self, batch: LogBatch, records: Vec<MetadataRecord>) -> Result<(), Error> {
         let path = || self.log.dir().to_path_buf();
         if let Content::Control(controls) = &batch.content {
@@ -149,10 +159,14 @@ impl MetadataReplica {
             self.sync_kraft_version();
             return Ok(());
         }
+
         let replayed = self.shard.replicated(Stamp::new(batch.base, batch.epoch), &records);
         replayed.map_err(|error| Error::Replay { path: path(), error })?;
+
         let mut delta = Delta::default();
-        records.iter().for_each(|record| delta.note(&self.appended, record));
+        for record in &records {
+            delta.note(&self.appended, record);
+        }
         self.appended = self.shard.replicated_state().image().clone();
         let (end, timestamp, size) = (batch.end, batch.timestamp, batch.size as u64);
         self.unpublished.push_back(UnpublishedBatch { end, delta, timestamp, size });
@@ -183,12 +197,14 @@ impl MetadataReplica {
         let bytes = Bytes::from(bytes);
         self.check_keeps_committed(id.end_offset)?;
         self.check_same_history(id)?;
+
         let snapshot =
             Snapshot::read(bytes.clone()).map_err(|error| Error::Quorum { path: path.clone(), error })?;
         // A stored snapshot that cannot be replayed would prevent every later start.
         let empty = Image::empty(self.settings.cluster_id.as_str());
         let mut state = State::new(empty);
         load::replay_snapshot(&mut state, id, snapshot.records, &path)?;
+
         if self.committed.is_unconfirmed() {
             self.check_and_quarantine(state.image(), now)?;
         }
@@ -201,7 +217,8 @@ impl MetadataReplica {
         self.reload(now)
     }
 
-    /// Halts if `snapshot` is older than what is committed here. Otherwise copies the log that it will replace.
+    /// Halts if `snapshot` is older than what is committed here. Otherwise copies the log, which the snapshot will
+    /// replace, to a quarantine folder.
     fn check_and_quarantine(&self, snapshot: &Image, now: Now) -> Result<(), Error> {
         // After a restart, the shard counts only the latest snapshot as committed.
         let is_all_committed = self.log.ends().log_end <= self.committed.offset();
@@ -211,6 +228,7 @@ impl MetadataReplica {
                 "the leader's snapshot has an older state of {what} than the one that was committed here"
             )));
         }
+
         let dir = self.files.copy_to_quarantine(now)?;
         let missing = self.appended.topics().filter(|topic| snapshot.topic_by_id(topic.id).is_none());
         let missing_topics: Vec<_> = missing.map(|topic| &topic.name).collect();
@@ -256,6 +274,7 @@ impl MetadataReplica {
             settings.static_voters.as_ref(),
             now,
         )?;
+
         let log_end = self.log.ends().log_end;
         self.quorum.reloaded(loaded.history, log_end, loaded.last_epoch);
         self.appended = loaded.state.image().clone();
@@ -263,6 +282,7 @@ impl MetadataReplica {
         self.needs_image_diff = true;
         self.loaded_end = log_end;
         self.inherited_end = self.inherited_end.min(log_end);
+
         self.shard.load(loaded.committed, loaded.committed_end, loaded.state, log_end);
         self.snapshots.reloaded(loaded.snapshots, loaded.bytes_since_snapshot, loaded.last_timestamp);
         if let Some(offset) = self.quorum.high_watermark() {

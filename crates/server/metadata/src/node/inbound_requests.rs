@@ -55,6 +55,7 @@ impl MetadataReplica {
             on_response(response);
             return Ok(());
         }
+
         let deadline = now.mono.plus_ms(i64::from(request.max_wait_ms));
         let fetch = DelayedFetch { request, deadline, on_response };
         self.complete_or_delay(fetch, now)
@@ -68,12 +69,13 @@ impl MetadataReplica {
             epoch: self.quorum.epoch(),
             is_leader: self.quorum.is_leader(),
         };
+
         let has_moved = self.last_log_state != state;
         self.last_log_state = state;
         if has_moved || self.next_fetch_deadline().is_some_and(|at| at <= now.mono) {
-            std::mem::take(&mut self.delayed_fetches)
-                .into_iter()
-                .try_for_each(|fetch| self.complete_or_delay(fetch, now))?;
+            for fetch in std::mem::take(&mut self.delayed_fetches) {
+                self.complete_or_delay(fetch, now)?;
+            }
         }
         Ok(())
     }
@@ -83,6 +85,7 @@ impl MetadataReplica {
         self.delayed_fetches.iter().map(|fetch| fetch.deadline).min()
     }
 
+    /// Responds to a fetch if there is something new for it or its deadline has passed, and otherwise delays it.
     fn complete_or_delay(&mut self, fetch: DelayedFetch, now: Now) -> Result<(), Error> {
         let response = self.build_response(&fetch.request, now)?;
         let is_ready = match (&response.content, &fetch.request.body) {
@@ -128,6 +131,8 @@ impl MetadataReplica {
         self.apply(effects, now)
     }
 
+    /// Returns the content of a Fetch response: batches from `offset` on, or else the point of divergence or the
+    /// snapshot that the replica needs.
     fn read_log(
         &mut self,
         request: &InboundRequest,
@@ -137,17 +142,19 @@ impl MetadataReplica {
     ) -> Result<Payload, Error> {
         let ends = self.log.ends();
         let snapshots = self.snapshots.ids();
-        // A snapshot installed from an earlier leader leaves a gap after the older ones, with unknown epochs.
-        // Skip them.
+        // A snapshot installed from an earlier leader leaves a gap with unknown epochs after the older snapshots, so
+        // those older snapshots are skipped.
         let oldest = snapshots.iter().find(|id| id.end_offset >= ends.log_start);
         let snapshots = oldest.copied().zip(snapshots.last().copied());
         let log_range = LogRange { log_start: ends.log_start, log_end: ends.log_end, snapshots };
+
         let reader = self.log.reader();
         if let Some(redirect) = log_range.part(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch))
         {
             self.record_fetch(request, None, now)?;
             return Ok(redirect);
         }
+
         let max_bytes = request.max_bytes.min(usize::try_from(self.settings.fetch_max_bytes).unwrap_or(0));
         let read = self.log.reader().read(offset, ends.log_end, max_bytes, true);
         let bytes = match read {

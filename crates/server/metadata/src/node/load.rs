@@ -44,8 +44,8 @@ pub(super) struct Loaded {
     pub(super) last_timestamp: WallTime,
     /// The bytes of log after the latest snapshot.
     pub(super) bytes_since_snapshot: u64,
-    /// The records of the bootstrap snapshot (KIP-1170), until the log has any. The first controller must append
-    /// them, because other nodes never fetch that snapshot.
+    /// The records of the bootstrap snapshot (KIP-1170), until the log has any records. The first controller must
+    /// append them to the log, because other nodes never fetch that snapshot.
     bootstrap: Vec<Bytes>,
 }
 
@@ -70,12 +70,14 @@ pub(super) fn load(
         bytes_since_snapshot: 0,
         bootstrap: Vec::new(),
     };
+
     if let Some(latest) = loaded.snapshots.last().copied() {
         loaded.load_snapshot(latest.id, log, files)?;
         if is_superseded(log, latest.id) {
             log.truncate_fully_and_start_at(latest.id.end_offset, now)?;
         }
     }
+
     let (start, covered) = (log.ends().log_start, loaded.committed_end);
     if start > covered {
         return Err(Error::Refused(format!(
@@ -109,11 +111,13 @@ impl Loaded {
             self.history.set_kraft_version(last_offset, snapshot.kraft_version);
             self.history.set_voters(last_offset, voters);
         }
+
         if id == SnapshotId::BOOTSTRAP {
             self.bootstrap = snapshot.records;
         } else {
             replay_snapshot(&mut self.state, id, snapshot.records, &log.dir().join(id.file_name()))?;
         }
+
         self.last_epoch = id.epoch;
         self.last_timestamp = snapshot.last_contained_log_timestamp;
         self.state.set_kraft_version(self.history.kraft_version());
@@ -136,6 +140,7 @@ impl Loaded {
         self.last_epoch = batch.epoch;
         self.last_timestamp = batch.timestamp;
         self.bytes_since_snapshot += batch.size as u64;
+
         match batch.content {
             Content::Control(records) => {
                 for (offset, record) in
@@ -146,7 +151,8 @@ impl Loaded {
             }
             Content::Data(records) => {
                 let bootstrap = std::mem::take(&mut self.bootstrap);
-                // Earlier releases applied the bootstrap snapshot without appending it.
+                // A log that does not begin with the bootstrap records was written by a release that applied the
+                // bootstrap snapshot without appending it.
                 if !bootstrap.is_empty() && !records.first().is_some_and(|(_, first)| begins_bootstrap(first))
                 {
                     replay_snapshot(&mut self.state, SnapshotId::BOOTSTRAP, bootstrap, path)?;
@@ -169,12 +175,14 @@ fn begins_bootstrap(value: &Bytes) -> bool {
     )
 }
 
+/// Reads the batches of a range of the log, and passes each to `take`.
 fn read_batches(
     log: &Log,
     offsets: Range<Offset>,
     mut take: impl FnMut(LogBatch) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (reader, mut from) = (log.reader(), offsets.start);
+    let reader = log.reader();
+    let mut from = offsets.start;
     while from < offsets.end {
         let read = reader.read(from, offsets.end, READ_BYTES, true).map_err(|error| match error {
             ReadError::Storage(error) => Error::Storage(error),
@@ -182,8 +190,9 @@ fn read_batches(
         })?;
         let Some(records) = read.records else { break };
         let bytes = records.to_bytes().map_err(|error| super::files::io_error("read", &log.dir(), error))?;
+
         let mut next = from;
-        // The last batch may be partial: it is read again.
+        // The last batch of a read may be partial, and is then read again in the next round.
         for batch in LogBatches::new(bytes.slice(..whole_batches(&bytes))) {
             let batch = batch.map_err(|error| Error::Quorum { path: log.dir().to_path_buf(), error })?;
             next = batch.end;

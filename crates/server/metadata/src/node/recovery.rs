@@ -5,8 +5,8 @@
 //!  rejoin   a halted node keeps its log, and compares it with the quorum's again at its next start
 //!  reset    a node's log ─► quarantine; the node fetches the quorum's log at its next start
 //! ```
-//! Invariant: none deletes the log that it replaces, which stays in the log directory as a `-stray`
-//! folder. Crash recovery runs only on copies, so describing a damaged log does not truncate it.
+//! Invariant: no command deletes the log that it replaces, which stays in the log directory as a `-stray` folder.
+//! Crash recovery runs only on copies, so describing a damaged log does not truncate it.
 //!
 //! The caller must hold the locks of the log directories.
 
@@ -51,15 +51,15 @@ pub struct StoredMetadata {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
-    /// The epoch of its last record.
+    /// The leader epoch of the log's last record.
     pub last_epoch: LeaderEpoch,
-    /// Its log end offset.
+    /// The log end offset.
     pub log_end: Offset,
-    /// The offset that the node knew to be committed. It is above `log_end` if the log is damaged.
+    /// The offset that the node knew to be committed, which is above `log_end` if the log is damaged.
     pub committed: Offset,
-    /// The names of its topics.
+    /// The names of the topics.
     pub topics: Vec<String>,
-    /// The ids of its voters.
+    /// The ids of the voters.
     pub voters: Vec<NodeId>,
     /// Whether the voters come from `controller.quorum.voters`.
     pub is_static: bool,
@@ -113,7 +113,9 @@ impl StoredMetadata {
         let reserved =
             [DirectoryId::MIGRATING, DirectoryId::UNASSIGNED, DirectoryId::LOST, DirectoryId::FULL];
         let is_absent = |id: DirectoryId| !present.contains(&id) && !reserved.contains(&id);
-        let ((_, loaded, _), mut outside) = (self.load_copy(now)?, Vec::new());
+
+        let (_, loaded, _) = self.load_copy(now)?;
+        let mut outside = Vec::new();
         for topic in loaded.state.image().topics() {
             for (index, partition) in topic.partitions.iter() {
                 if partition.directory(self.key.id).is_some_and(is_absent) {
@@ -138,12 +140,14 @@ impl StoredMetadata {
         if self.is_log_absent() {
             return Ok(inside);
         }
+
         let (_, loaded, _) = self.load_copy(now)?;
         let image = loaded.state.image();
         let Some(broker) = image.broker(self.key.id) else { return Ok(inside) };
         if broker.directories.iter().any(|id| !present.contains(id)) {
             return Ok(inside);
         }
+
         for topic in image.topics() {
             for (index, partition) in topic.partitions.iter() {
                 if partition.directory(self.key.id).is_some_and(|id| present.contains(&id)) {
@@ -163,6 +167,7 @@ impl StoredMetadata {
         if self.is_log_absent() {
             return Ok(partitions);
         }
+
         let (_, loaded, _) = self.load_copy(now)?;
         for topic in loaded.state.image().topics() {
             for (index, partition) in topic.partitions.iter() {
@@ -194,7 +199,8 @@ impl StoredMetadata {
         endpoints: Vec<Endpoint>,
         now: Now,
     ) -> Result<Option<PathBuf>, Error> {
-        let (summary, shown) = (source.summary(now)?, source.metadata_dir.display());
+        let summary = source.summary(now)?;
+        let shown = source.metadata_dir.display();
         let refuse = |reason: String| Err(Error::Refused(format!("{shown} {reason}")));
         if source.cluster_id != self.cluster_id {
             return refuse(format!("belongs to the cluster {}, not {}", source.cluster_id, self.cluster_id));
@@ -208,10 +214,13 @@ impl StoredMetadata {
                 self.key.id
             ));
         }
+
+        // The new log is built in a staging folder, and replaces this node's log only once it is complete.
         let staging = self.files().unused_stray(now);
         source.files().copy_log(&*self.disk, &staging)?;
         let (mut log, loaded, mut committed) = self.load(&self.disk, &staging, now)?;
         committed.set(committed.offset().min(log.ends().log_end))?;
+
         let state = source.files().read_state();
         let seen = state.ok().flatten().map_or(loaded.last_epoch, |state| state.leader_epoch);
         let epoch = LeaderEpoch(seen.max(loaded.last_epoch).0.saturating_add(EPOCH_GAP));
@@ -233,6 +242,7 @@ impl StoredMetadata {
             let batch = encode(epoch, log.staged_end(), records, metadata_version, now.wall);
             append(&mut log, epoch, batch.map_err(Error::Refused)?, now)?;
         }
+
         committed.sync()?;
         log.close(now)?;
         let previous = self.quarantine(now)?;
@@ -240,7 +250,7 @@ impl StoredMetadata {
         Ok(previous)
     }
 
-    /// Lets a halted node start again. It keeps its log, so it halts again if the quorum still lacks records
+    /// Lets a halted node start again. The node keeps its log, so it halts again if the quorum still lacks records
     /// that are committed here.
     ///
     /// # Errors
@@ -249,7 +259,8 @@ impl StoredMetadata {
         Committed::read(&self.disk, &log_dir(&self.metadata_dir))?.resume()
     }
 
-    /// Quarantines the log, so that the node fetches the quorum's. Returns its folder, if there was one.
+    /// Quarantines the log, so that the node fetches the quorum's log. Returns the quarantine folder, if there was a
+    /// log.
     ///
     /// The node can then no longer detect that the quorum's metadata is older. It would follow stale ISRs, which
     /// can lose acknowledged records.
@@ -257,7 +268,7 @@ impl StoredMetadata {
     /// # Errors
     /// The node is the only voter, or an I/O operation failed.
     pub fn reset(&self, now: Now) -> Result<Option<PathBuf>, Error> {
-        // A log that cannot be loaded is a reason to reset it.
+        // A log that cannot be loaded is a reason for a reset, so that error is ignored.
         let voters = self.summary(now).map_or_else(|_| self.static_voters.clone(), |summary| summary.voters);
         if voters == [self.key.id] {
             return Err(Error::Refused(format!(
@@ -288,6 +299,7 @@ impl StoredMetadata {
         Files::new(self.disk.clone(), log_dir(&self.metadata_dir))
     }
 
+    /// Renames the log's folder to a `-stray` folder, and returns its new path, or `None` if there is no log.
     fn quarantine(&self, now: Now) -> Result<Option<PathBuf>, Error> {
         let (dir, stray) = (log_dir(&self.metadata_dir), self.files().unused_stray(now));
         match self.disk.metadata(&dir) {

@@ -25,7 +25,11 @@ fn create(harness: &mut Harness, name: String) {
 }
 
 fn led_by(image: &Image, broker: NodeId) -> usize {
-    image.topics().flat_map(|topic| topic.partitions.values()).filter(|one| one.leader == broker).count()
+    image
+        .topics()
+        .flat_map(|topic| topic.partitions.values())
+        .filter(|partition| partition.leader == broker)
+        .count()
 }
 
 fn timed(what: &str, deed: impl FnOnce()) {

@@ -1,8 +1,8 @@
 //! Snapshot generation and retention for the metadata log.
 //!
-//! A snapshot is due after a configured number of record bytes, or after a configured interval if there are
-//! new records. To keep startup fast, one is also written when the log since the last snapshot is twice its
-//! size, and at a clean shutdown.
+//! A snapshot is due after a configured number of record bytes, or after a configured interval if there are new
+//! records. To keep startup fast, a snapshot is also written when the log since the last snapshot is twice the size of
+//! that snapshot, and at a clean shutdown.
 //!
 //! Old snapshots are deleted while log and snapshots together exceed `metadata.max.retention.bytes`, or when
 //! they are older than `metadata.max.retention.ms`. The newest is always kept, and the log start offset
@@ -21,7 +21,7 @@ use crate::error::Error;
 use crate::image::{Image, METADATA_VERSION};
 use crate::record_versions::record_version;
 
-/// Replaying less log than this does not slow startup noticeably.
+/// Below this many bytes of log, no snapshot is written to shorten replay, because startup is not noticeably slower.
 const REPLAY_BYTES_MIN: u64 = 1 << 20;
 /// A clean shutdown writes a snapshot if at least this many bytes follow the last one.
 const SHUTDOWN_SNAPSHOT_BYTES: u64 = 64 << 10;
@@ -34,10 +34,12 @@ pub(super) struct Snapshots {
     interval_ms: i64,
     retention_bytes: i64,
     retention_ms: i64,
-    /// Oldest first.
+    /// The snapshots on disk, oldest first.
     files: Vec<SnapshotFile>,
+    /// The bytes of committed records since the newest snapshot.
     bytes_since: u64,
     last_at: MonoTime,
+    /// The append time of the last committed record.
     last_timestamp: WallTime,
 }
 
@@ -57,7 +59,9 @@ impl Snapshots {
 
     /// Replaces the state after a reload from disk.
     pub(super) fn reloaded(&mut self, files: Vec<SnapshotFile>, bytes_since: u64, last_timestamp: WallTime) {
-        (self.files, self.bytes_since, self.last_timestamp) = (files, bytes_since, last_timestamp);
+        self.files = files;
+        self.bytes_since = bytes_since;
+        self.last_timestamp = last_timestamp;
     }
 
     /// Returns the snapshots that other replicas may fetch, oldest first.
@@ -110,6 +114,7 @@ impl Snapshots {
         if image.offset() == Offset::NONE || self.files.last().is_some_and(|newest| newest.id >= id) {
             return Ok(());
         }
+
         let content = snapshot(image, history, id, self.last_timestamp, now.wall);
         files.write_snapshot(id, &content)?;
         tracing::info!(end_offset = id.end_offset.0, bytes = content.len(), "metadata snapshot written");
@@ -135,6 +140,7 @@ impl Snapshots {
             if !too_large && !too_old {
                 break;
             }
+
             log.advance_log_start(next.id.end_offset)?;
             log.delete_old_segments(now)?;
             quorum.trim_to(next.id.end_offset);
@@ -157,6 +163,7 @@ fn snapshot(
     let (level, voters) = history.before(id.end_offset);
     let quorum = voters.filter(|_| level > 0).map(|voters| (level, voters));
     let metadata_version = image.feature(METADATA_VERSION);
+
     let mut writer = SnapshotWriter::new(id.epoch, now, last_timestamp, quorum);
     image.for_each_record(|record| {
         let mut value = wire::output::Output::new();

@@ -56,6 +56,7 @@ impl MetadataReplica {
             self.pending_upgrades.remove(&id);
             return Ok(Some(request));
         }
+
         let cluster_id = &self.settings.cluster_id;
         let (change, respond): (_, ResponseBuilder) = match &request.body {
             ControllerRequestBody::DescribeQuorum(body) => {
@@ -75,8 +76,8 @@ impl MetadataReplica {
             ControllerRequestBody::UpdateFeatures(body)
                 if self.pending_upgrades.remove(&id).is_none() && self.is_upgrade(body) =>
             {
-                // All levels change or none, so the controller checks the request before the quorum acts on
-                // it.
+                // Either all levels change or none does, so the controller checks the request before the quorum acts
+                // on it.
                 let (_, checked) = self.shard.leader_state().update_features(
                     self.shard.replicated_state().image(),
                     body,
@@ -90,6 +91,7 @@ impl MetadataReplica {
             }
             _ => return Ok(Some(request)),
         };
+
         match change {
             Ok(change) => {
                 self.pending_voter_changes.insert(id, respond);
@@ -114,11 +116,14 @@ impl MetadataReplica {
     pub(super) fn on_voter_change(&mut self, id: u64, outcome: Result<(), Refusal>) {
         let respond =
             self.pending_voter_changes.remove(&id).expect("each voter change has a pending request");
+
+        // Once Raft has upgraded `kraft.version`, the request goes to the controller for its other features.
         if outcome.is_ok()
             && let Some(request) = self.pending_upgrades.get(&id)
         {
             return self.submitted.push((id, request.clone()));
         }
+
         self.pending_upgrades.remove(&id);
         let response = match outcome {
             Err(Refusal { code: ErrorCode::NOT_LEADER_OR_FOLLOWER, .. }) => Err(ErrorCode::NOT_CONTROLLER),

@@ -24,7 +24,7 @@ pub(crate) fn length(value: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::INVALID_CONFIG, message))
 }
 
-/// Validates the complete set of configs that a resource would have. Its existence is checked last.
+/// Validates the complete set of configs that a resource would have. The resource's existence is checked last.
 pub(super) fn resource(
     image: &Image,
     layers: &Layers,
@@ -68,6 +68,7 @@ pub(super) fn resource(
     }
 }
 
+/// Checks the name of a group's dead-letter topic, if the group sets one.
 fn dead_letter_topic(image: &Image, overrides: &Properties, layers: &Layers) -> Result<(), ConfigError> {
     let Some(name) = overrides.get("errors.deadletterqueue.topic.name") else { return Ok(()) };
     let prefix = match image.config(&Resource::broker("")).get("errors.deadletterqueue.topic.name.prefix") {
@@ -81,6 +82,7 @@ fn dead_letter_topic(image: &Image, overrides: &Properties, layers: &Layers) -> 
     group::check_dead_letter_topic(name.trim(), &prefix)
 }
 
+/// Checks the name of a broker resource: empty for the cluster-wide default, or the id of a registered node.
 fn broker(image: &Image, name: &str) -> Result<(), Refusal> {
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::INVALID_REQUEST, message));
     if name.is_empty() {

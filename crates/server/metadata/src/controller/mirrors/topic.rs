@@ -17,10 +17,11 @@ use crate::image::{Image, METADATA_VERSION, Partition, Resource};
 
 /// How far the leader epochs are raised above the source's, so that few of its elections need another raise.
 const EPOCH_MARGIN: i32 = 100;
-/// How far they are raised when mirroring stops. The source may go on, and no epoch may name records of both clusters.
-/// Stored Streams and SQL state detects a stop by this step (`streams::history`), so it must not shrink.
+/// How far the leader epochs are raised when mirroring stops. The source may go on, and no epoch may name records of
+/// both clusters. Stored Streams and SQL state detects a stop by this step (`streams::history`), so the margin must
+/// not shrink.
 const STOP_EPOCH_MARGIN: i32 = 100_000;
-/// Further losses widen the last range.
+/// The most ranges of lost offsets that are stored for a partition. Further losses widen the last range.
 const LOST_RANGES_MAX: usize = 100;
 
 /// A topic with the commands of one request applied to it.
@@ -28,7 +29,7 @@ pub(in crate::controller) struct TopicDraft<'a> {
     image: &'a Image,
     name: &'a str,
     now: WallTime,
-    /// `None` for a new topic, unless it gets the id of the source's.
+    /// The topic id. `None` for a new topic, unless it gets the id of the source's topic.
     pub(in crate::controller) id: Option<TopicId>,
     pub(in crate::controller) partitions: BTreeMap<i32, Partition>,
     mirror: Option<TopicMirror>,
@@ -54,17 +55,24 @@ impl<'a> TopicDraft<'a> {
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), Refusal> {
         let Some(topic) = image.topic_by_name(name) else { return refuse("The topic does not exist.") };
-        let partitions = topic.partitions.iter().map(|(index, one)| (index.0, Partition::clone(one)));
+        let partitions =
+            topic.partitions.iter().map(|(index, partition)| (index.0, Partition::clone(partition)));
         let mut draft = Self { id: Some(topic.id), ..Self::new(image, name, partitions.collect(), now) };
-        commands.into_iter().try_for_each(|command| draft.apply(command))?;
+        for command in commands {
+            draft.apply(command)?;
+        }
+
         records.extend(draft.config_records());
-        // A PartitionChangeRecord can raise an epoch only by one. Kafka also replays a PartitionRecord over an existing partition.
+
+        // A PartitionChangeRecord can raise a leader epoch only by one, so a raised partition gets a whole
+        // PartitionRecord. Kafka also replays that record over an existing partition.
         for ((index, after), before) in draft.partitions.iter_mut().zip(topic.partitions.values()) {
             if after.leader_epoch != before.leader_epoch {
                 after.partition_epoch += 1;
                 records.push(after.to_record(topic.id.0, *index, image.feature(METADATA_VERSION)).into());
             }
         }
+
         let next_producer_id =
             draft.mirror.and_then(|mirror| mirror.stop).map_or(0, |stop| stop.skipped_producer_ids.end);
         if next_producer_id > image.next_producer_id().0
@@ -80,7 +88,8 @@ impl<'a> TopicDraft<'a> {
 
     /// Returns the records of the stored state that has changed.
     pub(in crate::controller) fn config_records(&self) -> Vec<MetadataRecord> {
-        let (resource, mut records) = (Resource::topic(self.name), Vec::new());
+        let resource = Resource::topic(self.name);
+        let mut records = Vec::new();
         if self.mirror != self.image.topic_mirror(self.name) {
             records.push(config_record(&resource, PREFIX, self.mirror.as_ref().map(encode)));
         }
@@ -93,11 +102,13 @@ impl<'a> TopicDraft<'a> {
         records
     }
 
+    /// Applies one command to the draft, or refuses it if it does not fit the topic's mirror state.
     pub(in crate::controller) fn apply(&mut self, command: TopicCommand) -> Result<(), Refusal> {
         let exists = self.image.topic_by_name(self.name).is_some();
         let owner = self.mirror.as_ref().map(|topic| topic.mirror.clone());
         let is_reserved_by = |mirror: &str| owner == Some(reservation(mirror));
         let is_new = self.id.is_none();
+
         match (command, &mut self.mirror) {
             (TopicCommand::Create { mirror, id }, _)
                 if is_new && (owner.is_none() || is_reserved_by(&mirror)) =>
@@ -131,21 +142,27 @@ impl<'a> TopicDraft<'a> {
                     return refuse("It has been reversed or promoted since the other cluster took over.");
                 }
                 self.raise_epochs(stop_epoch, EPOCH_MARGIN)?;
-                // This check is the last, so that a reversal can be validated before its mirror exists.
+                // The mirror's existence is checked last, so that a reversal can be validated before its mirror
+                // exists.
                 find(self.image, &mirror)?;
-                self.stored.values_mut().for_each(|stored| *stored = PartitionMirror::default());
+                for stored in self.stored.values_mut() {
+                    *stored = PartitionMirror::default();
+                }
                 self.attach(mirror, State::Truncating);
                 Ok(())
             }
             (_, None) => refuse("It is not a mirror topic."),
             (TopicCommand::ExpectVersion(version), Some(mirror)) if mirror.version == version => Ok(()),
             (TopicCommand::ExpectLeader { partition, leader_epoch }, _)
-                if self.partitions.get(&partition).is_some_and(|one| one.leader_epoch.0 == leader_epoch) =>
+                if self
+                    .partitions
+                    .get(&partition)
+                    .is_some_and(|state| state.leader_epoch.0 == leader_epoch) =>
             {
                 Ok(())
             }
             (TopicCommand::ExceedEpoch(epoch), _) => {
-                if self.partitions.values().any(|one| one.leader_epoch.0 <= epoch) {
+                if self.partitions.values().any(|state| state.leader_epoch.0 <= epoch) {
                     self.raise_epochs(epoch, EPOCH_MARGIN)?;
                 }
                 Ok(())
@@ -169,6 +186,7 @@ impl<'a> TopicDraft<'a> {
         }
     }
 
+    /// Returns the state in which the mirror's new topics start, or refuses if the mirror is paused or stopped.
     fn state_of_new_topics(&self, mirror: &str) -> Result<State, Refusal> {
         match find(self.image, mirror)?.state {
             state @ (State::Mirroring | State::Promoting) => Ok(state),
@@ -183,18 +201,24 @@ impl<'a> TopicDraft<'a> {
         }
     }
 
+    /// Makes the topic belong to the mirror `name`, in this state.
     fn attach(&mut self, name: String, state: State) {
         let mut mirror = TopicMirror::default();
-        // The version differs from those of an earlier topic of this name.
-        (mirror.mirror, mirror.state, mirror.version) = (name, state, self.now.0);
-        (mirror.since_ms, mirror.has_source_id) = (self.now.0, self.id.is_some());
+        mirror.mirror = name;
+        mirror.state = state;
+        // The version starts at the current time, so that it differs from those of an earlier topic of this name.
+        mirror.version = self.now.0;
+        mirror.since_ms = self.now.0;
+        mirror.has_source_id = self.id.is_some();
         mirror.truncation = (state == State::Truncating).then_some(mirror.version);
         self.mirror = Some(mirror);
     }
 
+    /// Moves the topic from `state` to the state that `action` leads to, and fences the operations of the old state.
     fn act(&mut self, state: State, action: Action) -> Result<(), Refusal> {
         use State::{Mirroring, Paused, Promoting, Stopped, Stopping, Truncating};
         let mut stop = self.mirror.as_ref().and_then(|mirror| mirror.stop.clone());
+
         let next = match (state, action) {
             (Stopped, Action::Failover)
             | (Promoting | Stopping | Stopped, Action::Promote)
@@ -202,7 +226,9 @@ impl<'a> TopicDraft<'a> {
             (Promoting, Action::CancelPromotion) => Mirroring,
             (_, Action::CancelPromotion) => return Ok(()),
             (Stopping, Action::Failover) => {
-                stop.iter_mut().for_each(|stop| stop.is_planned = false);
+                if let Some(stop) = &mut stop {
+                    stop.is_planned = false;
+                }
                 Stopping
             }
             (Stopping, Action::Complete) => Stopped,
@@ -225,11 +251,15 @@ impl<'a> TopicDraft<'a> {
                 Stopping
             }
             (_, Action::Resume { truncate, accept_loss }) => {
-                self.stored.values_mut().for_each(|stored| resume(stored, truncate, accept_loss));
+                for stored in self.stored.values_mut() {
+                    resume(stored, truncate, accept_loss);
+                }
                 if truncate || state == Truncating { Truncating } else { Mirroring }
             }
             (Truncating, Action::Complete) => {
-                self.stored.values_mut().for_each(|stored| stored.truncate_to = None);
+                for stored in self.stored.values_mut() {
+                    stored.truncate_to = None;
+                }
                 Mirroring
             }
             (_, Action::FollowUncleanElection) => Truncating,
@@ -241,11 +271,15 @@ impl<'a> TopicDraft<'a> {
             (_, Action::Promote) => Promoting,
             _ => return Err(reserved()),
         };
+
         assert!(state.may_become(next), "{action:?} must not lead from {state:?} to {next:?}");
         assert_eq!(stop.is_some(), matches!(next, Stopping | Stopped), "a topic has a stop until it rejoins");
+
         let mirror = self.mirror.as_mut().expect("it has a state");
         mirror.is_rejoining = next == Truncating && (state == Stopped || mirror.is_rejoining);
-        (mirror.state, mirror.version, mirror.stop) = (next, mirror.version + 1, stop);
+        mirror.state = next;
+        mirror.version += 1;
+        mirror.stop = stop;
         if state == Truncating || next == Truncating {
             mirror.truncation = Some(mirror.version);
         }
@@ -257,21 +291,23 @@ impl<'a> TopicDraft<'a> {
         self.partitions.values().map(|partition| partition.leader_epoch.0).max().unwrap_or(0)
     }
 
-    /// Raises all leader epochs to at least `epoch + margin`, and returns that.
+    /// Raises all leader epochs to at least `epoch + margin`, and returns that sum.
     fn raise_epochs(&mut self, epoch: i32, margin: i32) -> Result<i32, Refusal> {
-        // Elections need room above it.
+        // Later elections need room above the new epoch.
         let Some(least) =
             epoch.checked_add(margin).filter(|least| *least < i32::MAX - 100 * STOP_EPOCH_MARGIN)
         else {
             return refuse(format!("The leader epoch {epoch} is too high."));
         };
-        self.partitions
-            .values_mut()
-            .for_each(|one| one.leader_epoch = one.leader_epoch.max(LeaderEpoch(least)));
+
+        for partition in self.partitions.values_mut() {
+            partition.leader_epoch = partition.leader_epoch.max(LeaderEpoch(least));
+        }
         Ok(least)
     }
 }
 
+/// Prepares a stopped partition to mirror again: it is truncated to the offset at which it stopped.
 fn rejoin(stored: &mut PartitionMirror) {
     // A partition that was added after the stop has nothing in common with the source's.
     let stopped_at = stored.stopped_at.take().unwrap_or(0);
@@ -282,19 +318,23 @@ fn rejoin(stored: &mut PartitionMirror) {
     resume(stored, true, false);
 }
 
+/// Clears a partition's failure. With `truncate`, a partition that missed tombstones is copied again from the start.
+/// With `accept_loss`, its recorded losses are forgotten.
 fn resume(stored: &mut PartitionMirror, truncate: bool, accept_loss: bool) {
     stored.failure = None;
     if truncate && std::mem::take(&mut stored.missed_tombstones) {
         stored.truncate_to = Some(0);
     }
     if accept_loss {
-        (stored.begin, stored.missed_tombstones) = (stored.position(0), false);
+        stored.begin = stored.position(0);
+        stored.missed_tombstones = false;
         stored.lost.clear();
         stored.keeps_records = false;
         stored.skipped = None;
     }
 }
 
+/// Applies a change that a partition's leader reports.
 fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Result<(), Refusal> {
     match change {
         PartitionChange::Begin(offset @ 0..) => {
@@ -330,8 +370,9 @@ fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Re
         PartitionChange::Failure(text) => stored.failure = Some(format!("{text:.1000}")),
         PartitionChange::TruncateTo(offset @ 0..) => stored.truncate_to = Some(offset),
         PartitionChange::StoppedAt { offset, last_epoch, aborted_from } => {
-            (stored.stopped_at, stored.last_epoch, stored.aborted_from) =
-                (Some(offset), last_epoch, aborted_from);
+            stored.stopped_at = Some(offset);
+            stored.last_epoch = last_epoch;
+            stored.aborted_from = aborted_from;
         }
         _ => return Err(reserved()),
     }

@@ -61,6 +61,7 @@ impl CreateTopics<'_> {
                 && self.access.may_create(&topic.name)
         };
         let topics: Vec<_> = request.topics.iter().filter(considered).collect();
+
         let mut response = CreateTopicsResponse::default();
         match self.check_size(&topics).and_then(|()| self.create_all(&topics, &mut response)) {
             Ok(records) => {
@@ -111,7 +112,8 @@ impl CreateTopics<'_> {
         Ok(records)
     }
 
-    /// `earlier` are the records of the request's topics before this one.
+    /// Validates one topic, and returns its records and result. `earlier` has the records of the topics before it in
+    /// the request.
     fn create(
         &mut self,
         topic: &CreatableTopic,
@@ -124,28 +126,46 @@ impl CreateTopics<'_> {
             self.check_name(&topic.name)?;
             self.check_letter_case(&topic.name, earlier)?;
         }
+
         let overrides = self.check_configs(topic)?;
         let mut partitions = self.partitions(topic)?;
+
+        // A topic that is restored from tiered storage, or created by a mirror, may bring its own id and leader
+        // epochs.
         let restore = overrides.get(RESTORE).and_then(|value| value.parse::<Restore>().ok());
         if let Some(restore) = restore {
             self.check_given_id(restore.topic_id, earlier)?;
-            partitions.values_mut().for_each(|partition| partition.leader_epoch = restore.leader_epoch);
+            for partition in partitions.values_mut() {
+                partition.leader_epoch = restore.leader_epoch;
+            }
         }
-        let (mut id, mut mirror_records) = (restore.map(|restore| restore.topic_id), Vec::new());
+        let mut id = restore.map(|restore| restore.topic_id);
+        let mut mirror_records = Vec::new();
         if !commands.is_empty() {
             let mut draft = TopicDraft::new(self.image, &topic.name, partitions, self.now);
-            commands.into_iter().try_for_each(|command| draft.apply(command))?;
-            draft.id.into_iter().try_for_each(|id| self.check_given_id(id, earlier))?;
-            (mirror_records, id, partitions) = (draft.config_records(), draft.id, draft.partitions);
+            for command in commands {
+                draft.apply(command)?;
+            }
+            if let Some(id) = draft.id {
+                self.check_given_id(id, earlier)?;
+            }
+            mirror_records = draft.config_records();
+            id = draft.id;
+            partitions = draft.partitions;
         }
+
         self.access.admit_mutations(partitions.len())?;
         if id.is_some() {
             // A deleted topic may have had this id, and a node that finds a lower partition epoch in a snapshot halts.
-            // Each rise of an epoch takes a record.
+            // Each rise of an epoch takes a record, so the current metadata offset is at least as high as any earlier
+            // epoch.
             let epoch = self.image.offset().0.clamp(0, i64::from(i32::MAX / 2)) as i32;
-            partitions.values_mut().for_each(|partition| partition.partition_epoch = epoch);
+            for partition in partitions.values_mut() {
+                partition.partition_epoch = epoch;
+            }
         }
         let id = id.unwrap_or_else(|| self.generate_topic_id());
+
         let result = self.success(topic, id, &partitions, &overrides);
         let metadata_version = self.image.feature(METADATA_VERSION);
         let mut records = Vec::new();
@@ -162,6 +182,8 @@ impl CreateTopics<'_> {
         records.extend(partitions.iter().map(|(index, partition)| {
             MetadataRecord::Partition(partition.to_record(id.0, *index, metadata_version))
         }));
+
+        // The producer ids that a restored topic has used must not be allocated again.
         let reserved = |record: &MetadataRecord| match record {
             MetadataRecord::ProducerIds(record) => Some(record.next_producer_id),
             _ => None,
@@ -179,8 +201,8 @@ impl CreateTopics<'_> {
         Ok(CreatedTopic { records, result })
     }
 
-    /// A chosen id exposes whatever the store holds under the topic's name and id, so it needs ALTER_CONFIGS on
-    /// the cluster.
+    /// Checks a topic id that the request chose. Such an id exposes whatever the object store holds under the topic's
+    /// name and id, so choosing one needs ALTER_CONFIGS on the cluster.
     fn check_given_id(&self, id: TopicId, earlier: &[MetadataRecord]) -> Result<(), Refusal> {
         self.access.check_alter_configs(ResourceType::Broker.number(), "")?;
 
@@ -210,7 +232,8 @@ impl CreateTopics<'_> {
         }
     }
 
-    /// Where file names ignore case, the partitions of `A` and `a` would need the same directories.
+    /// Refuses a name that differs from another topic's only in letter case, if the file system ignores case. The
+    /// partitions of `A` and `a` would need the same directories.
     fn check_letter_case(&self, name: &str, earlier: &[MetadataRecord]) -> Result<(), Refusal> {
         if !self.settings.ignores_case {
             return Ok(());
@@ -230,6 +253,7 @@ impl CreateTopics<'_> {
         Err(Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
     }
 
+    /// Validates the topic's configs, and returns them without the mirror commands.
     fn check_configs(&self, topic: &CreatableTopic) -> Result<Properties, Refusal> {
         let invalid = |message: String| Refusal::new(ErrorCode::INVALID_CONFIG, message);
         let without_value = topic.configs.iter().filter(|config| config.value.is_none());
@@ -238,6 +262,7 @@ impl CreateTopics<'_> {
             let names = without_value.join(",");
             return Err(invalid(format!("Null value not supported for topic configs: {names}")));
         }
+
         let pair = |name: &String, value: &String| (name.clone(), value.clone());
         let overrides: Properties = topic
             .configs
@@ -245,6 +270,7 @@ impl CreateTopics<'_> {
             .filter(|config| !config.name.starts_with(reports::mirrors::PREFIX))
             .filter_map(|config| config.value.as_ref().map(|value| pair(&config.name, value)))
             .collect();
+
         overrides.values().try_for_each(|value| configs::validation::length(value))?;
         topic_config::check(&overrides, &self.layers())
             .and_then(|()| schema_validation::check_topic(&topic.name, &overrides))
@@ -257,10 +283,12 @@ impl CreateTopics<'_> {
         self.settings.layers(self.image, self.local)
     }
 
+    /// Returns the topic's partitions, from its manual assignment or from the replica placer.
     fn partitions(&mut self, topic: &CreatableTopic) -> Result<BTreeMap<i32, Partition>, Refusal> {
         if !topic.assignments.is_empty() {
             return self.assigned_partitions(topic);
         }
+
         if topic.replication_factor < -1 || topic.replication_factor == 0 {
             return Err(Refusal::new(
                 ErrorCode::INVALID_REPLICATION_FACTOR,
@@ -273,12 +301,14 @@ impl CreateTopics<'_> {
                 "Number of partitions was set to an invalid non-positive value.",
             ));
         }
+
         let or_default = |requested: i32, default: i32| if requested == -1 { default } else { requested };
         let count = or_default(topic.num_partitions, self.settings.num_partitions);
         let factor = match topic.replication_factor {
             -1 => self.settings.default_replication_factor,
             requested => requested,
         };
+
         let cannot = |reason: String| {
             let message = format!("Unable to replicate the partition {factor} time(s): {reason}");
             Refusal::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)
@@ -306,6 +336,7 @@ impl CreateTopics<'_> {
         if topic.num_partitions != -1 {
             return Err(given("numPartitions"));
         }
+
         let invalid = |message: String| Refusal::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message);
         let mut partitions = BTreeMap::new();
         let mut factor = None;
@@ -327,6 +358,7 @@ impl CreateTopics<'_> {
             })?;
             partitions.insert(index, partition);
         }
+
         if !partitions.keys().copied().eq(0..partitions.len() as i32) {
             return Err(invalid("partitions should be a consecutive 0-based integer sequence".to_owned()));
         }
@@ -362,6 +394,7 @@ impl CreateTopics<'_> {
                 ..result
             };
         }
+
         let configs =
             self.layers().created_topic(overrides).into_iter().map(|config| CreatableTopicConfigs {
                 name: config.name.to_owned(),
@@ -372,7 +405,10 @@ impl CreateTopics<'_> {
             });
         CreatableTopicResult {
             num_partitions: partitions.len() as i32,
-            replication_factor: partitions.values().next().map_or(-1, |one| one.replicas.len() as i16),
+            replication_factor: partitions
+                .values()
+                .next()
+                .map_or(-1, |partition| partition.replicas.len() as i16),
             configs: Some(configs.collect()),
             ..result
         }

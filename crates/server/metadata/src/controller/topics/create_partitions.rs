@@ -37,6 +37,7 @@ impl CreatePartitions<'_> {
         let duplicates: BTreeSet<&str> = names.filter(|name| !seen.insert(*name)).collect();
         let invalid = Refusal::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.");
         let mut results: Vec<_> = duplicates.iter().map(|name| result(name, Err(invalid.clone()))).collect();
+
         let mut records = Vec::new();
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
             let outcome = if self.access.may_alter(&topic.name) {
@@ -53,6 +54,7 @@ impl CreatePartitions<'_> {
                 );
             }
         }
+
         let response = CreatePartitionsResponse { results, throttle_time_ms: self.access.throttle_time_ms() };
         (if request.validate_only { Vec::new() } else { records }, response)
     }
@@ -74,12 +76,14 @@ impl CreatePartitions<'_> {
             let message = "The topic is a read-only mirror. Add partitions at its source.";
             return Err(Refusal::new(ErrorCode::POLICY_VIOLATION, message));
         }
+
         let factor = topic.partition(PartitionIndex(0)).map_or(0, |partition| partition.replicas.len());
         let first = topic.partitions.len() as i32;
         let partitions = match &request.assignments {
             Some(assignments) => self.assigned(assignments, factor, first)?,
             None => self.placed(additional, factor)?,
         };
+
         self.access.admit_mutations(partitions.len())?;
         let metadata_version = self.image.feature(METADATA_VERSION);
         records.extend(partitions.iter().zip(first..).map(|(partition, index)| {

@@ -43,6 +43,7 @@ impl DeleteTopics<'_> {
         if !self.settings.delete_topic_enable {
             return (Vec::new(), refuse_all(request, self.disabled()));
         }
+
         let results = &mut response.responses;
         let mut requested = collect_topics(request, results);
         let mut to_delete = self.find_ids(&requested, results);
@@ -50,6 +51,7 @@ impl DeleteTopics<'_> {
         if to_delete.len() > RECORDS_PER_REQUEST_MAX {
             return (Vec::new(), refuse_all(request, too_many_records()));
         }
+
         let mut records = Vec::new();
         for (id, name) in &to_delete {
             let partitions = self.image.topic_by_id(*id).map_or(0, |topic| topic.partitions.len());
@@ -150,7 +152,9 @@ fn collect_topics<'a>(
 ) -> RequestedTopics<'a> {
     let mut requested = RequestedTopics::default();
     let invalid = |message: &str| Refusal::new(ErrorCode::INVALID_REQUEST, message);
-    request.topic_names.iter().for_each(|name| requested.add_name(name));
+    for name in &request.topic_names {
+        requested.add_name(name);
+    }
     for topic in &request.topics {
         let id = TopicId(topic.topic_id);
         match topic.name.as_deref() {
@@ -164,6 +168,7 @@ fn collect_topics<'a>(
             }
         }
     }
+
     for name in &requested.duplicate_names {
         results.push(failure(Some(name), TopicId::ZERO, invalid("Duplicate topic name.")));
     }

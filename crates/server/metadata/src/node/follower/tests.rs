@@ -71,7 +71,7 @@ impl Follower {
                 Some(waiting) => waiting,
                 None => match self.ask(leader) {
                     Some(reply) => reply,
-                    // It is backing off after a failed fetch.
+                    // The replica is backing off after a failed fetch.
                     None => {
                         leader.advance(1000);
                         continue;
@@ -238,7 +238,7 @@ fn the_first_image_after_a_restart_has_all_committed_records() {
     leader.submit(create("a", 1));
     follower.catch_up(&mut leader);
     assert_eq!(follower.names(), ["a"]);
-    // It restarts with uncommitted records in its log.
+    // The replica restarts with uncommitted records in its log.
     leader.sync = false;
     leader.submit(create("b", 1));
     follower.catch_up(&mut leader);
@@ -287,7 +287,7 @@ fn a_broker_below_the_log_start_offset_fetches_a_snapshot() {
     let mut late = Follower::new(leader.now);
     late.catch_up(&mut leader);
     assert_same(&late, &mut leader);
-    // It restarts with a snapshot of all committed records, followed by uncommitted ones in its log.
+    // The replica restarts with a snapshot of all committed records, followed by uncommitted ones in its log.
     leader.sync = false;
     leader.submit(create("after", 1));
     late.catch_up(&mut leader);
