@@ -14,6 +14,7 @@ use crate::host::{Connection, Host};
 /// The timeout of all requests but fetches.
 pub(crate) const TIMEOUT_MS: i32 = 10_000;
 
+/// A request type that is paired with its response type.
 pub(crate) trait Api {
     type Response;
     fn into_request(self) -> Request;
@@ -100,6 +101,7 @@ impl Channel {
         self.call_up_to(i16::MAX, request).await
     }
 
+    /// Sends a request in the highest version that both sides support, but not above `version`.
     pub(crate) async fn call_up_to<R: Api>(&self, version: i16, request: R) -> Result<R::Response> {
         let response = self.connection.call(request.into_request(), version, self.timeout_ms).await;
         let response =
@@ -108,6 +110,7 @@ impl Channel {
     }
 }
 
+/// The connections to the brokers of one cluster, which are opened on first use.
 pub(crate) struct Connections {
     host: Rc<dyn Host>,
     login: Option<Properties>,

@@ -1,7 +1,7 @@
 //! The work that one broker does for a whole mirror.
 //!
-//! It keeps nothing that the next coordinator needs. Two may run at once for a moment, so its commands name the version
-//! of the state that they are based on.
+//! The coordinator keeps nothing that the next coordinator needs. Two coordinators may run at once for a moment, so
+//! each command names the version of the state that it is based on.
 
 mod acls;
 mod configs;
@@ -34,6 +34,7 @@ use crate::source::Metadata;
 pub(crate) use configs::overrides;
 pub(crate) use own_groups::unread_by_own_groups;
 
+/// The setting that says where the copies of the first topics begin.
 const START_AT: &str = "start.at";
 /// The pause after a failed step.
 const RETRY_MS: i64 = 1000;
@@ -42,42 +43,47 @@ const SENTENCES_MAX: usize = 100;
 /// The most ACLs or groups that one note names.
 const NAMED_MAX: usize = 20;
 
+/// The state of one mirror's coordinator, which its concurrent loops share.
 pub(crate) struct Coordinator {
     mirror: Rc<Mirror>,
     started_at: MonoTime,
-    /// Held while topics, configs and ACLs are copied.
+    /// A lock that is held while topics, configs and ACLs are copied.
     syncing: Mutex<()>,
+    /// The findings of the last successful comparison with the source.
     findings: RefCell<Findings>,
+    /// The version of the mirror's definition for which the last conclusive comparison ran.
     synced_version: Cell<i64>,
     source_error: RefCell<Option<Error>>,
     synced_at: Cell<MonoTime>,
-    /// Since when each comparison has had [`Findings::transient_problems`].
+    /// Since when every comparison has had [`Findings::transient_problems`].
     failing_since: Cell<Option<MonoTime>>,
     groups: groups::GroupCopies,
     waiting_for: RefCell<BTreeMap<&'static str, Vec<String>>>,
-    /// See [`TopicReport::uncopied`].
+    /// For each stopped topic, the offsets that only the source has: see [`TopicReport::uncopied`].
     uncopied: RefCell<BTreeMap<String, BTreeMap<i32, Range<i64>>>>,
 }
 
 /// What a comparison with the source has left to do.
 #[derive(Clone, Default)]
 struct Findings {
-    /// Each with its topic, or an empty name. They hold up its promotion.
+    /// The problems, each with the name of its topic, or with an empty name if it concerns the whole mirror. A problem
+    /// holds up the promotion of its topic.
     problems: Vec<(String, String)>,
-    /// Like `problems`, but elections and restarts cause them too. They are reported only if they last.
+    /// Problems that elections and restarts cause too, and that are therefore reported only if they last.
     transient_problems: Vec<(String, String)>,
     notes: Vec<String>,
     /// What the source has that is not copied, because mirroring is paused or has stopped.
     missed: Vec<String>,
-    /// The selected topics of the source that have no copy, for the same reasons.
+    /// The selected topics of the source that have no copy, because mirroring is paused or has stopped.
     uncopied_topics: Vec<String>,
     /// Why a stopped topic cannot follow the source again.
     rejoin_refusals: BTreeMap<String, String>,
-    /// Something was created, or failed in a way that may pass.
+    /// Whether the comparison should be repeated soon: something was created, or failed in a way that may pass.
     is_unsettled: bool,
 }
 
 impl Findings {
+    /// Records that `what` went wrong for a topic, as a transient or a lasting problem.
     fn fail(&mut self, topic: &str, what: &str, error: &Error) {
         let problem = (topic.to_owned(), format!("{what}: {error}"));
         if error.is_transient() {
@@ -88,7 +94,8 @@ impl Findings {
         }
     }
 
-    /// Turns transient problems into problems once they have lasted for [`STALE_MS`]. Returns since when there are any.
+    /// Turns transient problems into problems once they have lasted for [`STALE_MS`]. Returns since when there have
+    /// been transient problems, or `None` if there is none.
     fn report_lasting(&mut self, failing_since: Option<MonoTime>, now: MonoTime) -> Option<MonoTime> {
         if self.transient_problems.is_empty() {
             return None;
@@ -100,29 +107,30 @@ impl Findings {
         Some(since)
     }
 
-    /// Returns whether a command that waits for a comparison should get this one, and not the next.
+    /// Returns whether a command that waits for a comparison should get these findings, and not wait for the next.
     fn is_conclusive(&self) -> bool {
         !self.is_unsettled || !self.problems.is_empty()
     }
 }
 
+/// Runs the coordinator of one mirror, until the future is dropped.
 pub(crate) async fn run(mirror: Rc<Mirror>) {
-    let (syncing, findings, synced_version, source_error, groups, waiting_for, uncopied) = Default::default();
     let started_at = mirror.local.now();
     let this = Rc::new(Coordinator {
         mirror,
         started_at,
-        syncing,
-        findings,
-        synced_version,
-        source_error,
+        syncing: Mutex::default(),
+        findings: RefCell::default(),
+        synced_version: Cell::default(),
+        source_error: RefCell::default(),
         synced_at: started_at.into(),
         failing_since: Cell::default(),
-        groups,
-        waiting_for,
-        uncopied,
+        groups: groups::GroupCopies::default(),
+        waiting_for: RefCell::default(),
+        uncopied: RefCell::default(),
     });
     this.mirror.coordinator.replace(Rc::downgrade(&this));
+
     join5(
         this.keep_synced(),
         this.keep_groups_copied(),
@@ -139,14 +147,21 @@ fn is_following(state: State) -> bool {
 }
 
 impl Coordinator {
+    /// Compares the mirror with its source at each refresh interval, sooner after an unsettled comparison, and at once
+    /// when the state of the mirror or of one of its topics changes.
     async fn keep_synced(&self) {
-        let (mirror, states) = (&self.mirror, |view: &View| {
-            (view.definition.version, Vec::from_iter(view.topics.values().map(|one| one.stored.version)))
-        });
+        let mirror = &self.mirror;
+        let states = |view: &View| {
+            let topic_versions = Vec::from_iter(view.topics.values().map(|topic| topic.stored.version));
+            (view.definition.version, topic_versions)
+        };
+
         loop {
             let before = states(&mirror.view());
             let is_settled = self.sync().await.is_ok_and(|(_, findings)| !findings.is_unsettled);
-            let (since, limit_ms) = (mirror.local.now(), if is_settled { i64::MAX } else { RETRY_MS });
+
+            let since = mirror.local.now();
+            let limit_ms = if is_settled { i64::MAX } else { RETRY_MS };
             while let left @ 1.. = mirror.refresh_interval_ms().min(limit_ms) - mirror.local.ms_since(since)
                 && states(&mirror.view()) == before
             {
@@ -160,6 +175,7 @@ impl Coordinator {
         let _syncing = self.syncing.lock().await;
         let version = self.mirror.view().definition.version;
         let mut result = self.compare_with_source().await;
+
         self.source_error.replace(result.as_ref().err().cloned());
         if let Ok((_, findings)) = &mut result {
             let now = self.mirror.local.now();
@@ -167,30 +183,37 @@ impl Coordinator {
             self.findings.replace(findings.clone());
             self.synced_at.set(now);
         }
+
         if result.as_ref().map_or(true, |(_, findings)| findings.is_conclusive()) {
             self.synced_version.set(version);
         }
         result
     }
 
+    /// Brings this cluster in line with the source as far as the mirror's state allows, and returns the source's
+    /// metadata with what remains to be reported.
     async fn compare_with_source(&self) -> Result<(Metadata, Findings)> {
-        let (mirror, mut findings) = (&*self.mirror, Findings::default());
+        let mirror = &*self.mirror;
+        let mut findings = Findings::default();
         let mut source = mirror.source.metadata(None).await?;
         let view = mirror.view();
         mirror.source.add_denied_topics(&mut source, view.topics.keys()).await?;
+
         if source.cluster_id == view.image.cluster_id() {
             return Err(Error::OwnCluster);
         }
         if !view.definition.settings.contains_key(SOURCE_CLUSTER_ID) {
             return self.update_setting(SOURCE_CLUSTER_ID, source.cluster_id).await;
         }
+
         let has_stopped =
-            !view.topics.is_empty() && view.topics.values().all(|one| one.stored.state == State::Stopped);
+            !view.topics.is_empty() && view.topics.values().all(|topic| topic.stored.state == State::Stopped);
         if has_stopped && view.definition.state == State::Promoting {
             // The command that began the promotion may have been interrupted.
             mirror.local.command_mirror(&mirror.name, &[MirrorCommand::SetState(State::Stopped)]).await?;
             return Ok((source, findings));
         }
+
         let follows = is_following(view.definition.state)
             && (!has_stopped || !topics::new_topics(mirror, &view, &source).is_empty());
         if follows {
@@ -202,10 +225,13 @@ impl Coordinator {
             _ = acls::compare(mirror, &view, &source, None, &mut compared).await;
             findings.notes.extend(compared.notes);
         }
+
         topics::sync(mirror, &view, &source, &mut findings).await?;
         self.compare_starts(&view, &source, &mut findings).await;
         ended_queries::delete_topics(mirror, &view, &source, &mut findings).await?;
-        // Topics that appear from now on have no history to skip.
+
+        // Once the first topics exist, `start.at` is removed, because topics that appear later have no history to
+        // skip.
         let has_started = view.definition.started.is_none() || !view.topics.is_empty();
         if view.definition.settings.contains_key(START_AT)
             && is_following(view.definition.state)
@@ -214,10 +240,13 @@ impl Coordinator {
         {
             return self.update_setting(START_AT, String::new()).await;
         }
+
         let uncopied = topics::uncopied(mirror, &view, &source, &mut findings).await;
         // A topic keeps its last known ranges while its source leaders are down, but not beyond this stop.
         let mut known = self.uncopied.borrow_mut();
-        known.retain(|name, _| view.topics.get(name).is_some_and(|one| one.stored.state == State::Stopped));
+        known.retain(|name, _| {
+            view.topics.get(name).is_some_and(|topic| topic.stored.state == State::Stopped)
+        });
         known.extend(uncopied);
         Ok((source, findings))
     }
@@ -238,7 +267,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns only on an error, because new settings replace this task.
+    /// Changes one of the mirror's settings. This returns only on an error, because new settings replace the running
+    /// task.
     async fn update_setting<T>(&self, name: &str, value: String) -> Result<T> {
         let update = MirrorCommand::Update([(name.to_owned(), value)].into());
         self.mirror.local.command_mirror(&self.mirror.name, &[update]).await?;
@@ -246,22 +276,27 @@ impl Coordinator {
     }
 
     pub(crate) fn report(&self) -> CoordinatorReport {
-        let (mirror, view, mut report) = (&self.mirror, self.mirror.view(), CoordinatorReport::default());
+        let mirror = &self.mirror;
+        let view = self.mirror.view();
+        let mut report = CoordinatorReport::default();
 
         report.source = mirror.settings.bootstrap_servers.join(",");
         report.source_cluster_id = view.definition.settings.get(SOURCE_CLUSTER_ID).cloned();
         report.state = view.definition.state;
-        (report.version, report.synced_version) = (view.definition.version, self.synced_version.get());
+        report.version = view.definition.version;
+        report.synced_version = self.synced_version.get();
         report.source_error = self.source_error.borrow().as_ref().map(Error::to_string);
         report.waiting_for = self.waiting_for.borrow().values().flatten().cloned().collect();
         report.filters = view.definition.settings.clone();
         report.filters.retain(|name, _| name.ends_with(".include") || name.ends_with(".exclude"));
         report.started.clone_from(&view.definition.started);
+
         let Findings { problems, notes, missed, uncopied_topics, .. } = self.findings.borrow().clone();
         report.uncopied_topics = uncopied_topics;
         report.problems = missed;
         report.notes = notes;
         report.notes.extend(view.topics.values().filter_map(|topic| log_starts::skipped_note(&view, topic)));
+
         if view.definition.state != State::Stopped {
             report.problems.extend(problems.into_iter().map(sentence));
         }
@@ -270,29 +305,10 @@ impl Coordinator {
                 report.source_error.iter().map(|error| format!("the source cannot be read: {error}")),
             );
         }
+
         self.report_groups(&view, &mut report);
-        for (name, one) in &view.topics {
-            let mut topic = TopicReport::default();
-            (topic.id, topic.partitions, topic.stored) =
-                (one.topic.id.to_string(), one.topic.partitions.len() as i32, one.stored.clone());
-            topic.uncopied =
-                self.uncopied.borrow().get(name).filter(|_| one.stored.state == State::Stopped).cloned();
-            topic.rejoin_refusal = self.findings.borrow().rejoin_refusals.get(name).cloned();
-            for (index, range) in topic.uncopied.iter().flatten() {
-                let text = format!(
-                    "{name}-{index}: offsets {}-{} of the source were not copied",
-                    range.start,
-                    range.end - 1
-                );
-                match one.stored.stop.as_ref().is_some_and(|stop| stop.is_planned) {
-                    true => {
-                        report.problems.push(format!("{text}: a producer wrote there after the promotion"))
-                    }
-                    false => report.notes.push(text),
-                }
-            }
-            report.topics.insert(name.clone(), topic);
-        }
+        self.report_topics(&view, &mut report);
+
         for sentences in [
             &mut report.problems,
             &mut report.notes,
@@ -306,13 +322,42 @@ impl Coordinator {
         }
         report
     }
+
+    /// Adds each topic to the report, with the offsets that a stopped topic has not copied.
+    fn report_topics(&self, view: &View, report: &mut CoordinatorReport) {
+        for (name, copy) in &view.topics {
+            let mut topic = TopicReport::default();
+            topic.id = copy.topic.id.to_string();
+            topic.partitions = copy.topic.partitions.len() as i32;
+            topic.stored = copy.stored.clone();
+            topic.uncopied =
+                self.uncopied.borrow().get(name).filter(|_| copy.stored.state == State::Stopped).cloned();
+            topic.rejoin_refusal = self.findings.borrow().rejoin_refusals.get(name).cloned();
+
+            // A failover is expected to leave records behind, but a promotion is not.
+            let was_promoted = copy.stored.stop.as_ref().is_some_and(|stop| stop.is_planned);
+            for (index, range) in topic.uncopied.iter().flatten() {
+                let text = format!(
+                    "{name}-{index}: offsets {}-{} of the source were not copied",
+                    range.start,
+                    range.end - 1
+                );
+                if was_promoted {
+                    report.problems.push(format!("{text}: a producer wrote there after the promotion"));
+                } else {
+                    report.notes.push(text);
+                }
+            }
+            report.topics.insert(name.clone(), topic);
+        }
+    }
 }
 
 fn sentence((topic, text): (String, String)) -> String {
     if topic.is_empty() { text } else { format!("topic {topic}: {text}") }
 }
 
-/// Returns `text` with a list, unless that is empty.
+/// Returns `text` followed by a list of the first items, or `None` if there are no items.
 fn note<'a, T: Display + 'a>(text: &str, mut items: impl Iterator<Item = &'a T>) -> Option<String> {
     let mut named: Vec<String> = items.by_ref().take(NAMED_MAX).map(ToString::to_string).collect();
     if named.is_empty() {

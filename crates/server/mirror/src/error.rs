@@ -43,6 +43,7 @@ impl Error {
         Self::Response { code, message: None }
     }
 
+    /// Turns the error code of a response into a result.
     pub(crate) fn check(code: ErrorCode, message: Option<String>) -> Result<()> {
         if code.is_none() {
             Ok(())
@@ -59,7 +60,7 @@ impl Error {
         matches!(self, Self::Connection { error: PeerError::Unsupported(_), .. })
     }
 
-    /// Returns whether elections and restarts cause it too.
+    /// Returns whether ordinary elections and restarts cause this error too, so that a retry may succeed.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Connection { .. } => !self.is_unsupported(),

@@ -16,7 +16,8 @@ pub trait Host {
     /// Completes after this many ms.
     fn sleep(&self, ms: i64) -> LocalBoxFuture<'static, ()>;
 
-    /// Returns a connection to a broker of a source with its `login`, or else to an inter-broker listener.
+    /// Returns a connection to a broker. With a `login` the broker belongs to a source cluster. Without one, the
+    /// address is an inter-broker listener of this cluster.
     fn connect(&self, address: &str, login: Option<&Properties>) -> Rc<dyn Connection>;
 
     /// Writes the checkpoint files of all log directories.

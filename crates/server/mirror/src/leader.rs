@@ -32,20 +32,26 @@ pub(crate) async fn run(mirror: Rc<Mirror>) {
     join3(run_fetchers(&mirror), prepare_stopping(&mirror), hanging_transactions::run(&mirror)).await;
 }
 
+/// Finds the source leader of each partition, and hands the partition to a fetcher for that leader.
 async fn run_fetchers(mirror: &Rc<Mirror>) {
-    let (mut tasks, mut fetchers) = (Tasks::default(), BTreeMap::<(String, u32), Rc<Assigned>>::new());
-    let (mut refreshed_at, mut count) = (mirror.local.now(), 0);
+    let mut tasks = Tasks::default();
+    // The key of a fetcher is the source broker's address, and the fetcher's number for that broker.
+    let mut fetchers = BTreeMap::<(String, u32), Rc<Assigned>>::new();
+    let mut refreshed_at = mirror.local.now();
+    let mut count = 0;
+
     loop {
-        let (view, wanted) =
-            (mirror.view(), mirror.local.broker.config().mirror_num_replica_fetchers.unsigned_abs());
-        if std::mem::replace(&mut count, wanted) != wanted {
-            mirror
-                .partitions
-                .all()
-                .iter()
-                .filter(|one| one.route().is_some())
-                .for_each(|one| mirror.partitions.restart(one));
+        let view = mirror.view();
+
+        // A new number of fetchers spreads the partitions differently, so all routed partitions start again.
+        let wanted = mirror.local.broker.config().mirror_num_replica_fetchers.unsigned_abs();
+        if count != wanted {
+            count = wanted;
+            for partition in mirror.partitions.all().iter().filter(|partition| partition.route().is_some()) {
+                mirror.partitions.restart(partition);
+            }
         }
+
         let is_refresh = mirror.local.ms_since(refreshed_at) >= mirror.refresh_interval_ms();
         if is_refresh {
             refreshed_at = mirror.local.now();
@@ -57,35 +63,39 @@ async fn run_fetchers(mirror: &Rc<Mirror>) {
             assigned.borrow_mut().push(partition);
             tasks.ensure(key.clone(), || fetcher::run(mirror.clone(), key.0, assigned.clone()).boxed_local());
         }
+
         tasks.run_until(mirror.wait_for_change(&view, ROUTE_INTERVAL_MS)).await;
     }
 }
 
-/// Returns the partitions that have just got a route. A refresh also checks the others, because a deposed leader of the
-/// source may keep responding without errors.
+/// Returns the partitions that have just got a route. A refresh also checks the routes of the other partitions,
+/// because a deposed leader of the source may keep responding without errors.
 async fn route(mirror: &Mirror, is_refresh: bool) -> Vec<Rc<Partition>> {
-    let (mut partitions, now) = (mirror.partitions.all(), mirror.local.now());
-    partitions
-        .retain(|one| one.needs_source() && one.retry_at <= now && (is_refresh || one.route().is_none()));
+    let mut partitions = mirror.partitions.all();
+    let now = mirror.local.now();
+    partitions.retain(|partition| {
+        partition.needs_source() && partition.retry_at <= now && (is_refresh || partition.route().is_none())
+    });
     if partitions.is_empty() {
         return partitions;
     }
+
     let metadata = mirror.source.metadata(Some(&partition::topics(&partitions))).await;
-    partitions.retain(|one| {
+    partitions.retain(|partition| {
         let route = metadata
             .as_ref()
             .map_err(Clone::clone)
-            .and_then(|metadata| metadata.route(&one.key, one.source_id));
-        match (route, one.route()) {
+            .and_then(|metadata| metadata.route(&partition.key, partition.source_id));
+        match (route, partition.route()) {
             (Ok(route), None) => {
-                one.set_route(route);
+                partition.set_route(route);
                 return true;
             }
             (Ok(route), Some(known)) if route.leader_epoch > known.leader_epoch => {
-                mirror.partitions.restart(one)
+                mirror.partitions.restart(partition)
             }
             (Err(error), known) if known.is_none() || !error.is_transient() => {
-                mirror.partitions.retry(&mirror.local, one, error)
+                mirror.partitions.retry(&mirror.local, partition, error)
             }
             _ => {}
         }
@@ -94,45 +104,55 @@ async fn route(mirror: &Mirror, is_refresh: bool) -> Vec<Rc<Partition>> {
     partitions
 }
 
-/// Runs beside the fetchers, because a failover must not wait for a source that does not respond.
+/// Makes the partitions of stopping topics ready for clients. This runs beside the fetchers, because a failover must
+/// not wait for a source that does not respond.
 async fn prepare_stopping(mirror: &Mirror) {
     let mut backoff_ms = 0;
     loop {
-        let (view, mut partitions) = (mirror.view(), mirror.partitions.all());
-        partitions.retain(|one| one.topic.state == State::Stopping && !one.is_ready());
-        let results = join_all(
-            partitions.iter().map(|one| one.apply(MirrorOp::Begin(Offset(one.stored.restart_offset())))),
-        )
-        .await;
+        let view = mirror.view();
+        let mut partitions = mirror.partitions.all();
+        partitions.retain(|partition| partition.topic.state == State::Stopping && !partition.is_ready());
+        let results =
+            join_all(partitions.iter().map(|partition| {
+                partition.apply(MirrorOp::Begin(Offset(partition.stored.restart_offset())))
+            }))
+            .await;
         partition::checkpoint_cuts(&mirror.local, &results);
-        for (one, result) in
-            partitions.iter().zip(join_all(partitions.iter().map(|one| end_producers(one))).await)
+
+        for (partition, result) in
+            partitions.iter().zip(join_all(partitions.iter().map(|partition| end_producers(partition))).await)
         {
-            one.progress.error.replace(result.err());
+            partition.progress.error.replace(result.err());
         }
-        let is_done = partitions.iter().all(|one| one.is_ready());
+        let is_done = partitions.iter().all(|partition| partition.is_ready());
         if is_done && !partitions.is_empty() {
             mirror.local.broker.mirrors().notify();
         }
+
         backoff_ms = if is_done { 0 } else { (backoff_ms + 10).min(500) };
         mirror.wait_for_change(&view, if is_done { 60_000 } else { backoff_ms }).await;
     }
 }
 
+/// Aborts the transactions that the source's producers left open. The partition is ready once that is committed.
 async fn end_producers(partition: &Partition) -> Result<()> {
     let stop = partition.topic.stop.clone().unwrap_or_default();
     let is_committed = partition.apply(MirrorOp::EndProducers(stop.skipped_producer_ids)).await?.is_committed;
-    // An earlier leader may have written the markers.
+
+    // The aborted transactions are read from the log, because an earlier leader may have written the markers.
     let reader = partition.handle.shared.reader();
     if is_committed && let Some(own_start) = reader.start_of_epoch(base::ids::LeaderEpoch(stop.leader_epoch))
     {
         let aborted = reader
             .aborted_transactions(own_start, reader.ends().log_end)
             .map_err(|error| crate::error::Error::Unreadable(error.to_string()))?;
-        partition
-            .progress
-            .aborted_from
-            .set(aborted.iter().map(|one| one.first_offset.0).filter(|first| *first < own_start.0).min());
+        partition.progress.aborted_from.set(
+            aborted
+                .iter()
+                .map(|transaction| transaction.first_offset.0)
+                .filter(|first| *first < own_start.0)
+                .min(),
+        );
     }
     partition.set_ready(is_committed);
     Ok(())

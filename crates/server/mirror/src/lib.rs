@@ -5,8 +5,12 @@
 //!  one coordinator            topics, configs, ACLs, group offsets; promotion and failover           `coordinator`
 //!  the controller             the state of each topic, fenced by leader epochs                       `metadata`
 //! ```
-//! Everything is one future, [`run`], which reads no clock and opens no socket. A [`Host`] provides those, so that the
-//! simulator runs the same code.
+//! Everything is one future, [`run`], which reads no clock and opens no socket. A [`Host`] provides the clock and the
+//! connections, so that the simulator runs the same code.
+//!
+//! Read `mirror` first, which is the state that one mirror's tasks share. `source` and `local` talk to the two
+//! clusters, over `connections`. Then read `leader`, which copies the records, and `coordinator`, which copies the
+//! rest.
 
 mod connections;
 mod coordinator;
@@ -30,19 +34,28 @@ use local::Local;
 use mirror::Mirror;
 use tasks::Tasks;
 
+/// How often the broker's reports of its mirrors are refreshed.
 const REPORT_INTERVAL_MS: i64 = 250;
 
 /// Runs a broker's part of all mirrors, until it is dropped. `listener` is the inter-broker listener.
 pub async fn run(broker: Arc<Broker>, listener: String, host: Rc<dyn Host>) {
     let local = Rc::new(Local::new(broker.clone(), listener, host));
-    let (mut mirrors, mut tasks) = (BTreeMap::<String, Rc<Mirror>>::new(), Tasks::default());
+    let mut mirrors = BTreeMap::<String, Rc<Mirror>>::new();
+    // The key of a task is the mirror's name, and whether the task is the coordinator's rather than the leaders'.
+    let mut tasks = Tasks::default();
+
     loop {
+        // A mirror whose settings have changed is dropped with its tasks, and is created again below.
         let image = broker.image();
         let definitions: BTreeMap<_, _> = image.mirrors().into_iter().collect();
-        mirrors.retain(|name, mirror| definitions.get(name).is_some_and(|one| mirror.has_settings_of(one)));
-        let is_coordinator =
-            image.brokers().find(|one| one.is_active()).is_some_and(|one| one.id == broker.node());
+        mirrors.retain(|name, mirror| {
+            definitions.get(name).is_some_and(|definition| mirror.has_settings_of(definition))
+        });
+        // The active broker with the lowest id coordinates all mirrors.
+        let first_active = image.brokers().find(|registered| registered.is_active());
+        let is_coordinator = first_active.is_some_and(|registered| registered.id == broker.node());
         tasks.retain(|(name, coordinates)| mirrors.contains_key(name) && (is_coordinator || !coordinates));
+
         for (name, definition) in definitions {
             let Some(mirror) =
                 mirrors.get(&name).cloned().or_else(|| Mirror::new(&local, &name, &definition))
@@ -56,6 +69,7 @@ pub async fn run(broker: Arc<Broker>, listener: String, host: Rc<dyn Host>) {
             }
             mirrors.insert(name, mirror);
         }
+
         let report_until_notified = async {
             loop {
                 broker.mirrors().publish(mirrors.values().map(|mirror| mirror.report()).collect());

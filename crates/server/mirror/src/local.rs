@@ -23,14 +23,16 @@ use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::source::Source;
 
-/// The partitions of the topics in one request to the controller, which writes one batch for it.
+/// The most partitions that the topics of one request to the controller may have, because it writes one batch per
+/// request.
 pub(crate) const PARTITIONS_PER_REQUEST: usize = 2000;
 
 /// A topic's name and a partition's index.
 pub(crate) type PartitionKey = (String, i32);
-/// Configs to set, and with `None` to delete.
+/// Config changes: each name with the value to set, or with `None` to delete the config.
 pub(crate) type Changes = Vec<(String, Option<String>)>;
 
+/// This broker and its cluster, as all mirrors on the broker use them.
 pub(crate) struct Local {
     pub(crate) broker: Arc<Broker>,
     pub(crate) host: Rc<dyn Host>,
@@ -39,6 +41,7 @@ pub(crate) struct Local {
     connections: Connections,
 }
 
+/// Encodes commands for a topic as the config changes that carry them to the controller.
 pub(crate) fn changes_of(commands: &[TopicCommand]) -> Changes {
     command_configs(commands).map(|(name, value)| (name, Some(value))).collect()
 }
@@ -62,7 +65,7 @@ impl Local {
         self.now().since(time).as_millis() as i64
     }
 
-    /// Awaits `future` for at most `ms`.
+    /// Awaits `future` for at most `ms`. Returns `None` on a timeout.
     pub(crate) async fn within<T>(&self, ms: i64, future: impl Future<Output = T>) -> Option<T> {
         match select(pin!(future), self.host.sleep(ms)).await {
             Either::Left((value, _)) => Some(value),
@@ -96,11 +99,12 @@ impl Local {
         self.broker
             .image()
             .brokers()
-            .filter(|one| !one.fenced)
-            .filter_map(|one| self.channel(one.id).ok())
+            .filter(|broker| !broker.fenced)
+            .filter_map(|broker| self.channel(broker.id).ok())
             .collect()
     }
 
+    /// Sends commands for a whole mirror to the controller.
     pub(crate) async fn command_mirror(&self, mirror: &str, commands: &[MirrorCommand]) -> Result<()> {
         let named: Vec<_> = commands.iter().map(|command| (mirror, command)).collect();
         let changes = command_configs(&named).map(|(name, value)| (name, Some(value))).collect();
@@ -110,12 +114,13 @@ impl Local {
             .map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// Changes topics, and returns those that failed.
+    /// Changes the configs of topics, and returns the topics that failed.
     pub(crate) async fn alter_topics(
         &self,
         topics: impl IntoIterator<Item = (String, Changes)>,
     ) -> Vec<(String, Error)> {
-        let (image, mut failed) = (self.broker.image(), Vec::new());
+        let image = self.broker.image();
+        let mut failed = Vec::new();
         let size = |(name, _): &(String, Changes)| {
             image.topic_by_name(name).map_or(1, |topic| topic.partitions.len())
         };
@@ -125,6 +130,7 @@ impl Local {
         failed
     }
 
+    /// Sends one IncrementalAlterConfigs, and returns the resources that failed.
     pub(crate) async fn alter(
         &self,
         kind: ResourceType,
@@ -142,6 +148,7 @@ impl Local {
             configs: changes.into_iter().map(config).collect(),
         });
         let request = IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false };
+
         match async { self.own_channel()?.call(request).await }.await {
             Ok(response) => {
                 let rows = response.responses.into_iter();
@@ -171,22 +178,24 @@ impl Local {
             reports::mirrors::decode::<Vec<Report>>(&text)?.into_iter().find(|report| report.name == mirror)
         };
         let reports = join_all(self.channels().into_iter().map(ask)).await;
+
         let image = self.broker.image();
-        let is_current = |one: &PartitionReport| {
+        let is_current = |report: &PartitionReport| {
             let partition = image
-                .topic_by_name(&one.topic)
-                .and_then(|topic| topic.partition(base::ids::PartitionIndex(one.partition)));
-            partition.is_some_and(|partition| partition.leader_epoch.0 == one.leader_epoch)
+                .topic_by_name(&report.topic)
+                .and_then(|topic| topic.partition(base::ids::PartitionIndex(report.partition)));
+            partition.is_some_and(|partition| partition.leader_epoch.0 == report.leader_epoch)
         };
         let partitions =
             reports.into_iter().flatten().flat_map(|report| report.partitions).filter(is_current);
-        partitions.map(|one| ((one.topic.clone(), one.partition), one)).collect()
+        partitions.map(|report| ((report.topic.clone(), report.partition), report)).collect()
     }
 }
 
-/// Splits topics into requests of about [`PARTITIONS_PER_REQUEST`].
+/// Splits topics into requests of about [`PARTITIONS_PER_REQUEST`] partitions each.
 pub(crate) fn requests<T>(topics: impl IntoIterator<Item = T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
-    let (mut requests, mut used) = (Vec::<Vec<T>>::new(), 0);
+    let mut requests = Vec::<Vec<T>>::new();
+    let mut used = 0;
     for topic in topics {
         used += size(&topic);
         match requests.last_mut().filter(|_| used <= PARTITIONS_PER_REQUEST) {

@@ -1,4 +1,4 @@
-//! One mirror on one broker: what its tasks share. It is replaced when its settings change.
+//! One mirror on one broker: the state that its tasks share. A [`Mirror`] is replaced when its settings change.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,8 +22,10 @@ pub(crate) struct Mirror {
     pub(crate) local: Rc<Local>,
     pub(crate) source: Source,
     pub(crate) partitions: Partitions,
+    /// The mirror's coordinator, if it runs on this broker.
     pub(crate) coordinator: RefCell<Weak<Coordinator>>,
     view: RefCell<Rc<View>>,
+    /// The tasks that wait in [`Mirror::wait_for_change`].
     listeners: RefCell<Vec<oneshot::Sender<()>>>,
 }
 
@@ -34,12 +36,14 @@ pub(crate) struct View {
     pub(crate) topics: BTreeMap<String, MirrorTopic>,
 }
 
+/// A local topic that a mirror copies into, with its stored mirror state.
 pub(crate) struct MirrorTopic {
     pub(crate) topic: Topic,
     pub(crate) stored: TopicMirror,
 }
 
 impl MirrorTopic {
+    /// Returns the id that the source's topic must have, or `None` if the source had no topic ids.
     pub(crate) fn source_id(&self) -> Option<Uuid> {
         self.stored.has_source_id.then_some(self.topic.id.0)
     }
@@ -50,6 +54,7 @@ impl MirrorTopic {
 }
 
 impl Mirror {
+    /// Returns `None`, and logs the reason, if this version cannot parse the mirror's settings.
     pub(crate) fn new(local: &Rc<Local>, name: &str, definition: &Definition) -> Option<Rc<Self>> {
         let settings = Settings::parse(&definition.settings)
             .inspect_err(|error| tracing::error!(mirror = name, %error, "this version cannot run the mirror"))
@@ -85,13 +90,20 @@ impl Mirror {
         });
         let view = Rc::new(View { image: image.clone(), definition, topics: topics.collect() });
         self.partitions.on_metadata_update(&self.local, &view);
+
         let stopped = |view: &View| {
-            view.topics.values().filter(|one| one.stored.state == reports::mirrors::State::Stopped).count()
+            view.topics
+                .values()
+                .filter(|topic| topic.stored.state == reports::mirrors::State::Stopped)
+                .count()
         };
         if stopped(&view) > stopped(&self.view.replace(view)) {
             self.local.host.on_stopped();
         }
-        self.listeners.take().into_iter().for_each(|listener| _ = listener.send(()));
+
+        for listener in self.listeners.take() {
+            _ = listener.send(());
+        }
     }
 
     /// Waits for at most `ms`, until `seen` is no longer the current view.

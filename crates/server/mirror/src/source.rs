@@ -1,4 +1,4 @@
-//! Requests for a source cluster's metadata and offsets. They need only a consumer's permissions.
+//! Requests for a source cluster's metadata and offsets. These requests need only a consumer's permissions.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,28 +18,34 @@ use crate::error::{Error, Result};
 use crate::local::PartitionKey;
 use crate::tasks::grouped;
 
-/// ListOffsets' timestamps for the high watermark and the log start offset.
+/// The ListOffsets timestamp that asks for the high watermark.
 pub(crate) const LATEST: i64 = -1;
+/// The ListOffsets timestamp that asks for the log start offset.
 pub(crate) const EARLIEST: i64 = -2;
-/// The last stable offset. It is sent as [`LATEST`] with `read_committed`.
+/// A stand-in timestamp that asks for the last stable offset. It is sent as [`LATEST`] with `read_committed`.
 pub(crate) const STABLE: i64 = i64::MIN;
+/// The replica id of a consumer.
 const CONSUMER: i32 = -1;
 
+/// A client of the source cluster.
 pub(crate) struct Source {
     pub(crate) connections: Connections,
     bootstrap: Vec<String>,
-    /// `None` until the coordinator has stored it.
+    /// The id that the source must have, or `None` until the coordinator has stored it.
     cluster_id: Option<String>,
+    /// The addresses of the brokers in the last metadata response.
     brokers: RefCell<Vec<String>>,
+    /// Counts the metadata requests, so that the brokers take turns.
     turn: Cell<usize>,
 }
 
+/// A source's response to a Metadata request.
 pub(crate) struct Metadata {
     /// The broker that responded.
     pub(crate) channel: Channel,
     pub(crate) cluster_id: String,
     pub(crate) brokers: BTreeMap<i32, String>,
-    /// With their partitions in order.
+    /// The topics by name, each with its partitions sorted by index.
     pub(crate) topics: BTreeMap<String, MetadataResponseTopic>,
 }
 
@@ -49,7 +55,7 @@ pub(crate) struct Route {
     pub(crate) key: PartitionKey,
     pub(crate) address: String,
     pub(crate) leader_epoch: i32,
-    /// Zero before Kafka 2.8.
+    /// The topic's id, which is zero before Kafka 2.8.
     pub(crate) topic_id: Uuid,
 }
 
@@ -74,7 +80,7 @@ impl Metadata {
 
     pub(crate) fn route(&self, key: &PartitionKey, id: Option<Uuid>) -> Result<Route> {
         let topic = self.topic(&key.0, id)?;
-        let found = topic.partitions.binary_search_by_key(&key.1, |one| one.partition_index);
+        let found = topic.partitions.binary_search_by_key(&key.1, |partition| partition.partition_index);
         let partition = &topic.partitions[found.map_err(|_| Error::Deleted)?];
         let address =
             self.brokers.get(&partition.leader_id).ok_or(Error::of(ErrorCode::LEADER_NOT_AVAILABLE))?.clone();
@@ -92,14 +98,16 @@ impl Source {
         Self { connections, bootstrap, cluster_id, brokers: RefCell::default(), turn: Cell::new(0) }
     }
 
-    /// Returns the metadata of these topics, or of all. The brokers take turns, so that a stale one is not asked forever.
+    /// Returns the metadata of these topics, or of all topics. The brokers take turns, so that a broker with stale
+    /// metadata is not asked forever.
     pub(crate) async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata> {
         let mut addresses = self.brokers.borrow().clone();
         let turn = self.turn.replace(self.turn.get().wrapping_add(1)) % addresses.len().max(1);
         addresses.rotate_left(turn);
         addresses.truncate(3);
         let bootstrap: Vec<_> =
-            self.bootstrap.iter().filter(|one| !addresses.contains(one)).cloned().collect();
+            self.bootstrap.iter().filter(|address| !addresses.contains(address)).cloned().collect();
+
         let mut result = Err(Error::MISSING);
         for address in addresses.into_iter().chain(bootstrap) {
             result = self.metadata_from(&self.connections.to(&address), topics).await;
@@ -138,16 +146,21 @@ impl Source {
             .call(MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() })
             .await?;
         Error::check(response.error_code, None)?;
+
         // A ZooKeeper broker that has just started knows no broker and no topic.
         let cluster_id =
             response.cluster_id.filter(|_| !response.brokers.is_empty()).ok_or(Error::MISSING)?;
         if let Some(expected) = self.cluster_id.clone().filter(|expected| *expected != cluster_id) {
             return Err(Error::OtherCluster { found: cluster_id, expected });
         }
-        let brokers =
-            response.brokers.iter().map(|one| (one.node_id, address(&one.host, one.port))).collect();
+
+        let brokers = response
+            .brokers
+            .iter()
+            .map(|broker| (broker.node_id, address(&broker.host, broker.port)))
+            .collect();
         let topics = response.topics.into_iter().filter_map(|mut topic| {
-            topic.partitions.sort_by_key(|one| one.partition_index);
+            topic.partitions.sort_by_key(|partition| partition.partition_index);
             Some((topic.name.take()?, topic))
         });
         Ok(Metadata { channel: channel.clone(), cluster_id, brokers, topics: topics.collect() })
@@ -169,6 +182,7 @@ impl Source {
                 },
             )
         };
+
         let ask = async |channel: Channel, topics: BTreeMap<String, _>| {
             let topics =
                 topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name, partitions }).collect();
@@ -179,10 +193,9 @@ impl Source {
                 timeout_ms: TIMEOUT_MS,
             };
             let rows = channel.call(request).await?.topics.into_iter().flat_map(|topic| {
-                topic
-                    .partitions
-                    .into_iter()
-                    .map(move |one| ((topic.name.clone(), one.partition_index), one.error_code, one.offset))
+                topic.partitions.into_iter().map(move |partition| {
+                    ((topic.name.clone(), partition.partition_index), partition.error_code, partition.offset)
+                })
             });
             Ok(rows.collect())
         };
@@ -204,6 +217,7 @@ impl Source {
                 },
             )
         };
+
         let ask = async |channel: Channel, topics: BTreeMap<String, _>| {
             let topics = topics
                 .into_iter()
@@ -211,9 +225,10 @@ impl Source {
                 .collect();
             let response = channel.call(OffsetForLeaderEpochRequest { replica_id: CONSUMER, topics }).await?;
             let rows = response.topics.into_iter().flat_map(|topic| {
-                topic.partitions.into_iter().map(move |one| {
-                    let end = (one.end_offset >= 0).then_some((one.leader_epoch, one.end_offset));
-                    ((topic.topic.clone(), one.partition), one.error_code, end)
+                topic.partitions.into_iter().map(move |partition| {
+                    let end =
+                        (partition.end_offset >= 0).then_some((partition.leader_epoch, partition.end_offset));
+                    ((topic.topic.clone(), partition.partition), partition.error_code, end)
                 })
             });
             Ok(rows.collect())
@@ -221,6 +236,7 @@ impl Source {
         self.ask_leaders(epochs.into_iter().map(row), ask).await
     }
 
+    /// Sends each source leader one request with the rows of its partitions, all at once, and collects the results.
     async fn ask_leaders<'a, R, T>(
         &self,
         rows: impl Iterator<Item = (&'a Route, R)>,
@@ -241,6 +257,7 @@ impl Source {
                 Err(error) => keys.into_iter().map(|key| (key, Err(error.clone()))).collect(),
             }
         };
+
         let leaders = grouped(rows.map(|(route, row)| (&route.address, (&route.key, row))));
         Results(join_all(leaders.into_iter().map(of_leader)).await.into_iter().flatten().collect())
     }

@@ -19,7 +19,7 @@ impl<K: Ord> Tasks<K> {
         self.0.entry(key).or_insert_with(start);
     }
 
-    /// Cancels the other tasks.
+    /// Cancels each task whose key `keep` rejects.
     pub(crate) fn retain(&mut self, keep: impl Fn(&K) -> bool) {
         self.0.retain(|key, _| keep(key));
     }
@@ -38,6 +38,8 @@ impl<K: Ord> Tasks<K> {
 /// Collects the values of each key.
 pub(crate) fn grouped<K: Ord, V>(pairs: impl IntoIterator<Item = (K, V)>) -> BTreeMap<K, Vec<V>> {
     let mut groups = BTreeMap::<K, Vec<V>>::new();
-    pairs.into_iter().for_each(|(key, value)| groups.entry(key).or_default().push(value));
+    for (key, value) in pairs {
+        groups.entry(key).or_default().push(value);
+    }
     groups
 }

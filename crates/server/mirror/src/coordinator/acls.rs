@@ -1,6 +1,7 @@
 //! Copies ACLs, and lists the users whose passwords cannot be copied.
 //!
-//! Invariant: it deletes only the ACLs that this mirror created, or adopted in a reversal. The controller enforces that by their ids.
+//! Invariant: a mirror deletes only the ACLs that it created, or adopted in a reversal. The controller enforces that
+//! by the ACLs' ids.
 
 mod plan;
 mod scope;
@@ -28,13 +29,14 @@ const ACLS_PER_REQUEST: usize = 1000;
 #[derive(Default)]
 pub(super) struct Difference {
     changes: Vec<Change>,
-    /// See [`Input::copies`].
+    /// The ACLs that this mirror has created, with the second halves of their ids, as in [`Input::copies`].
     ids: BTreeMap<Acl, u64>,
     /// In a reversal, the ACLs of this cluster that follow the source from now on.
     adopted: BTreeSet<Acl>,
 }
 
-/// Compares the ACLs of the two clusters, and changes nothing. Without `groups`, it leaves the ACLs of groups alone.
+/// Compares the ACLs of the two clusters, and changes nothing. Without `groups`, the result leaves the ACLs of groups
+/// alone.
 pub(super) async fn compare(
     mirror: &Mirror,
     view: &View,
@@ -46,11 +48,13 @@ pub(super) async fn compare(
     if settings.acls.exclude.matches("") {
         return Ok(Difference::default());
     }
+
     let described = describe(source).await?;
     findings.notes.extend(missing_users(view, source, described.iter().flatten()).await);
-    // A source without an authorizer has not deleted its ACLs.
+    // A source without an authorizer lists no ACLs. That does not mean that it has deleted them, so the copies stay.
     let Some(mut selected) = described else { return Ok(Difference::default()) };
     selected.retain(|acl| settings.acls.selects(&[&acl.name, &acl.principal]));
+
     let Some(policy) = mirror.local.broker.access().policy() else {
         if !selected.is_empty() {
             let text = "the source has ACLs, but this cluster has no authorizer, so every client may use the copies; \
@@ -59,6 +63,7 @@ pub(super) async fn compare(
         }
         return Ok(Difference::default());
     };
+
     let is_on_cluster = |acl: &Acl| acl.resource_type == ResourceType::Cluster;
     if policy.allows_unprotected
         && !view.image.acl_index().iter().any(is_on_cluster)
@@ -69,6 +74,7 @@ pub(super) async fn compare(
                     out the brokers";
         findings.notes.push(text.to_owned());
     }
+
     let is_future_topic = |name: &str| {
         view.definition.started.is_none()
             && settings.topics.selects(&[name])
@@ -89,15 +95,18 @@ pub(super) async fn compare(
         input.topics.insert(name, Owner::Source);
     }
     add_existing(view, &mut input);
+
     let mut plan = plan::plan(&input);
     findings.notes.extend(plan.notes);
     plan.changes.retain(|change| groups.is_some() || change.acl().resource_type != ResourceType::Group);
+
     let ids = input.copies.clone();
     let is_reversing = view.topics.values().any(|topic| topic.stored.is_reversing());
     let adopted = if is_reversing { plan::adoptable(input) } else { BTreeSet::new() };
     Ok(Difference { changes: plan.changes, ids, adopted })
 }
 
+/// Applies the difference between the ACLs of the two clusters, and writes each change to the audit log.
 pub(super) async fn sync(
     mirror: &Mirror,
     view: &View,
@@ -106,10 +115,12 @@ pub(super) async fn sync(
     findings: &mut Findings,
 ) -> Result<()> {
     let Difference { mut changes, ids, adopted } = compare(mirror, view, source, groups, findings).await?;
-    // The source may have revoked a permission after a promotion that `view` does not know. Another sync follows.
+    // If a promotion has happened since `view`, the source may have revoked permissions that are now this cluster's.
+    // So nothing is removed before the next sync.
     if topic_owners(&mirror.view()) != topic_owners(view) {
         changes.retain(|change| matches!(change, Change::Add(_)));
     }
+
     let command = |change: &Change| match change {
         Change::Add(acl) => MirrorCommand::AddAcl(entry_of(acl)),
         Change::Remove(acl) => MirrorCommand::RemoveAcl(ids[acl]),
@@ -117,6 +128,7 @@ pub(super) async fn sync(
     for changes in changes.chunks(ACLS_PER_REQUEST) {
         let commands: Vec<_> = changes.iter().map(command).collect();
         let result = mirror.local.command_mirror(&mirror.name, &commands).await;
+
         // A request that has timed out may have been applied.
         let error = result.as_ref().err().map(Error::to_string);
         for change in changes {
@@ -136,6 +148,7 @@ pub(super) async fn sync(
         }
         result?;
     }
+
     let adoptions: Vec<_> = adopted.iter().map(|acl| MirrorCommand::AdoptAcl(entry_of(acl))).collect();
     for commands in adoptions.chunks(ACLS_PER_REQUEST) {
         mirror.local.command_mirror(&mirror.name, commands).await?;
@@ -147,6 +160,7 @@ fn topic_owners(view: &View) -> BTreeMap<&str, Owner> {
     view.topics.iter().map(|(name, topic)| (name.as_str(), Owner::of_topic(topic.stored.state))).collect()
 }
 
+/// Sorts this cluster's ACLs into the mirror's copies and the cluster's own.
 fn add_existing(view: &View, input: &mut Input<'_>) {
     for record in view.image.acls() {
         let acl = Acl::from_codes(
@@ -169,7 +183,7 @@ fn entry_of(acl: &Acl) -> AclEntry {
     )
 }
 
-/// Returns `None` if the source has no authorizer.
+/// Returns all ACLs of the source, or `None` if the source has no authorizer.
 async fn describe(source: &Metadata) -> Result<Option<BTreeSet<Acl>>> {
     let request = DescribeAclsRequest {
         resource_type_filter: ANY,
@@ -180,31 +194,34 @@ async fn describe(source: &Metadata) -> Result<Option<BTreeSet<Acl>>> {
         operation: ANY,
         permission_type: ANY,
     };
+
     let response = source.channel.call(request).await?;
     if response.error_code == ErrorCode::SECURITY_DISABLED {
         return Ok(None);
     }
     Error::check(response.error_code, None)?;
-    let acls = response.resources.into_iter().flat_map(|one| {
-        let resource = (one.resource_type, one.resource_name, one.pattern_type);
-        one.acls.into_iter().map(move |acl| {
+
+    let acls = response.resources.into_iter().flat_map(|described| {
+        let resource = (described.resource_type, described.resource_name, described.pattern_type);
+        described.acls.into_iter().map(move |acl| {
             Acl::from_codes(resource.clone(), (acl.principal, acl.host, acl.operation, acl.permission_type))
         })
     });
     Ok(Some(acls.collect()))
 }
 
+/// Returns a note that lists the source's users that have no SCRAM credential in this cluster.
 async fn missing_users(view: &View, source: &Metadata, acls: impl Iterator<Item = &Acl>) -> Option<String> {
     let mut users: BTreeSet<String> =
         acls.filter_map(|acl| Some(acl.principal.strip_prefix("User:")?.to_owned())).collect();
     // Kafka before 2.7 and managed services do not list their users.
     let described = source.channel.call(DescribeUserScramCredentialsRequest { users: None }).await;
     users.extend(described.into_iter().flat_map(|response| response.results).map(|row| row.user));
-    view.image
-        .scram_credentials()
-        .map(|one| one.name.as_str())
-        .chain(["*", "ANONYMOUS"])
-        .for_each(|user| _ = users.remove(user));
+
+    let local_users = view.image.scram_credentials().map(|credential| credential.name.as_str());
+    for user in local_users.chain(["*", "ANONYMOUS"]) {
+        users.remove(user);
+    }
     (!users.is_empty()).then(|| {
         format!(
             "passwords cannot be copied; these users have no SCRAM credential here: {}",

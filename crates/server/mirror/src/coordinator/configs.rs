@@ -14,10 +14,11 @@ use crate::local::Changes;
 use crate::mirror::Mirror;
 use crate::source::Metadata;
 
-/// The source of a config that is set on the topic.
+/// The `config_source` with which DescribeConfigs marks a config that is set on the topic.
 const TOPIC_OVERRIDE: i8 = 1;
 const TOPICS_PER_REQUEST: usize = 500;
-/// These decide which records a topic accepts and where it keeps them, so they are also copied if they come from the source's brokers.
+/// The configs that decide which records a topic accepts and where it keeps them. They are copied even if their values
+/// come from the source's brokers.
 const EFFECTIVE: [&str; 11] = [
     "cleanup.policy",
     "retention.ms",
@@ -49,9 +50,11 @@ pub(super) async fn wanted(
 ) -> Result<BTreeMap<String, Properties>> {
     let defaults = mirror.local.broker.layers().describe_topic(&Properties::new());
     let is_default = |name: &str, value: &str| {
-        defaults.iter().any(|one| one.name == name && one.value.as_deref() == Some(value))
+        defaults.iter().any(|default| default.name == name && default.value.as_deref() == Some(value))
     };
-    let (mut wanted, mut notes) = (BTreeMap::new(), BTreeSet::new());
+    let mut wanted = BTreeMap::new();
+    let mut notes = BTreeSet::new();
+
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
         let resource = |name: &&str| DescribeConfigsResource {
             resource_type: ResourceType::Topic.number(),
@@ -60,51 +63,51 @@ pub(super) async fn wanted(
         };
         let request =
             DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };
-        let mut results: BTreeMap<_, _> = source
-            .channel
-            .call(request)
-            .await?
-            .results
-            .into_iter()
-            .map(|one| (one.resource_name.clone(), one))
-            .collect();
+        let response = source.channel.call(request).await?;
+        let mut results: BTreeMap<_, _> =
+            response.results.into_iter().map(|result| (result.resource_name.clone(), result)).collect();
+
         for &topic in topics {
             let result = results.remove(topic).ok_or(Error::MISSING)?;
             if let Err(error) = Error::check(result.error_code, result.error_message) {
                 findings.fail(topic, "its configs cannot be read at the source", &error);
                 continue;
             }
+
             let mut configs = Properties::new();
             for config in
                 result.configs.into_iter().filter(|config| mirror.settings.copies_config(&config.name))
             {
                 let (name, Some(value)) = (config.name, config.value) else { continue };
-                // A later change of this cluster's default must not compact the copy.
+                // `cleanup.policy` is always set, so that a later change of this cluster's default does not compact
+                // the copy.
                 if config.config_source == TOPIC_OVERRIDE
                     || name == "cleanup.policy"
                     || (EFFECTIVE.contains(&name.as_str()) && !is_default(&name, &value))
                 {
-                    match TOPIC.get(&name).is_some_and(|definition| definition.parse(&value).is_ok()) {
-                        true => _ = configs.insert(name, value),
-                        false => {
-                            _ = notes.insert(format!(
-                                "the topic config {name}={value:.100} is not valid here, and is not copied"
-                            ))
-                        }
+                    if TOPIC.get(&name).is_some_and(|definition| definition.parse(&value).is_ok()) {
+                        configs.insert(name, value);
+                    } else {
+                        notes.insert(format!(
+                            "the topic config {name}={value:.100} is not valid here, and is not copied"
+                        ));
                     }
                 }
             }
+
             notes.extend(review_schema_validation(mirror, topic, &mut configs).map(str::to_owned));
             notes.extend(review_tiering(mirror, topic, &mut configs));
             notes.extend(review_replication_mode(mirror, &mut configs).map(str::to_owned));
             wanted.insert(topic.to_owned(), configs);
         }
     }
+
     findings.notes.extend(notes);
     Ok(wanted)
 }
 
-/// Leaves out the configs of tiered storage, unless the copy follows them. Returns a note, if it cannot.
+/// Leaves out the configs of tiered storage, unless the topic is tiered and this cluster can tier it too. Returns a
+/// note if only the source can.
 fn review_tiering(mirror: &Mirror, topic: &str, configs: &mut Properties) -> Option<String> {
     let is_tiered = configs.get(TIERED).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     if is_tiered && mirror.local.broker.tiered_storage().is_some() {
@@ -114,7 +117,7 @@ fn review_tiering(mirror: &Mirror, topic: &str, configs: &mut Properties) -> Opt
     is_tiered.then(|| format!("the topic {topic} is tiered at the source; this cluster has no store, and keeps all of it on local disks"))
 }
 
-/// Leaves out replication through the store where there is none. Returns a note, if it does.
+/// Leaves out replication through the object store if this cluster has no store, and then returns a note.
 fn review_replication_mode(mirror: &Mirror, configs: &mut Properties) -> Option<&'static str> {
     if !replication_mode::asks_for_store(configs) || mirror.local.broker.relay().is_some() {
         return None;
@@ -123,13 +126,15 @@ fn review_replication_mode(mirror: &Mirror, configs: &mut Properties) -> Option<
     Some("ottla.replication.mode=store is not copied: this cluster has no store")
 }
 
-/// Leaves schema validation off where it would refuse every record after a failover. Returns a note, if the source has it on.
+/// Leaves schema validation off where it would refuse every record after a failover. Returns a note if the source has
+/// validation on.
 fn review_schema_validation(mirror: &Mirror, topic: &str, configs: &mut Properties) -> Option<&'static str> {
     if !configs.iter().any(|(name, value)| turns_on(name, value)) {
         // A strategy may be a class that only the source has.
         configs.retain(|name, value| !is_unknown_strategy(name, value));
         return None;
     }
+
     let is_possible = mirror.local.broker.schema_checks().has_registry()
         && schema_validation::check_topic(topic, configs).is_ok()
         && !configs.iter().any(|(name, value)| is_unknown_strategy(name, value));
@@ -151,7 +156,8 @@ fn is_unknown_strategy(name: &str, value: &str) -> bool {
 /// Returns the changes that give a topic the `wanted` overrides.
 pub(super) fn changes(mirror: &Mirror, image: &Image, topic: &str, wanted: Properties) -> Changes {
     let mut current = overrides(image, topic);
-    // Turning tiering off would delete the remote records.
+    // The tiering configs are never removed from a copy that stops following them, because turning tiering off would
+    // delete the remote records.
     let follows_tiering = wanted.contains_key(TIERED);
     current.retain(|name, _| {
         mirror.settings.copies_config(name) && (follows_tiering || !is_tiering_config(name))
@@ -159,6 +165,7 @@ pub(super) fn changes(mirror: &Mirror, image: &Image, topic: &str, wanted: Prope
     difference(&current, wanted)
 }
 
+/// Returns the changes that turn the configs `current` into `wanted`.
 pub(super) fn difference(current: &Properties, wanted: Properties) -> Changes {
     let removed = current.keys().filter(|name| !wanted.contains_key(*name));
     let mut changes: Changes = removed.map(|name| (name.clone(), None)).collect();

@@ -1,5 +1,5 @@
-//! The only deletions that a mirror copies: those of the changelog and repartition topics of SQL queries that have ended.
-//! Nothing reads them again, and each `DROP TABLE` would otherwise leave failed partitions.
+//! The only deletions that a mirror copies: those of the changelog and repartition topics of SQL queries that have
+//! ended. Nothing reads these topics again, and each `DROP TABLE` would otherwise leave failed partitions.
 
 use base::internal_topics::{is_query_topic, is_statement_log};
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
@@ -16,11 +16,13 @@ pub(super) async fn delete_topics(
     source: &Metadata,
     findings: &mut Findings,
 ) -> Result<()> {
-    // A source without its statements has lost these topics, and the copies are all that is left.
+    // A source without its statement log has lost the queries' topics rather than deleted them, and the copies are all
+    // that is left.
     let mut logs = view.topics.iter().filter(|(name, _)| is_statement_log(name)).peekable();
     if logs.peek().is_none() || logs.any(|(name, log)| source.topic(name, log.source_id()).is_err()) {
         return Ok(());
     }
+
     let mut topics = Vec::new();
     for (name, copy) in &view.topics {
         if is_query_topic(name) && is_following(copy.stored.state) && !source.topics.contains_key(name) {
@@ -30,6 +32,7 @@ pub(super) async fn delete_topics(
     if topics.is_empty() {
         return Ok(());
     }
+
     let request = DeleteTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
     for row in mirror.local.own_channel()?.call(request).await?.responses {
         let name = row.name.unwrap_or_default();

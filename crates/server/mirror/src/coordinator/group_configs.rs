@@ -1,4 +1,4 @@
-//! Copies the configs of groups. They decide where a share group starts, and whether it gets aborted records.
+//! Copies the configs of groups. These configs decide where a share group starts, and whether it gets aborted records.
 
 use base::config::Properties;
 use base::error_code::ErrorCode;
@@ -14,10 +14,11 @@ use crate::local::Changes;
 use crate::mirror::{Mirror, View};
 use crate::source::Metadata;
 
-/// The source of a config that is set on the group.
+/// The `config_source` with which DescribeConfigs marks a config that is set on the group.
 const GROUP_OVERRIDE: i8 = 8;
 const GROUPS_PER_REQUEST: usize = 500;
 
+/// Gives each selected group that the source still owns the config overrides that it has there.
 pub(super) async fn sync(
     mirror: &Mirror,
     view: &View,
@@ -30,6 +31,7 @@ pub(super) async fn sync(
         mirror.settings.groups.selects(&[name]) && groups.owner(name) != Some(Owner::Destination)
     };
     let own = |name: &str| super::configs::own_configs(&view.image, &Resource { kind, name: name.into() });
+
     let listed =
         match source.channel.call(ListConfigResourcesRequest { resource_types: vec![kind.number()] }).await {
             // Kafka before 4.1 has no share groups.
@@ -42,8 +44,9 @@ pub(super) async fn sync(
         Error::check(listed.error_code, None)?;
     }
     let mut names = std::collections::BTreeSet::from_iter(
-        listed.config_resources.into_iter().map(|one| one.resource_name),
+        listed.config_resources.into_iter().map(|resource| resource.resource_name),
     );
+
     let only_here = view
         .image
         .configs_of(kind)
@@ -52,6 +55,9 @@ pub(super) async fn sync(
     findings.notes.extend(
         only_here.map(|(group, _)| format!("group {} has configs here, and none at the source", group.name)),
     );
+
+    // The listing lacks groups whose configs were all deleted, and is empty without the permission. So each broker's
+    // share groups are added, and its groups that have configs here.
     for address in source.brokers.values() {
         let response = mirror.source.connections.to(address).call(ListGroupsRequest::default()).await?;
         Error::check(response.error_code, None)?;
@@ -59,10 +65,13 @@ pub(super) async fn sync(
             response
                 .groups
                 .into_iter()
-                .filter(|one| one.group_type.eq_ignore_ascii_case("share") || !own(&one.group_id).is_empty())
-                .map(|one| one.group_id),
+                .filter(|group| {
+                    group.group_type.eq_ignore_ascii_case("share") || !own(&group.group_id).is_empty()
+                })
+                .map(|group| group.group_id),
         );
     }
+
     let resource = |resource_name| DescribeConfigsResource {
         resource_type: kind.number(),
         resource_name,
@@ -70,11 +79,9 @@ pub(super) async fn sync(
     };
     let resources: Vec<_> = names.into_iter().filter(|name| is_copied(name)).map(resource).collect();
     for resources in resources.chunks(GROUPS_PER_REQUEST) {
-        let (request, mut altered, mut failed) = (
-            DescribeConfigsRequest { resources: resources.to_vec(), ..Default::default() },
-            Vec::new(),
-            Vec::new(),
-        );
+        let request = DescribeConfigsRequest { resources: resources.to_vec(), ..Default::default() };
+        let mut altered = Vec::new();
+        let mut failed = Vec::new();
         for result in source.channel.call(request).await?.results {
             if let Err(error) = Error::check(result.error_code, result.error_message) {
                 failed.push((result.resource_name, error));
@@ -86,8 +93,11 @@ pub(super) async fn sync(
                 overrides.filter_map(|config| Some((config.name, config.value?))).collect();
 
             let changes: Changes = super::configs::difference(&own(&result.resource_name), wanted);
-            altered.extend((!changes.is_empty()).then_some((result.resource_name, changes)));
+            if !changes.is_empty() {
+                altered.push((result.resource_name, changes));
+            }
         }
+
         if !altered.is_empty() {
             failed.extend(mirror.local.alter(kind, altered).await);
         }

@@ -26,24 +26,26 @@ use crate::local::PartitionKey;
 use crate::mirror::View;
 use crate::tasks::grouped;
 
-/// Requests that are in flight together.
+/// How many requests are in flight together.
 pub(super) const CONCURRENCY: usize = 16;
-/// The protocol types of Connect's workers and of schema registries.
+/// The protocol types of Connect's workers and of schema registries, whose groups have no offsets.
 const WITHOUT_OFFSETS: [&str; 2] = ["connect", "sr"];
 const GROUPS_PER_REQUEST: usize = 200;
-/// The last version of OffsetFetch that names topics. Later ones leave out offsets that were stored without a topic id.
+/// The last version of OffsetFetch that names topics. Later versions leave out offsets that were stored without a
+/// topic id.
 const BY_NAME: i16 = 9;
 
-/// Offsets with their metadata.
+/// Each partition's committed offset, with its metadata string.
 pub(super) type Offsets = BTreeMap<PartitionKey, (i64, Option<String>)>;
 
+/// A group of either cluster, with its offsets.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Group {
     pub(super) id: String,
     pub(super) is_share: bool,
-    /// It has members. Kafka before 2.6 does not say.
+    /// Whether the group has members. Kafka before 2.6 does not say, so its groups count as idle.
     pub(super) is_active: bool,
-    /// The topics of its members, if they are known.
+    /// The topics that the members subscribe to, if they are known.
     subscription: Option<BTreeSet<String>>,
     pub(super) offsets: Offsets,
 }
@@ -61,8 +63,8 @@ impl Group {
     }
 }
 
-/// Returns the selected groups that a broker coordinates. With `is_stable`, which is for a change of state, offsets in
-/// an open transaction are an error, and subscriptions are read too.
+/// Returns the selected groups that a broker coordinates. A change of a topic's state sets `is_stable`: offsets in an
+/// open transaction are then an error, and subscriptions are read too.
 pub(super) async fn read_all(
     channel: Channel,
     selects: impl Fn(&str) -> bool,
@@ -74,6 +76,7 @@ pub(super) async fn read_all(
             Ok(listed) => listed,
             Err(error) => return vec![Err(error)],
         };
+
     let selected = listed
         .into_iter()
         .filter(|group| selects(&group.group_id) && !WITHOUT_OFFSETS.contains(&group.protocol_type.as_str()));
@@ -92,6 +95,7 @@ pub(super) async fn read_all(
         }
     };
     let groups: Vec<Group> = stream::iter(selected).map(describe).buffered(CONCURRENCY).collect().await;
+
     let mut all = Vec::new();
     for groups in groups.chunks(GROUPS_PER_REQUEST) {
         let batched = read_batch(&channel, groups.iter().filter(|group| !group.is_share), is_stable).await;
@@ -112,12 +116,14 @@ pub(super) async fn read_all(
     all
 }
 
+/// Collects the partitions of a response that have an offset. Fails if any partition has an error.
 fn collect(rows: impl Iterator<Item = (PartitionKey, ErrorCode, i64, Option<String>)>) -> Result<Offsets> {
     let rows = rows.filter(|(_, code, offset, _)| !code.is_none() || *offset >= 0);
     rows.map(|(key, code, offset, metadata)| Error::check(code, None).map(|()| (key, (offset, metadata))))
         .collect()
 }
 
+/// Reads the offsets of several consumer or streams groups with one OffsetFetch.
 async fn read_batch(
     channel: &Channel,
     groups: impl Iterator<Item = &Group>,
@@ -133,17 +139,19 @@ async fn read_batch(
     if groups.is_empty() {
         return Ok(BTreeMap::new());
     }
+
     let response = channel
         .call_up_to(BY_NAME, OffsetFetchRequest { groups, require_stable, ..Default::default() })
         .await?;
+
     let groups = response.groups.into_iter().map(|group| {
         let rows = group.topics.into_iter().flat_map(|topic| {
-            topic.partitions.into_iter().map(move |one| {
+            topic.partitions.into_iter().map(move |partition| {
                 (
-                    (topic.name.clone(), one.partition_index),
-                    one.error_code,
-                    one.committed_offset,
-                    one.metadata,
+                    (topic.name.clone(), partition.partition_index),
+                    partition.error_code,
+                    partition.committed_offset,
+                    partition.metadata,
                 )
             })
         });
@@ -152,7 +160,8 @@ async fn read_batch(
     Ok(groups.collect())
 }
 
-/// For Kafka before 3.0. Before 2.5, it cannot wait for transactions either.
+/// Reads the offsets of one group from Kafka before 3.0, whose OffsetFetch takes a single group. Kafka before 2.5
+/// cannot wait for transactions either.
 async fn read_unbatched(channel: &Channel, group: &str, is_stable: bool) -> Result<Offsets> {
     let request = |require_stable| OffsetFetchRequest {
         group_id: group.to_owned(),
@@ -160,14 +169,20 @@ async fn read_unbatched(channel: &Channel, group: &str, is_stable: bool) -> Resu
         require_stable,
         ..Default::default()
     };
+
     let response = match channel.call_up_to(BY_NAME, request(is_stable)).await {
         Err(error) if error.is_unsupported() => channel.call_up_to(BY_NAME, request(false)).await?,
         response => response?,
     };
     Error::check(response.error_code, None)?;
     collect(response.topics.into_iter().flat_map(|topic| {
-        topic.partitions.into_iter().map(move |one| {
-            ((topic.name.clone(), one.partition_index), one.error_code, one.committed_offset, one.metadata)
+        topic.partitions.into_iter().map(move |partition| {
+            (
+                (topic.name.clone(), partition.partition_index),
+                partition.error_code,
+                partition.committed_offset,
+                partition.metadata,
+            )
         })
     }))
 }
@@ -180,6 +195,7 @@ pub(super) async fn read(channel: &Channel, group: &Group) -> Result<Offsets> {
             .remove(&group.id)
             .unwrap_or(Err(Error::MISSING));
     }
+
     let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: group.id.clone(), topics: None }];
     let described = channel
         .call(DescribeShareGroupOffsetsRequest { groups })
@@ -191,18 +207,23 @@ pub(super) async fn read(channel: &Channel, group: &Group) -> Result<Offsets> {
         Error::check(described.error_code, described.error_message)?;
     }
     collect(described.topics.into_iter().flat_map(|topic| {
-        topic.partitions.into_iter().map(move |one| {
-            ((topic.topic_name.clone(), one.partition_index), one.error_code, one.start_offset, None)
+        topic.partitions.into_iter().map(move |partition| {
+            (
+                (topic.topic_name.clone(), partition.partition_index),
+                partition.error_code,
+                partition.start_offset,
+                None,
+            )
         })
     }))
 }
 
 /// Stores offsets in this cluster. The broker refuses a commit if a leader epoch has changed since `view`.
 pub(super) async fn write(channel: &Channel, view: &View, group: &Group, offsets: &Offsets) -> Result<()> {
-    let (group_id, topics) = (
-        group.id.clone(),
-        grouped(offsets.iter().map(|((topic, index), value)| (topic.clone(), (*index, value.clone())))),
-    );
+    let group_id = group.id.clone();
+    let topics =
+        grouped(offsets.iter().map(|((topic, index), value)| (topic.clone(), (*index, value.clone()))));
+
     if group.is_share {
         let partition = |(partition_index, (start_offset, _))| {
             alter_share::AlterShareGroupOffsetsRequestPartition { partition_index, start_offset }
@@ -220,13 +241,15 @@ pub(super) async fn write(channel: &Channel, view: &View, group: &Group, offsets
             .responses
             .into_iter()
             .flat_map(|topic| topic.partitions)
-            .try_for_each(|one| Error::check(one.error_code, one.error_message));
+            .try_for_each(|partition| Error::check(partition.error_code, partition.error_message));
     }
+
     let topics = topics.into_iter().map(|(name, rows)| {
         let topic = &view.topics[&name].topic;
         let partitions = rows.into_iter().map(|(partition_index, (committed_offset, committed_metadata))| {
-            let committed_leader_epoch =
-                topic.partition(PartitionIndex(partition_index)).map_or(-1, |one| one.leader_epoch.0);
+            let committed_leader_epoch = topic
+                .partition(PartitionIndex(partition_index))
+                .map_or(-1, |partition| partition.leader_epoch.0);
             OffsetCommitRequestPartition {
                 partition_index,
                 committed_offset,
@@ -236,6 +259,7 @@ pub(super) async fn write(channel: &Channel, view: &View, group: &Group, offsets
         });
         OffsetCommitRequestTopic { name, topic_id: topic.id.0, partitions: partitions.collect() }
     });
+
     let response = channel
         .call(OffsetCommitRequest { group_id, topics: topics.collect(), ..Default::default() })
         .await?;
@@ -243,7 +267,7 @@ pub(super) async fn write(channel: &Channel, view: &View, group: &Group, offsets
         .topics
         .into_iter()
         .flat_map(|topic| topic.partitions)
-        .try_for_each(|one| Error::check(one.error_code, None))
+        .try_for_each(|partition| Error::check(partition.error_code, None))
 }
 
 /// Deletes offsets of a consumer or streams group in this cluster.
@@ -256,6 +280,7 @@ pub(super) async fn delete(channel: &Channel, group: &Group, keys: Vec<Partition
         .map(|(topic, partition_index)| (topic, OffsetDeleteRequestPartition { partition_index }));
     let topics =
         grouped(rows).into_iter().map(|(name, partitions)| OffsetDeleteRequestTopic { name, partitions });
+
     let response =
         channel.call(OffsetDeleteRequest { group_id: group.id.clone(), topics: topics.collect() }).await?;
     Error::check(response.error_code, None)?;

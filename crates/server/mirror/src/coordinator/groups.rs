@@ -1,8 +1,8 @@
 //! Copies the offsets of groups.
 //!
 //! Invariants, checked by the simulator's world `mirrors`:
-//! - A copied offset lies within the committed part of the copy. Beyond it, a group would skip the records that are
-//!   written after a failover.
+//! - A copied offset lies within the committed part of the copy. With a higher offset, a group would skip the records
+//!   that are written after a failover.
 //! - Progress that a group has made in this cluster is never undone, except by a truncation.
 
 use std::cell::{Cell, RefCell};
@@ -24,8 +24,11 @@ use crate::error::{Error, Result};
 use crate::local::PartitionKey;
 use crate::mirror::View;
 
+/// The interval between passes of the kind [`Pass::Repair`].
 const REPAIR_MS: i64 = 5000;
+/// The interval between passes of the kind [`Pass::Renewal`].
 const RENEWAL_MS: i64 = 3_600_000;
+/// The note for a group whose offsets here are ahead of the source's.
 const AHEAD: &str = "is further here than at the source, and is not moved back";
 pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -34,14 +37,15 @@ pub(super) type Reports = BTreeMap<PartitionKey, PartitionReport>;
 /// Which offsets a copy commits.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Pass {
-    /// Those that have changed at the source.
+    /// The offsets that have changed at the source.
     Changes,
-    /// Also those that were deleted or moved back here.
+    /// Also the offsets that were deleted or moved back in this cluster.
     Repair,
-    /// All, so that they do not expire.
+    /// All offsets, so that they do not expire.
     Renewal,
 }
 
+/// What the coordinator remembers about the group offsets that it has copied.
 #[derive(Default)]
 pub(super) struct GroupCopies {
     /// The offsets here that are known to be copies.
@@ -50,22 +54,26 @@ pub(super) struct GroupCopies {
     topics: RefCell<BTreeMap<String, i64>>,
     /// The entries of `groups.include` that match no group.
     unmatched: RefCell<Vec<String>>,
-    /// How groups differ from the source's.
+    /// For each group that differs from the source's, a note that says how.
     notes: RefCell<BTreeMap<String, &'static str>>,
-    /// See [`uncopied_groups`].
+    /// The idle groups with offsets here that are not copied: see [`uncopied_groups`].
     uncopied: RefCell<BTreeSet<String>>,
+    /// When the last successful pass began.
     copied_at: Cell<Option<MonoTime>>,
     pub(super) error: RefCell<Option<Error>>,
 }
 
 impl Coordinator {
+    /// Copies the group offsets at the configured interval, while any topic follows the source.
     pub(super) async fn keep_groups_copied(&self) {
         let mirror = &self.mirror;
         let mut repaired_at = self.started_at;
         let mut renewed_at = self.started_at;
+
         loop {
-            let (view, began) = (mirror.view(), mirror.local.now());
-            if view.topics.values().any(|one| is_following(one.stored.state)) {
+            let view = mirror.view();
+            let began = mirror.local.now();
+            if view.topics.values().any(|topic| is_following(topic.stored.state)) {
                 let pass = if mirror.local.ms_since(renewed_at) >= RENEWAL_MS {
                     renewed_at = began;
                     Pass::Renewal
@@ -75,13 +83,16 @@ impl Coordinator {
                 } else {
                     Pass::Changes
                 };
+
                 let mut groups = self.source_groups(&view, false).await;
                 let mut reports = mirror.local.partition_reports(&mirror.name).await;
-                // The offsets of any other partition may refer to other records than the copy has.
-                reports.retain(|(topic, _), one| {
-                    one.state == PartitionState::Mirroring
+                // Only partitions that are mirroring get offsets. In any other state, the source's offsets may refer
+                // to other records than the copy has.
+                reports.retain(|(topic, _), report| {
+                    report.state == PartitionState::Mirroring
                         && view.topics.get(topic).is_some_and(|topic| is_following(topic.stored.state))
                 });
+
                 let result = self.copy_groups(&view, &mut groups, &reports, pass).await;
                 if result.is_ok() {
                     self.groups.copied_at.set(Some(began));
@@ -94,11 +105,9 @@ impl Coordinator {
                 self.groups.error.take();
                 self.groups.uncopied.take();
             }
-            mirror
-                .local
-                .host
-                .sleep((mirror.settings.groups_interval_ms - mirror.local.ms_since(began)).max(50))
-                .await;
+
+            let pause_ms = (mirror.settings.groups_interval_ms - mirror.local.ms_since(began)).max(50);
+            mirror.local.host.sleep(pause_ms).await;
         }
     }
 
@@ -106,7 +115,7 @@ impl Coordinator {
     /// longer lists keeps its offsets, because the mirror's login may only have lost a permission.
     async fn note_uncopied_groups(&self, at_source: &[Result<Group>], reports: &Reports) {
         let copied = at_source.iter().flatten().map(|group| group.id.as_str()).collect();
-        // The next pass tries again.
+        // An error is ignored, because the next repair pass tries again.
         let Ok(uncopied) = uncopied_groups(&self.mirror, &copied, reports).await else { return };
         self.groups
             .written
@@ -116,7 +125,8 @@ impl Coordinator {
         self.groups.uncopied.replace(uncopied);
     }
 
-    /// Returns the source's groups with their offsets for the topics of `view`, and an error for each that is missing.
+    /// Returns the source's groups with their offsets for the topics of `view`, and an error for each group or broker
+    /// that cannot be read.
     pub(super) async fn source_groups(&self, view: &View, is_stable: bool) -> Vec<Result<Group>> {
         let (source, filter) = (&self.mirror.source, &self.mirror.settings.groups);
         let topics: Vec<&str> = view.topics.keys().map(String::as_str).chain([OFFSETS_TOPIC]).collect();
@@ -124,7 +134,10 @@ impl Coordinator {
             Ok(metadata) => metadata,
             Err(error) => return vec![Err(error)],
         };
-        // A coordinator that has just restarted lists no groups and no error, but it does not lead its partitions either.
+
+        // A group coordinator that has just restarted lists no groups and no error, but it does not lead its
+        // partitions of the offsets topic either. So a stable read checks those leaders before and after it lists the
+        // groups.
         let indexes = metadata
             .topics
             .get(OFFSETS_TOPIC)
@@ -137,6 +150,7 @@ impl Coordinator {
             routes.iter().find_map(|route| ends.of(&route.key).err())
         };
         let earlier_error = leader_error().await;
+
         let read = |address: &String| {
             group_offsets::read_all(source.connections.to(address), |id| filter.selects(&[id]), is_stable)
         };
@@ -144,22 +158,24 @@ impl Coordinator {
             join_all(metadata.brokers.values().map(read)).await.into_iter().flatten().collect();
         let ids = groups.iter().flatten().map(|group| group.id.as_str()).collect();
         self.groups.unmatched.replace(filter.include.unmatched(&ids).into_iter().cloned().collect());
+
         let is_copied = |name: &str| {
-            view.topics.get(name).is_some_and(|one| metadata.topic(name, one.source_id()).is_ok())
+            view.topics.get(name).is_some_and(|topic| metadata.topic(name, topic.source_id()).is_ok())
         };
         groups.retain_mut(|group| group.as_mut().map_or(true, |group| group.retain_topics(is_copied)));
         groups.extend(earlier_error.or(leader_error().await).map(Err));
+
         // No broker lists the groups of an offline coordinator.
         let mut coordinators =
             metadata.topics.get(OFFSETS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
-        if coordinators.any(|one| !metadata.brokers.contains_key(&one.leader_id)) {
+        if coordinators.any(|partition| !metadata.brokers.contains_key(&partition.leader_id)) {
             groups.push(Err(Error::of(ErrorCode::COORDINATOR_NOT_AVAILABLE)));
         }
         groups
     }
 
-    /// Copies the offsets for the partitions in `reports`. `view` must be older than `groups`. An error of one group does
-    /// not hold up the others.
+    /// Copies the offsets for the partitions in `reports`. `view` must be older than `groups`. An error of one group
+    /// does not hold up the other groups.
     pub(super) async fn copy_groups(
         &self,
         view: &View,
@@ -167,20 +183,20 @@ impl Coordinator {
         reports: &Reports,
         pass: Pass,
     ) -> Result<()> {
-        // Deleting a topic here also deleted its offsets.
+        // Deleting a topic here also deleted its offsets, so what was written for an earlier copy of a topic is
+        // forgotten.
         let known = self
             .groups
             .topics
-            .replace(view.topics.iter().map(|(name, one)| (name.clone(), one.stored.since_ms)).collect());
+            .replace(view.topics.iter().map(|(name, topic)| (name.clone(), topic.stored.since_ms)).collect());
         if known != *self.groups.topics.borrow() {
             let is_same =
-                |name: &String| known.get(name) == view.topics.get(name).map(|one| &one.stored.since_ms);
-            self.groups
-                .written
-                .borrow_mut()
-                .values_mut()
-                .for_each(|offsets| offsets.retain(|(name, _), _| is_same(name)));
+                |name: &String| known.get(name) == view.topics.get(name).map(|topic| &topic.stored.since_ms);
+            for offsets in self.groups.written.borrow_mut().values_mut() {
+                offsets.retain(|(name, _), _| is_same(name));
+            }
         }
+
         let copy = async |group: &mut Result<Group>| {
             let group = group.as_mut().map_err(|error| error.clone())?;
             group.offsets.retain(|key, _| reports.contains_key(key));
@@ -191,6 +207,7 @@ impl Coordinator {
         stream::iter(groups).map(copy).buffered(CONCURRENCY).collect::<Vec<_>>().await.into_iter().collect()
     }
 
+    /// Copies one group's offsets, clamped to the range of offsets that each partition's copy has.
     async fn copy_group(&self, view: &View, group: &Group, reports: &Reports, pass: Pass) -> Result<()> {
         let written = self.groups.written.borrow().get(&group.id).cloned().unwrap_or_default();
         let mut wanted = group.offsets.clone();
@@ -201,17 +218,24 @@ impl Coordinator {
         if wanted.is_empty() {
             return Ok(());
         }
+
         let channel = self.group_coordinator(&group.id).await?;
-        let (current, mut note) = (group_offsets::read(&channel, group).await?, None);
+        let current = group_offsets::read(&channel, group).await?;
+
+        // An offset here moves back only if it is an earlier copy, and the source's offset has moved below it.
+        let mut note = None;
         wanted.retain(|key, (offset, _)| match current.get(key) {
             Some((own, _)) if own > offset => {
                 let is_ahead = *own > group.offsets[key].0;
                 let is_copy = written.get(key).is_some_and(|(written, _)| written == own);
-                note = note.or((is_ahead && !is_copy).then_some(AHEAD));
+                if is_ahead && !is_copy {
+                    note = Some(AHEAD);
+                }
                 is_ahead && is_copy
             }
             _ => true,
         });
+
         let mut changed = wanted.clone();
         changed.retain(|key, value| {
             let is_stored = current.get(key).is_some_and(|(offset, _)| *offset == value.0);
@@ -219,6 +243,7 @@ impl Coordinator {
             // Setting a share group's offset again would forget its acknowledgements.
             !is_stored || (is_due && !group.is_share)
         });
+
         if self.write_unless_active(&channel, view, group, &changed).await? {
             self.groups.written.borrow_mut().entry(group.id.clone()).or_default().extend(wanted);
             let mut notes = self.groups.notes.borrow_mut();
@@ -233,7 +258,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Returns why a promotion must wait: an idle group is further here than in `theirs`. Nothing says whether it has read
+    /// Returns the reasons why a promotion must wait for this cluster's groups: a group with members here is behind
+    /// the source's offsets in `theirs`, or an idle group is further. Nothing says whether such an idle group has read
     /// those records here, or was rewound at the source.
     pub(super) async fn compare_own_groups(
         &self,
@@ -241,8 +267,8 @@ impl Coordinator {
         is_promoted: impl Fn(&str) -> bool + Copy,
         reports: &Reports,
     ) -> Result<Vec<String>> {
-        let (theirs, mut reasons) =
-            (BTreeMap::from_iter(theirs.iter().map(|one| (&one.id, &one.offsets))), Vec::new());
+        let theirs = BTreeMap::from_iter(theirs.iter().map(|group| (&group.id, &group.offsets)));
+        let mut reasons = Vec::new();
         for channel in self.mirror.local.channels() {
             for group in
                 group_offsets::read_all(channel, |id| self.mirror.settings.groups.selects(&[id]), false).await
@@ -257,6 +283,7 @@ impl Coordinator {
                 {
                     reasons.push(format!("group {} has members here, so its offset of {topic}-{index} cannot be copied; stop them", group.id));
                 }
+
                 let own = group.offsets.iter().filter(|((name, _), _)| !group.is_active && is_promoted(name));
                 for (key, (offset, _)) in own {
                     match theirs.get(&group.id).and_then(|offsets| offsets.get(key)).zip(reports.get(key)) {
@@ -284,9 +311,10 @@ impl Coordinator {
     pub(super) async fn lower_groups(&self, view: &View, reports: &Reports) -> Result<()> {
         let mut coordinators =
             view.image.topic_by_name(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions.values());
-        if coordinators.any(|one| one.leader == NodeId::NONE) {
+        if coordinators.any(|partition| partition.leader == NodeId::NONE) {
             return Err(Error::of(ErrorCode::COORDINATOR_NOT_AVAILABLE));
         }
+
         self.groups.written.take();
         for channel in self.mirror.local.channels() {
             for group in group_offsets::read_all(channel.clone(), |_| true, true).await {
@@ -307,7 +335,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Returns false if the group has members here.
+    /// Commits offsets for a group in this cluster. Returns false, and commits nothing, if the group has members here.
     pub(super) async fn write_unless_active(
         &self,
         channel: &Channel,
@@ -330,6 +358,7 @@ impl Coordinator {
         }
     }
 
+    /// Returns the connection to the group's coordinator in this cluster.
     pub(super) async fn group_coordinator(&self, id: &str) -> Result<Channel> {
         let request = FindCoordinatorRequest { coordinator_keys: vec![id.to_owned()], ..Default::default() };
         let found =
@@ -339,7 +368,8 @@ impl Coordinator {
     }
 
     pub(super) fn report_groups(&self, view: &View, report: &mut CoordinatorReport) {
-        let (local, copied_at) = (&self.mirror.local, self.groups.copied_at.get());
+        let local = &self.mirror.local;
+        let copied_at = self.groups.copied_at.get();
         report.groups_age_ms = copied_at.map(|at| local.ms_since(at));
         report.notes.extend(self.groups.notes.borrow().iter().map(|(id, note)| format!("group {id} {note}")));
         report.notes.extend(note(
@@ -347,6 +377,7 @@ impl Coordinator {
              delete or reset those that are stale",
             self.groups.uncopied.borrow().iter(),
         ));
+
         report.groups_ahead = self
             .groups
             .notes
@@ -362,11 +393,12 @@ impl Coordinator {
                 .iter()
                 .map(|entry| format!("groups.include: {entry} matches no group of the source")),
         );
+
         let is_stale = local.ms_since(copied_at.unwrap_or(self.started_at))
             > STALE_MS + self.mirror.settings.groups_interval_ms;
         if let Some(error) = &*self.groups.error.borrow()
             && (is_stale || !error.is_transient())
-            && view.topics.values().any(|one| is_following(one.stored.state))
+            && view.topics.values().any(|topic| is_following(topic.stored.state))
         {
             report.problems.push(format!("group offsets are not copied: {error}"));
         }

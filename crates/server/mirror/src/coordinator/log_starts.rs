@@ -10,18 +10,22 @@ use crate::mirror::{Mirror, MirrorTopic, View};
 use crate::source::{EARLIEST, Metadata, Route};
 
 impl Coordinator {
+    /// Reports each partition whose log here starts later than the source's, unless retention explains the difference.
+    /// Only topics that were truncated, as in a reversal or a rejoin, are compared.
     pub(super) async fn compare_starts(&self, view: &View, source: &Metadata, findings: &mut Findings) {
         let mirror = &*self.mirror;
         note_uncopied_history(mirror, view, findings);
+
         let reversed = view
             .topics
             .iter()
-            .filter(|(_, one)| one.stored.truncation.is_some() && is_following(one.stored.state));
+            .filter(|(_, topic)| topic.stored.truncation.is_some() && is_following(topic.stored.state));
         let routes: Vec<_> =
-            reversed.flat_map(|(name, one)| routes(source, name, one.source_id())).flatten().collect();
+            reversed.flat_map(|(name, topic)| routes(source, name, topic.source_id())).flatten().collect();
         if routes.is_empty() {
             return;
         }
+
         let reports = mirror.local.partition_reports(&mirror.name).await;
         let starts = mirror.source.offsets(&routes, EARLIEST).await;
         let mut groups = None;
@@ -36,6 +40,7 @@ impl Coordinator {
             {
                 continue;
             }
+
             let (topic, index) = key;
             let problem = |advice: &str| {
                 let missing = format!("offsets {start}-{} of partition {index}", own_start - 1);
@@ -48,7 +53,8 @@ impl Coordinator {
                 findings.problems.push(problem("wait for its retention, delete them there"));
                 continue;
             }
-            // The application has purged this copy, and purges the source only once it reads more there.
+            // The application has purged this copy of its repartition topic, and purges the source's only once it
+            // reads more there.
             if groups.is_none() {
                 groups = Some(self.source_groups(view, false).await);
             }
@@ -68,13 +74,17 @@ fn has_application_read<'a>(groups: impl Iterator<Item = &'a Group>, key: &Parti
     committed.is_some_and(|offset| offset >= end)
 }
 
+/// Notes the partitions of topics that were discovered after the first ones, and whose oldest offsets were never
+/// copied.
 fn note_uncopied_history(mirror: &Mirror, view: &View, findings: &mut Findings) {
-    let first_ms = view.topics.values().map(|one| one.stored.since_ms).min().unwrap_or(0);
-    let later =
-        view.topics.values().filter(|one| one.stored.since_ms > first_ms + mirror.refresh_interval_ms() / 2);
-    for (name, index) in later.flat_map(|one| one.keys()) {
+    let first_ms = view.topics.values().map(|topic| topic.stored.since_ms).min().unwrap_or(0);
+    let later = view
+        .topics
+        .values()
+        .filter(|topic| topic.stored.since_ms > first_ms + mirror.refresh_interval_ms() / 2);
+    for (name, index) in later.flat_map(|topic| topic.keys()) {
         let stored = view.image.partition_mirror(&name, index);
-        // A restart after a loss has moved `begin` too.
+        // A restart after a loss has moved `begin` too, so partitions with missed offsets are left out.
         if stored.begin > 0 && stored.missed_offsets() == 0 {
             findings.notes.push(format!(
                 "{name}-{index} was discovered later, and its offsets below {} were never copied",
@@ -84,6 +94,7 @@ fn note_uncopied_history(mirror: &Mirror, view: &View, findings: &mut Findings) 
     }
 }
 
+/// Returns a note about the offsets of a topic that the source deleted before they were copied.
 pub(super) fn skipped_note(view: &View, topic: &MirrorTopic) -> Option<String> {
     let skipped: Vec<_> = topic
         .keys()

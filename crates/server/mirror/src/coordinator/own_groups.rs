@@ -17,13 +17,14 @@ use crate::local::PartitionKey;
 use crate::mirror::{Mirror, MirrorTopic, View};
 use crate::source::LATEST;
 
-/// How the groups of sink connectors are named.
+/// The prefix of the group ids of sink connectors.
 const SINK_GROUP_PREFIX: &str = "connect-";
-/// How long a reversal waits for them. A worker that does not restart by itself never stops its sinks.
+/// How long a reversal waits for the sink connectors to stop. A worker that does not restart by itself never stops its
+/// sinks.
 const SINKS_STOP_MS: u64 = 30_000;
 
-/// Returns, for each partition, a group that reads it in this cluster and whose offset is in the partition's range. Such a
-/// group has members here, or its offset is no copy.
+/// Returns, for each partition, a group that reads it in this cluster and whose offset is in the partition's range. A
+/// group reads here if it has members here, or if its offset is not a copy of the source's.
 pub(crate) async fn unread_by_own_groups(
     mirror: &Mirror,
     ranges: &BTreeMap<PartitionKey, Range<i64>>,
@@ -32,6 +33,7 @@ pub(crate) async fn unread_by_own_groups(
     if ranges.is_empty() {
         return Ok(readers);
     }
+
     let mut behind = read_local_groups(mirror).await?;
     behind.retain(|_, group| {
         group.offsets.retain(|key, (offset, _)| ranges.get(key).is_some_and(|range| range.contains(offset)));
@@ -40,6 +42,7 @@ pub(crate) async fn unread_by_own_groups(
     if behind.is_empty() {
         return Ok(readers);
     }
+
     let brokers = mirror.source.metadata(Some(&[])).await?.brokers;
     let channels = brokers.values().map(|address| mirror.source.connections.to(address)).collect();
     let copied =
@@ -66,12 +69,14 @@ pub(super) async fn uncopied_groups(
     Ok(groups.into_keys().collect())
 }
 
-/// Returns all groups of this cluster. A coordinator that is down or has just restarted lists none and no error, but it
-/// does not lead its partitions either.
+/// Returns all groups of this cluster. A group coordinator that is down or has just restarted lists no groups and no
+/// error, but it does not lead its partitions of the offsets topic either, so those leaders are checked before and
+/// after.
 async fn read_local_groups(mirror: &Mirror) -> Result<BTreeMap<String, Group>> {
     if mirror.local.broker.image().topic_by_name(OFFSETS_TOPIC).is_none() {
         return Ok(BTreeMap::new());
     }
+
     let cluster = mirror.local.as_source()?;
     let metadata = cluster.metadata(Some(&[OFFSETS_TOPIC])).await?;
     let routes = routes(&metadata, OFFSETS_TOPIC, None)?;
@@ -79,6 +84,7 @@ async fn read_local_groups(mirror: &Mirror) -> Result<BTreeMap<String, Group>> {
         let ends = cluster.offsets(&routes, LATEST).await;
         routes.iter().try_for_each(|route| ends.of(&route.key).map(drop))
     };
+
     check_leaders().await?;
     let channels = metadata.brokers.values().map(|address| cluster.connections.to(address)).collect();
     let groups = read_groups(channels, |_| true).await?;
@@ -95,7 +101,9 @@ async fn read_groups(
     let mut groups = BTreeMap::new();
     for group in join_all(reads).await.into_iter().flatten() {
         match group {
-            Ok(group) => _ = groups.insert(group.id.clone(), group),
+            Ok(group) => {
+                groups.insert(group.id.clone(), group);
+            }
             Err(error) if error.is_transient() => return Err(error),
             Err(_) => {}
         }
@@ -104,8 +112,8 @@ async fn read_groups(
 }
 
 impl Coordinator {
-    /// Returns the groups of the sinks that a reversal of Connect's topics is about to stop, and that still read `topics`.
-    /// Once those are fetched, the sinks would repeat what the source's have written.
+    /// Returns the groups of the sink connectors that a reversal of Connect's topics is about to stop, and that still
+    /// read `topics`. Once those topics are fetched, the sinks would repeat what the source's sinks have written.
     pub(super) async fn stopping_sinks(&self, view: &View, topics: &[&MirrorTopic]) -> Result<Vec<String>> {
         let now = self.mirror.local.host.now().wall;
         let is_awaited = |name: &str| {
@@ -124,8 +132,8 @@ impl Coordinator {
         Ok(sinks.into_keys().collect())
     }
 
-    /// Gives the source's groups their offsets back, in the partitions of `reports` that rejoin or are reversed. The results
-    /// of what they have read here are quarantined, so after the next failover they must read it again.
+    /// Gives the source's groups their offsets back, in the partitions of `reports` that rejoin or are reversed. The
+    /// results of what the groups have read here are quarantined, so after the next failover they must read it again.
     pub(super) async fn rewind_groups(&self, view: &View, reports: &Reports) -> Result<()> {
         let mut rewound = reports.clone();
         rewound.retain(|(topic, _), _| {
@@ -135,9 +143,11 @@ impl Coordinator {
         if rewound.is_empty() {
             return Ok(());
         }
+
         let is_rejoining = rewound.keys().any(|(topic, _)| view.topics[topic].stored.is_rejoining);
         let groups = match self.all_source_groups(view).await {
-            // A reversal does not wait for the groups of the source. The status names one that is ahead.
+            // A reversal does not wait for the groups of the source. The mirror's status names any group that is
+            // ahead.
             Err(_) if !is_rejoining => return Ok(()),
             groups => groups?,
         };
@@ -148,7 +158,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Only a stable read proves that no group is missing, but a busy transactional application fails each one.
+    /// Returns all groups of the source, by id. Only a stable read proves that no group is missing, but a busy
+    /// transactional application fails every stable read of its group, so a plain read then fills in.
     async fn all_source_groups(&self, view: &View) -> Result<BTreeMap<String, Group>> {
         let mut reads = self.source_groups(view, true).await;
         let count = reads.len();
@@ -159,7 +170,8 @@ impl Coordinator {
         reads.into_iter().map(|read| read.map(|group| (group.id.clone(), group))).collect()
     }
 
-    /// In a reversal, a group may go on reading here, and keeps the offsets that it does not have at the source.
+    /// Sets one group's offsets here back to those of `original`, the source's group. In a reversal, a group may go on
+    /// reading here, and keeps the offsets that it does not have at the source.
     async fn rewind_group(
         &self,
         view: &View,
@@ -177,12 +189,14 @@ impl Coordinator {
             let (offset, metadata) = original.offsets.get(&key).cloned().unwrap_or_default();
             rewound.insert(key, (offset.max(report.offsets.start).min(report.offsets.end), metadata));
         }
+
         let is_written = self.write_unless_active(&channel, view, original, &rewound).await?;
         if is_written && !original.is_share {
             // Where the source has no offset, `auto.offset.reset` must decide here too.
             let unread = rewound.into_keys().filter(|key| !original.offsets.contains_key(key));
             group_offsets::delete(&channel, original, unread.collect()).await?;
         }
+
         if is_written || !is_rejoining {
             return Ok(());
         }

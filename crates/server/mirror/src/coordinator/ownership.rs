@@ -12,7 +12,8 @@ use super::group_offsets::{self, Group};
 use crate::error::Result;
 use crate::mirror::View;
 
-/// The cluster in which a resource's ACLs and configs are changed. Of several owners, the greater one wins.
+/// The cluster in which a resource's ACLs and configs are changed. If a resource has both owners, `Destination` wins,
+/// so it is the greater variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Owner {
     Source,
@@ -36,7 +37,7 @@ pub(super) struct GroupOwners {
 }
 
 impl GroupOwners {
-    /// Returns `None` for a group that reads none of the mirror's topics.
+    /// Returns the owner of a group, or `None` if the group reads none of the mirror's topics.
     pub(super) fn owner(&self, group: &str) -> Option<Owner> {
         self.at_source.get(group).into_iter().chain(self.at_destination.get(group)).flatten().copied().max()
     }
@@ -60,6 +61,7 @@ impl Coordinator {
             // The source owns all configs, and there are no ACLs.
             return Ok(owners);
         }
+
         let topic_owners = |group: &Group| -> BTreeSet<Owner> {
             let topics = group.offsets.keys().filter_map(|(name, _)| view.topics.get(name));
             topics.map(|topic| Owner::of_topic(topic.stored.state)).collect()
@@ -69,7 +71,7 @@ impl Coordinator {
             owners.at_source.insert(group.id.clone(), topic_owners(&group));
         }
         for channel in mirror.local.channels() {
-            // `groups.exclude` does not take a moved group's ACLs away.
+            // All groups here are read, because `groups.exclude` must not take a moved group's ACLs away.
             for group in group_offsets::read_all(channel, |_| true, false).await {
                 let group = group?;
                 owners.at_destination.insert(group.id.clone(), topic_owners(&group));

@@ -22,7 +22,7 @@ use crate::local::changes_of;
 use crate::mirror::{Mirror, View};
 use crate::source::{EARLIEST, LATEST, Metadata, Route, Source};
 
-/// The size of a fetch, and the limit of a decompressed batch. Those of the services are far smaller.
+/// The size of a fetch, and the limit of a decompressed batch. The batches that the services write are far smaller.
 const READ_BYTES: i32 = 64 << 10;
 pub(super) const CONNECT_CONFIGS: &str = "_ottla_connect_configs";
 const COLLISION: &str = "it is not mirrored, because this cluster has a topic of that name; delete that, or add it to topics.exclude";
@@ -48,12 +48,14 @@ pub(super) async fn advance<'a>(
             changes.push((name.to_owned(), release()));
         }
     }
+
     let cluster = mirror.local.as_source()?;
     let mut replaceable = Vec::new();
     for &name in wanted {
         let id = view.image.topic_by_name(name).expect("it is a local topic").id;
         let is_reserved = reserved_version(mirror, view, name).is_some();
-        // A topic with the source's id needs a reversal, and one of another mirror may get records at any time.
+        // A topic with the source's id needs a reversal, and a topic of another mirror may get records at any time.
+        // Both count as in use.
         let is_related = id.0 == source.topics[name].topic_id || view.image.topic_mirror(name).is_some();
         let is_in_use =
             if is_related && !is_reserved { Ok(true) } else { is_in_use(&cluster, view, name).await };
@@ -65,7 +67,7 @@ pub(super) async fn advance<'a>(
             }
             Ok(true) if is_reserved => changes.push((name.to_owned(), release())),
             Ok(true) => findings.problems.push((name.to_owned(), COLLISION.to_owned())),
-            // Its leaders may not know the new epochs yet.
+            // The leaders of a newly reserved topic may not know their new epochs yet.
             Err(error) if is_reserved => {
                 findings.is_unsettled = true;
                 findings.notes.push(format!("the local topic {name} is not replaced yet: {error}"));
@@ -75,6 +77,7 @@ pub(super) async fn advance<'a>(
             }
         }
     }
+
     findings.is_unsettled |= !changes.is_empty();
     for (name, error) in mirror.local.alter_topics(changes).await {
         findings.fail(&name, "the local topic cannot be replaced", &error);
@@ -82,12 +85,13 @@ pub(super) async fn advance<'a>(
     Ok(replaceable)
 }
 
+/// Returns whether a local topic has user data. One of Connect's topics also counts as in use if another of them has.
 async fn is_in_use(cluster: &Source, view: &View, name: &str) -> Result<bool> {
     let service = internal_topics::owner(name);
     if service != internal_topics::owner(CONNECT_CONFIGS) {
         return has_user_data(cluster, name).await;
     }
-    // Connect needs all its topics, and with only sinks that of the offsets stays empty.
+    // Connect needs all its topics. A worker that runs only sinks is in use although its offsets topic stays empty.
     for other in view.image.topics().map(|topic| &*topic.name) {
         let is_own_state = internal_topics::owner(other) == service
             && !other.starts_with(CONNECT_SCHEMAS_PREFIX)
@@ -118,6 +122,8 @@ async fn has_user_data(cluster: &Source, name: &str) -> Result<bool> {
     Ok(false)
 }
 
+/// Reads a partition from offset 0 to `end`, and returns whether it has only the records that a service writes by
+/// itself.
 async fn has_only_housekeeping(cluster: &Source, route: &Route, end: i64) -> Result<bool> {
     let channel = cluster.connections.to(&route.address);
     let mut offset = 0;
@@ -126,6 +132,7 @@ async fn has_only_housekeeping(cluster: &Source, route: &Route, end: i64) -> Res
         let mut fetched = FetchSession::none().fetch(&channel, wanted, 0, READ_BYTES).await?;
         let data = fetched.pop().flatten().ok_or(Error::MISSING)?;
         Error::check(data.error_code, None)?;
+
         let batches = data.records.and_then(|records| records.to_bytes().ok()).unwrap_or_default();
         match housekeeping_end(batches) {
             Some(next) if next > offset => offset = next,

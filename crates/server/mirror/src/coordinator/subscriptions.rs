@@ -13,7 +13,8 @@ use wire::reader::Reader;
 
 use crate::connections::Channel;
 
-/// Returns `None` if the coordinator does not say, as during a rebalance.
+/// Returns the topics that a group's members subscribe to, or `None` if the coordinator does not say, as during a
+/// rebalance.
 pub(super) async fn read(channel: &Channel, group: &ListedGroup) -> Option<BTreeSet<String>> {
     let ids = vec![group.group_id.clone()];
     let topics = match group.group_type.to_ascii_lowercase().as_str() {

@@ -19,6 +19,7 @@ use crate::local::{changes_of, requests};
 use crate::mirror::{Mirror, MirrorTopic, View};
 use crate::source::{EARLIEST, LATEST, Metadata, Route, STABLE};
 
+/// Copies the configs and new partitions of the topics that follow the source, and then creates the new topics.
 pub(super) async fn sync(
     mirror: &Mirror,
     view: &View,
@@ -34,28 +35,32 @@ pub(super) async fn sync(
         report_uncopied(mirror, view, source, findings);
         Vec::new()
     };
-    let following = view
-        .topics
-        .iter()
-        .filter(|(name, one)| is_following(one.stored.state) && source.topic(name, one.source_id()).is_ok());
+
+    let following = view.topics.iter().filter(|(name, topic)| {
+        is_following(topic.stored.state) && source.topic(name, topic.source_id()).is_ok()
+    });
     let names: Vec<&str> =
         following.clone().map(|(name, _)| name.as_str()).chain(new.iter().copied()).collect();
     let mut wanted = configs::wanted(mirror, source, &names, findings).await?;
-    let (mut altered, mut grown) = (Vec::new(), Vec::new());
+
+    let mut altered = Vec::new();
+    let mut grown = Vec::new();
     let mut tiered = Vec::new();
-    for (name, one) in following {
-        let (mut commands, count) =
-            (vec![TopicCommand::ExpectVersion(one.stored.version)], source.topics[name].partitions.len());
-        if count > one.topic.partitions.len() {
+    for (name, topic) in following {
+        let mut commands = vec![TopicCommand::ExpectVersion(topic.stored.version)];
+        let count = source.topics[name].partitions.len();
+        if count > topic.topic.partitions.len() {
             commands.push(TopicCommand::AllowPartitions(count as i32));
             grown.push(CreatePartitionsTopic { name: name.clone(), count: count as i32, assignments: None });
         }
+
         let mut changes = wanted
             .remove(name)
             .map_or_else(Vec::new, |wanted| configs::changes(mirror, &view.image, name, wanted));
-        // An older controller refuses to tier a copy, which must not hold up its other configs.
+        // The tiering configs go in a request of their own. An older controller refuses to tier a copy, and that must
+        // not hold up the topic's other configs.
         if changes.iter().any(|(config, _)| config == TIERED) {
-            let mut tiering = changes_of(&[TopicCommand::ExpectVersion(one.stored.version)]);
+            let mut tiering = changes_of(&[TopicCommand::ExpectVersion(topic.stored.version)]);
             tiering.extend(changes.extract_if(.., |(config, _)| is_tiering_config(config)));
             tiered.push((name.clone(), tiering));
         }
@@ -63,12 +68,14 @@ pub(super) async fn sync(
             altered.push((name.clone(), [changes_of(&commands), changes].concat()));
         }
     }
+
     for (name, error) in mirror.local.alter_topics(altered).await {
         findings.fail(&name, "its configs are not copied", &error);
     }
     for (name, error) in mirror.local.alter_topics(tiered).await {
         findings.notes.push(format!("the topic {name} is tiered at the source, but not yet here: {error}"));
     }
+
     for topics in requests(grown, |topic| topic.count as usize) {
         let request = CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
         for row in mirror.local.own_channel()?.call(request).await?.results {
@@ -78,6 +85,7 @@ pub(super) async fn sync(
             }
         }
     }
+
     create(mirror, view, source, wanted, findings).await
 }
 
@@ -85,7 +93,7 @@ pub(super) async fn sync(
 fn report_uncopied(mirror: &Mirror, view: &View, source: &Metadata, findings: &mut Findings) {
     for name in discover(mirror, view, source, &mut Findings::default()) {
         match view.image.topic_by_name(name) {
-            // The source copies it from here.
+            // The source's topic is itself a copy of the local topic.
             Some(local) if local.id.0 == source.topics[name].topic_id => continue,
             Some(_) => findings
                 .notes
@@ -119,6 +127,7 @@ fn discover<'a>(mirror: &Mirror, view: &View, source: &'a Metadata, findings: &m
             .problems
             .push((name.clone(), "the source does not have it, or the login may not describe it".to_owned()));
     }
+
     let names =
         source.topics.keys().map(String::as_str).chain(filter.include.names().map(String::as_str)).collect();
     findings.notes.extend(
@@ -128,15 +137,18 @@ fn discover<'a>(mirror: &Mirror, view: &View, source: &'a Metadata, findings: &m
             .iter()
             .map(|entry| format!("topics.include: {entry} matches no topic of the source")),
     );
+
     let mut new = Vec::new();
     for (name, topic) in &source.topics {
-        // Sinks need these to read the other topics. Another mirror of the same source may already copy them.
+        // Sink connectors need the schema topics to read the other topics. Another mirror of the same source may
+        // already copy them.
         if name.starts_with(CONNECT_SCHEMAS_PREFIX) {
             if !filter.exclude.matches(name) && view.image.topic_by_name(name).is_none() {
                 new.push(name.as_str());
             }
             continue;
         }
+
         let is_internal = Broker::is_internal(name)
             || name == base::config::tiered_storage::METADATA_TOPIC
             || name.starts_with("__ottla");
@@ -166,13 +178,15 @@ fn replication_factor(mirror: &Mirror, view: &View, source: &Metadata, name: &st
     if mirror.settings.replication_factor > 0 {
         return mirror.settings.replication_factor;
     }
-    // A partition has more replicas while it is reassigned.
+    // The smallest count is used, because a partition has more replicas while it is reassigned.
     let counts = source.topics[name].partitions.iter().map(|partition| partition.replica_nodes.len());
     let factor = counts.min().unwrap_or(0).min(view.image.brokers().count());
     let default = mirror.local.broker.config().default_replication_factor;
     i16::try_from(factor).ok().filter(|factor| i32::from(*factor) > default).unwrap_or(-1)
 }
 
+/// Creates the copies of the `new` topics with their configs. Each partition begins at the offset that `start.at`
+/// selects.
 async fn create(
     mirror: &Mirror,
     view: &View,
@@ -182,37 +196,42 @@ async fn create(
 ) -> Result<()> {
     let routes: Vec<_> = new.keys().map(|name| routes(source, name, None)).collect();
     let all = || routes.iter().flatten().flatten();
-    // The ends are read first: a record that arrives between the two requests is then copied.
+    // The end offsets are read before the start offsets, so that a record that arrives between the two requests is
+    // copied.
     let ends = mirror.source.offsets(all(), STABLE).await;
     let timestamp = match mirror.settings.start_at {
         StartAt::Timestamp(timestamp) => timestamp,
         StartAt::Latest => STABLE,
         _ => EARLIEST,
     };
-    // A compacted topic or a service's log is wrong without its history.
+
+    // A compacted topic or a service's log is wrong without its history, so it is copied from its start whatever
+    // `start.at` says.
     let is_state = |name: &str| {
         name.starts_with('_')
             || new[name].get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
     };
     let starts = mirror.source.offsets(all().filter(|route| !is_state(&route.key.0)), timestamp).await;
     let earliest = mirror.source.offsets(all().filter(|route| is_state(&route.key.0)), EARLIEST).await;
+
     let creatable = |name: &String, configs: Properties, routes: Vec<Route>| -> Result<_> {
-        let id = Some(routes.first().ok_or(Error::MISSING)?.topic_id)
-            .filter(|id| *id != Uuid::ZERO)
-            .map(|id| id.to_string());
+        let topic_id = routes.first().ok_or(Error::MISSING)?.topic_id;
+        let id = (topic_id != Uuid::ZERO).then(|| topic_id.to_string());
         let epoch = routes.iter().map(|route| route.leader_epoch).fold(0, i32::max);
         let mut commands =
             Vec::from_iter(reserved_version(mirror, view, name).map(TopicCommand::ExpectVersion));
         commands.push(TopicCommand::Create { mirror: mirror.name.clone(), id });
         commands.push(TopicCommand::ExceedEpoch(epoch));
+
         for Route { key, .. } in &routes {
-            let begin = match if is_state(name) { earliest.of(key)? } else { starts.of(key)? } {
-                ..0 => ends.of(key)?,
-                start => start,
-            };
-            commands
-                .extend((begin > 0).then_some(TopicCommand::Partition(key.1, PartitionChange::Begin(begin))));
+            let start = if is_state(name) { earliest.of(key)? } else { starts.of(key)? };
+            // A negative start means that the partition has no record from the timestamp on.
+            let begin = if start < 0 { ends.of(key)? } else { start };
+            if begin > 0 {
+                commands.push(TopicCommand::Partition(key.1, PartitionChange::Begin(begin)));
+            }
         }
+
         let configs =
             configs.into_iter().map(|(name, value)| (name, Some(value))).chain(changes_of(&commands));
         Ok(CreatableTopic {
@@ -223,6 +242,7 @@ async fn create(
             configs: configs.map(|(name, value)| CreatableTopicConfig { name, value }).collect(),
         })
     };
+
     let mut topics = Vec::new();
     for ((name, configs), routes) in new.clone().into_iter().zip(routes.clone()) {
         match routes.and_then(|routes| creatable(&name, configs, routes)) {
@@ -230,6 +250,7 @@ async fn create(
             Err(error) => findings.fail(&name, "it is not mirrored yet", &error),
         }
     }
+
     for topics in requests(topics, |topic| topic.num_partitions as usize + topic.configs.len()) {
         let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
         for row in mirror.local.own_channel()?.call(request).await?.topics {
@@ -273,24 +294,31 @@ pub(super) async fn uncopied(
     source: &Metadata,
     findings: &mut Findings,
 ) -> BTreeMap<String, BTreeMap<i32, Range<i64>>> {
-    let stopped = view.topics.iter().filter(|(_, one)| one.stored.state == State::Stopped);
+    let stopped = view.topics.iter().filter(|(_, topic)| topic.stored.state == State::Stopped);
     for (name, topic) in stopped.clone() {
         if let Some(reason) = rejoin_refusal(topic, source) {
             findings.rejoin_refusals.insert(name.clone(), reason);
         }
     }
+
     let recreated = stopped
         .clone()
-        .filter(|(name, one)| matches!(source.topic(name, one.source_id()), Err(Error::Recreated)));
+        .filter(|(name, topic)| matches!(source.topic(name, topic.source_id()), Err(Error::Recreated)));
     findings.missed.extend(recreated.map(|(name, _)| {
         format!("the source has created the topic {name} again, and its records are not copied")
     }));
+
     let stopped: Vec<_> = stopped
-        .filter_map(|(name, one)| {
-            Some((name, one.stored.stop.as_ref()?.leader_epoch, routes(source, name, one.source_id()).ok()?))
+        .filter_map(|(name, topic)| {
+            Some((
+                name,
+                topic.stored.stop.as_ref()?.leader_epoch,
+                routes(source, name, topic.source_id()).ok()?,
+            ))
         })
         .collect();
     let ends = mirror.source.offsets(stopped.iter().flat_map(|(.., routes)| routes), LATEST).await;
+
     // A source that has lost its tail may have other records below the end of the copy.
     let stored = |route: &Route| view.image.partition_mirror(&route.key.0, route.key.1);
     let last_epochs = stopped
@@ -298,15 +326,18 @@ pub(super) async fn uncopied(
         .flat_map(|(.., routes)| routes)
         .filter_map(|route| Some((route, stored(route).last_epoch?)));
     let epoch_ends = mirror.source.epoch_ends(last_epochs).await;
+
     let of_topic = |(name, stop_epoch, routes): &(&String, i32, Vec<Route>)| {
         let mut ranges = BTreeMap::new();
-        // A source in such an epoch was reversed, and copies this cluster now.
+        // A source whose leader epoch has reached the stop's epoch was reversed, and copies this cluster now.
         for route @ Route { key, .. } in routes.iter().filter(|route| route.leader_epoch < *stop_epoch) {
             let stored = stored(route);
             let epoch_end = if stored.last_epoch.is_some() { epoch_ends.of(key).ok()? } else { None };
-            let range = stored.stopped_at.unwrap_or(0).min(epoch_end.map_or(i64::MAX, |(_, end)| end))
-                ..ends.of(key).ok()?;
-            ranges.extend((!range.is_empty()).then_some((key.1, range)));
+            let start = stored.stopped_at.unwrap_or(0).min(epoch_end.map_or(i64::MAX, |(_, end)| end));
+            let end = ends.of(key).ok()?;
+            if start < end {
+                ranges.insert(key.1, start..end);
+            }
         }
         Some(((*name).clone(), ranges))
     };

@@ -17,7 +17,7 @@ const BACKOFF_MS_MAX: i64 = 500;
 /// How long a failover waits for the source's group offsets.
 const FAILOVER_GROUPS_MS: i64 = 500;
 
-/// What the topics are still waiting for.
+/// The reasons why a transition cannot complete yet, as sentences for the mirror's status.
 struct Waiting(Vec<String>);
 
 impl From<Error> for Waiting {
@@ -35,7 +35,9 @@ impl Waiting {
 /// Everything that the source's clients can change about some topics.
 #[derive(PartialEq)]
 struct Activity {
+    /// The version of each topic's mirror state.
     versions: Vec<i64>,
+    /// The end offset of each partition at the source.
     ends: BTreeMap<PartitionKey, i64>,
     groups: BTreeMap<String, Offsets>,
 }
@@ -62,7 +64,8 @@ impl Activity {
 }
 
 impl Coordinator {
-    /// Repeats `step` while any topics are in `state`.
+    /// Repeats `step`, with a backoff, while any topics are in `state`. What the step waits for is reported under
+    /// `name`.
     async fn drive(
         &self,
         (state, name): (State, &'static str),
@@ -71,17 +74,20 @@ impl Coordinator {
         let mut backoff_ms = 0;
         loop {
             let view = self.mirror.view();
-            let topics: Vec<_> = view.topics.values().filter(|one| one.stored.state == state).collect();
+            let topics: Vec<_> = view.topics.values().filter(|topic| topic.stored.state == state).collect();
             let is_idle = topics.is_empty();
             let result = if is_idle { Ok(()) } else { step(&view, topics).await };
             self.waiting_for
                 .borrow_mut()
                 .insert(name, result.err().map_or_else(Vec::new, |waiting| waiting.0));
+
             backoff_ms = if is_idle { 0 } else { (backoff_ms * 5 / 4 + 10).min(BACKOFF_MS_MAX) };
             self.mirror.wait_for_change(&view, if is_idle { 60_000 } else { backoff_ms }).await;
         }
     }
 
+    /// Completes each truncation once all replicas have done it, and the offsets of this cluster's groups fit the
+    /// truncated logs.
     pub(super) async fn complete_truncations(&self) {
         self.drive((State::Truncating, "truncation"), async |view, mut topics| {
             let (reports, waiting) = self.retain_ready(&mut topics, "all of its replicas").await;
@@ -94,9 +100,11 @@ impl Coordinator {
                             .map(|id| format!("the sink of group {id} has not stopped yet"))
                             .collect(),
                     )?;
-                    // It adopts this cluster's ACLs. If that fails, the status names those that the source revokes.
+                    // This sync adopts this cluster's ACLs. If it fails, the mirror's status names the ACLs that the
+                    // source revokes.
                     _ = self.sync().await;
                 }
+
                 self.rewind_groups(view, &reports).await?;
                 self.lower_groups(view, &reports).await?;
                 self.complete(&topics, |_| None).await?;
@@ -106,25 +114,30 @@ impl Coordinator {
         .await;
     }
 
+    /// Completes each stop once its partitions are ready, after a last copy of the group offsets.
     pub(super) async fn complete_stops(&self) {
         self.drive((State::Stopping, "stop"), async |view, mut topics| {
             let (reports, mut waiting) = self.retain_ready(&mut topics, "enough in-sync replicas").await;
             let is_planned =
-                |one: &&MirrorTopic| one.stored.stop.as_ref().is_some_and(|stop| stop.is_planned);
+                |topic: &&MirrorTopic| topic.stored.stop.as_ref().is_some_and(|stop| stop.is_planned);
             let mut intact = reports.clone();
-            intact.retain(|_, one| one.stored.failure.is_none());
+            intact.retain(|_, report| report.stored.failure.is_none());
             let copy = async |is_stable| {
                 self.copy_groups(view, &mut self.source_groups(view, is_stable).await, &intact, Pass::Renewal)
                     .await
             };
+
+            // A promotion waits until the last copy of the group offsets succeeds. A failover gives it only a moment,
+            // because the source may be gone.
             if topics.iter().any(is_planned) {
                 if let Err(error) = copy(true).await {
                     waiting.push(format!("the last copy of the group offsets: {error}"));
-                    topics.retain(|one| !is_planned(one));
+                    topics.retain(|topic| !is_planned(topic));
                 }
             } else if !topics.is_empty() && self.groups.error.borrow().is_none() {
                 self.mirror.local.within(FAILOVER_GROUPS_MS, copy(false)).await;
             }
+
             self.complete(&topics, |key| {
                 let PartitionReport { ref offsets, last_epoch, open_transaction, .. } = reports[key];
                 Some(PartitionChange::StoppedAt {
@@ -139,14 +152,15 @@ impl Coordinator {
         .await;
     }
 
-    /// The source cannot be fenced with a consumer's permissions, so a promotion waits until it has been idle for a while.
-    /// All topics stop together, because a transaction may span them.
+    /// Completes a promotion. The source cannot be fenced with a consumer's permissions, so a promotion waits until
+    /// the source has been idle for a while. All topics stop together, because a transaction may span them.
     pub(super) async fn complete_promotions(&self) {
         let local = &self.mirror.local;
         let idle_ms = self.mirror.settings.promote_idle_ms;
         let mut last: Option<Activity> = None;
         let mut idle_since: Option<MonoTime> = None;
         let mut recent_changes = BTreeMap::<String, MonoTime>::new();
+
         self.drive((State::Promoting, "promotion"), async |view, topics| {
             let began = local.now();
             // A step that fails starts the wait again.
@@ -154,6 +168,7 @@ impl Coordinator {
             let activity = self.copied_activity(view, &topics).await?;
             let since = was_idle_since.filter(|_| last.as_ref() == Some(&activity)).unwrap_or(local.now());
             idle_since = Some(since);
+
             match last.as_ref().filter(|last| last.versions == activity.versions) {
                 Some(last) => {
                     recent_changes.extend(activity.changes_since(last).into_iter().map(|text| (text, since)))
@@ -161,6 +176,7 @@ impl Coordinator {
                 None => recent_changes.clear(),
             }
             last = Some(activity);
+
             if began < since.plus_ms(idle_ms) {
                 recent_changes.retain(|_, seen_at| began < seen_at.plus_ms(idle_ms));
                 let rule = format!(
@@ -173,11 +189,11 @@ impl Coordinator {
         .await;
     }
 
-    /// Returns the state of the source, if all of it is copied.
+    /// Returns the state of the source if all of it is copied, and otherwise what the promotion still waits for.
     async fn copied_activity(&self, view: &View, topics: &[&MirrorTopic]) -> Result<Activity, Waiting> {
         let (source, findings) = self.sync().await?;
         let is_promoted =
-            |name: &str| view.topics.get(name).is_some_and(|one| one.stored.state == State::Promoting);
+            |name: &str| view.topics.get(name).is_some_and(|topic| topic.stored.state == State::Promoting);
         let problems =
             findings.problems.into_iter().chain(findings.transient_problems).filter(|(name, _)| {
                 view.definition.state == State::Promoting || name.is_empty() || is_promoted(name)
@@ -186,19 +202,21 @@ impl Coordinator {
         if findings.is_unsettled && waiting.is_empty() {
             waiting.push("new topics or partitions of the source".to_owned());
         }
+
         let mut groups = self.source_groups(view, true).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         groups.retain_mut(|group| group.retain_topics(is_promoted));
-        groups.sort_by(|one, other| one.id.cmp(&other.id));
+        groups.sort_by(|a, b| a.id.cmp(&b.id));
         waiting.extend(
             groups
                 .iter()
                 .filter(|group| group.is_active)
                 .map(|group| format!("group {} still has members at the source", group.id)),
         );
+
         let reports = self.mirror.local.partition_reports(&self.mirror.name).await;
         let routes: Vec<_> = topics
             .iter()
-            .flat_map(|one| one.keys().map(|key| (source.route(&key, one.source_id()), key)))
+            .flat_map(|topic| topic.keys().map(|key| (source.route(&key, topic.source_id()), key)))
             .collect();
         let listed = self.mirror.source.offsets(routes.iter().flat_map(|(route, _)| route), LATEST).await;
         let stable = self.mirror.source.offsets(routes.iter().flat_map(|(route, _)| route), STABLE).await;
@@ -209,48 +227,58 @@ impl Coordinator {
                 .map_err(|error| error.to_string())
                 .and_then(|(stable, end)| check_copied(reports.get(&key), stable, end))
             {
-                Ok(end) => _ = ends.insert(key, end),
+                Ok(end) => {
+                    ends.insert(key, end);
+                }
                 Err(reason) => waiting.push(format!("{}-{}: {reason}", key.0, key.1)),
             }
         }
         Waiting::check(waiting)?;
-        // Once the topics are stopping, a group that cannot be copied would hold them up without a way back.
+
+        // The groups are copied before the promotion completes. Once the topics are stopping, a group that cannot be
+        // copied would hold them up without a way back.
         let mut copies: Vec<_> = groups.iter().cloned().map(Ok).collect();
         self.copy_groups(view, &mut copies, &reports, Pass::Changes).await?;
         Waiting::check(self.compare_own_groups(&groups, is_promoted, &reports).await?)?;
         let groups = groups.into_iter().map(|group| (group.id, group.offsets)).collect();
-        Ok(Activity { versions: topics.iter().map(|one| one.stored.version).collect(), ends, groups })
+        Ok(Activity { versions: topics.iter().map(|topic| topic.stored.version).collect(), ends, groups })
     }
 
-    /// Keeps the topics whose partitions are all ready. Returns their reports, and what the others wait for.
+    /// Keeps the topics whose partitions are all ready. Returns the reports of those partitions, and what the other
+    /// topics wait for. `replicas` names the replicas that must confirm a log.
     async fn retain_ready(&self, topics: &mut Vec<&MirrorTopic>, replicas: &str) -> (Reports, Vec<String>) {
         let mut all = self.mirror.local.partition_reports(&self.mirror.name).await;
-        let (mut reports, mut waiting) = (Reports::new(), Vec::new());
+        let mut reports = Reports::new();
+        let mut waiting = Vec::new();
         topics.retain(|topic| {
             let before = waiting.len();
             for key in topic.keys() {
                 let reason = match all.get(&key) {
-                    Some(one)
-                        if one.is_ready
-                            || (topic.stored.state == State::Truncating && one.stored.failure.is_some()) =>
+                    Some(report)
+                        if report.is_ready
+                            || (topic.stored.state == State::Truncating
+                                && report.stored.failure.is_some()) =>
                     {
                         continue;
                     }
-                    Some(one) => {
-                        one.error.clone().unwrap_or_else(|| format!("{replicas} must confirm its log"))
+                    Some(report) => {
+                        report.error.clone().unwrap_or_else(|| format!("{replicas} must confirm its log"))
                     }
                     None => "its leader here does not respond".to_owned(),
                 };
                 waiting.push(format!("{}-{}: {reason}", key.0, key.1));
             }
-            reports.extend(
-                topic.keys().filter(|_| waiting.len() == before).filter_map(|key| all.remove_entry(&key)),
-            );
-            waiting.len() == before
+
+            let is_ready = waiting.len() == before;
+            if is_ready {
+                reports.extend(topic.keys().filter_map(|key| all.remove_entry(&key)));
+            }
+            is_ready
         });
         (reports, waiting)
     }
 
+    /// Asks the controller to move the topics to their next state. `change` gives what to store for each partition.
     async fn complete(
         &self,
         topics: &[&MirrorTopic],
@@ -263,11 +291,13 @@ impl Coordinator {
                 "only a command ends {state:?}"
             );
         }
-        let topics = topics.iter().map(|one| {
+
+        let topics = topics.iter().map(|topic| {
             let mut commands =
-                vec![TopicCommand::ExpectVersion(one.stored.version), TopicCommand::Act(Action::Complete)];
-            commands.extend(one.keys().filter_map(|key| Some(TopicCommand::Partition(key.1, change(&key)?))));
-            (one.topic.name.to_string(), changes_of(&commands))
+                vec![TopicCommand::ExpectVersion(topic.stored.version), TopicCommand::Act(Action::Complete)];
+            commands
+                .extend(topic.keys().filter_map(|key| Some(TopicCommand::Partition(key.1, change(&key)?))));
+            (topic.topic.name.to_string(), changes_of(&commands))
         });
         let failed = self.mirror.local.alter_topics(topics).await;
         Waiting::check(failed.into_iter().map(|(name, error)| sentence((name, error.to_string()))).collect())
@@ -288,7 +318,7 @@ fn check_copied(
         _ if report.state != PartitionState::Mirroring => {
             Err("it is being compared with the source".to_owned())
         }
-        // One that began below the log start may be unknown to the source. The stop aborts it.
+        // A transaction that began below the copy's log start offset may be unknown to the source. The stop aborts it.
         0 if source_stable < source_end || report.open_transaction > Some(report.offsets.start) => {
             Err("a transaction is open at the source".to_owned())
         }

@@ -25,6 +25,7 @@ use crate::error::{Error, Result};
 use crate::mirror::Mirror;
 use crate::source::{EARLIEST, LATEST};
 
+/// The result of comparing a copy's last batch with the source's log.
 enum Alignment {
     Aligned,
     /// The response had no room for the batch, or a new leader's high watermark is still below it.
@@ -37,72 +38,89 @@ enum Alignment {
 
 /// The last batch of a copy.
 struct LastBatch {
-    /// One past its last offset.
+    /// The offset after the batch's last record.
     end: i64,
     epoch: i32,
-    /// `None` if only tiered storage has the batch.
+    /// The batch's header, or `None` if only tiered storage has the batch.
     header: Option<BatchHeader>,
 }
 
 /// Marks the partitions that are aligned, and truncates or fails those that are not.
 pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<Partition>]) -> Result<()> {
-    let (local, source) = (&mirror.local, &mirror.source);
+    let local = &mirror.local;
+    let source = &mirror.source;
     let metadata = source.metadata_from(channel, Some(&partition::topics(partitions))).await?;
-    let prepare = async |one: &Rc<Partition>| {
-        metadata.topic(&one.key.0, one.source_id)?;
-        let begin = one.stored.restart_offset();
-        if one.topic.state == State::Truncating && one.log_end() >= begin {
-            truncate(local, one, one.stored.truncate_to.unwrap_or(i64::MAX)).await
+
+    // Each log first gets the truncation or the restart that its stored state asks for.
+    let prepare = async |partition: &Rc<Partition>| {
+        metadata.topic(&partition.key.0, partition.source_id)?;
+        let begin = partition.stored.restart_offset();
+        if partition.topic.state == State::Truncating && partition.log_end() >= begin {
+            truncate(local, partition, partition.stored.truncate_to.unwrap_or(i64::MAX)).await
         } else {
-            one.apply(MirrorOp::Begin(Offset(begin))).await
+            partition.apply(MirrorOp::Begin(Offset(begin))).await
         }
     };
     let prepared = join_all(partitions.iter().map(prepare)).await;
     partition::checkpoint_cuts(local, &prepared);
-    let (mut found, mut compared) = (Vec::new(), Vec::new());
-    for (one, prepared) in partitions.iter().zip(prepared) {
-        match prepared.and_then(|_| last_batch(one, local.host.now().wall.0)) {
-            Ok(Some(last)) => compared.push((one, last)),
-            other => found.push((one, other.map(|_| Alignment::Aligned))),
+
+    // An empty copy is aligned. The others are compared with the source by their last batch.
+    let mut found = Vec::new();
+    let mut compared = Vec::new();
+    for (partition, prepared) in partitions.iter().zip(prepared) {
+        match prepared.and_then(|_| last_batch(partition, local.host.now().wall.0)) {
+            Ok(Some(last)) => compared.push((partition, last)),
+            other => found.push((partition, other.map(|_| Alignment::Aligned))),
         }
     }
-    let epochs = source.epoch_ends(compared.iter().map(|(one, last)| (one.routed(), last.epoch))).await;
-    let wanted = compared.iter().map(|(one, last)| Wanted {
-        route: one.routed(),
+
+    let epochs =
+        source.epoch_ends(compared.iter().map(|(partition, last)| (partition.routed(), last.epoch))).await;
+    let wanted = compared.iter().map(|(partition, last)| Wanted {
+        route: partition.routed(),
         offset: last.end - 1,
         max_bytes: last.header.as_ref().map_or(1, |header| header.view().size() as i32),
     });
     let fetched =
         FetchSession::none().fetch(channel, wanted.collect(), 0, mirror.settings.response_max_bytes).await?;
+
+    // Where the source no longer has the batch, or not yet, its start and end offsets decide.
     let is_outside = |data: &Option<PartitionData>| {
         data.as_ref().is_some_and(|data| data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE)
     };
     let outside = || {
-        compared.iter().zip(&fetched).filter(|(_, data)| is_outside(data)).map(|((one, _), _)| one.routed())
+        compared
+            .iter()
+            .zip(&fetched)
+            .filter(|(_, data)| is_outside(data))
+            .map(|((partition, _), _)| partition.routed())
     };
-    let (starts, ends) = (source.offsets(outside(), EARLIEST).await, source.offsets(outside(), LATEST).await);
-    for ((one, last), data) in compared.iter().zip(fetched) {
-        let range = || Ok((starts.of(&one.key)?, ends.of(&one.key)?));
+    let starts = source.offsets(outside(), EARLIEST).await;
+    let ends = source.offsets(outside(), LATEST).await;
+
+    for ((partition, last), data) in compared.iter().zip(fetched) {
+        let range = || Ok((starts.of(&partition.key)?, ends.of(&partition.key)?));
         found.push((
-            one,
+            partition,
             epochs
-                .of(&one.key)
-                .and_then(|epoch| compare(one, last, epoch, &data.ok_or(Error::MISSING)?, range)),
+                .of(&partition.key)
+                .and_then(|epoch| compare(partition, last, epoch, &data.ok_or(Error::MISSING)?, range)),
         ));
     }
-    let outcomes = join_all(
-        found
-            .into_iter()
-            .map(async |(one, found)| (one.clone(), async { act(mirror, one, found?).await }.await)),
-    )
+
+    let outcomes = join_all(found.into_iter().map(async |(partition, found)| {
+        (partition.clone(), async { act(mirror, partition, found?).await }.await)
+    }))
     .await;
     mirror.partitions.conclude(local, outcomes.into_iter()).await;
     Ok(())
 }
 
-/// Returns the copy's last batch. A new leader also learns from it how old the copy may be.
+/// Returns the copy's last batch, or `None` if the copy is empty. A new leader also learns from that batch how far
+/// behind the copy may be in time.
 fn last_batch(partition: &Partition, now_ms: i64) -> Result<Option<LastBatch>> {
-    let (reader, complete_ms) = (partition.handle.shared.reader(), &partition.progress.complete_ms);
+    let reader = partition.handle.shared.reader();
+    let complete_ms = &partition.progress.complete_ms;
     let ends = reader.ends();
     if ends.log_start >= ends.log_end {
         complete_ms.set(Some(now_ms));
@@ -112,6 +130,7 @@ fn last_batch(partition: &Partition, now_ms: i64) -> Result<Option<LastBatch>> {
         let epoch = reader.epoch_of(ends.log_end.plus(-1));
         return Ok(epoch.map(|epoch| LastBatch { end: ends.log_end.0, epoch: epoch.0, header: None }));
     }
+
     let read = || -> std::result::Result<_, Box<dyn std::error::Error>> {
         let Some(records) = reader.read(ends.log_end.plus(-1), ends.log_end, 1, true)?.records else {
             return Ok(None);
@@ -119,10 +138,12 @@ fn last_batch(partition: &Partition, now_ms: i64) -> Result<Option<LastBatch>> {
         Ok(Some(Batch::parse_header(&records.to_bytes()?)?.header()))
     };
     let last = read().map_err(|error| Error::Unreadable(error.to_string()))?;
+
     let written_ms = last.as_ref().map(|last| last.view().max_timestamp()).filter(|time| *time <= now_ms);
     // A reversed topic has records from before it became a copy.
     let since_ms = if partition.topic.truncation.is_some() { 0 } else { partition.topic.since_ms };
     complete_ms.set(complete_ms.get().or(written_ms.max(Some(since_ms))));
+
     Ok(last.map(|header| LastBatch {
         end: header.view().next_offset().0,
         epoch: header.view().partition_leader_epoch().0,
@@ -130,7 +151,9 @@ fn last_batch(partition: &Partition, now_ms: i64) -> Result<Option<LastBatch>> {
     }))
 }
 
-/// `data` is the response to a fetch of `last`, and `range` returns the source's offsets if that was out of range.
+/// Compares the copy's last batch with the source's log. `epoch_end` is the source's answer for the batch's epoch,
+/// `data` is the response to a fetch of `last`, and `range` returns the source's start and end offsets if that fetch
+/// was out of range.
 fn compare(
     partition: &Partition,
     last: &LastBatch,
@@ -140,10 +163,11 @@ fn compare(
 ) -> Result<Alignment> {
     let end = last.end;
     let source_epoch = partition.routed().leader_epoch;
-    // This may also be a deposed leader, so it is no reason to truncate.
+    // A source leader with an older epoch than the copy's may just be deposed, so this is no reason to truncate.
     if (0..last.epoch).contains(&source_epoch) {
         return Err(Error::EpochBehind(source_epoch));
     }
+
     let own_end = |epoch| {
         partition
             .handle
@@ -157,6 +181,7 @@ fn compare(
     if epoch_end.is_some_and(|(_, source_end)| source_end < end) {
         return Ok(Alignment::DivergesAt(common_end));
     }
+
     if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
         return Ok(match range()? {
             (start, _) if start >= end => Alignment::Aligned,
@@ -164,6 +189,7 @@ fn compare(
             _ => Alignment::Unknown,
         });
     }
+
     let is_same = |theirs: &Batch<'_>| match &last.header {
         Some(header) => is_same_batch(&header.view(), theirs),
         None => theirs.next_offset().0 == end && theirs.partition_leader_epoch().0 == last.epoch,
@@ -176,6 +202,8 @@ fn compare(
     })
 }
 
+/// Acts on the result of a comparison: marks the partition as aligned, truncates it, or returns the commands that
+/// change its state.
 async fn act(mirror: &Mirror, partition: &Partition, alignment: Alignment) -> Result<Commands> {
     let (from, last) = match alignment {
         Alignment::Aligned => {
@@ -189,16 +217,19 @@ async fn act(mirror: &Mirror, partition: &Partition, alignment: Alignment) -> Re
         Alignment::DivergesAt(offset) => (Some(offset), partition.log_end() - 1),
         Alignment::Differs => (None, partition.log_end() - 1),
     };
+
     if partition.topic.state == State::Truncating {
         let truncated = truncate(&mirror.local, partition, from.unwrap_or(0)).await;
         partition::checkpoint_cuts(&mirror.local, [&truncated]);
         return truncated.map(|_| Vec::new());
     }
-    // Without a topic id, a re-created topic looks like an unclean election.
+
+    // Without a topic id, a re-created topic looks like an unclean election, so the mirror then follows neither.
     if from.is_some() && partition.source_id.is_some() && follows_unclean_elections(mirror, &partition.key.0)
     {
         return Ok(vec![TopicCommand::Act(Action::FollowUncleanElection)]);
     }
+
     let range = from.map_or_else(
         || format!("offset {last} and possibly earlier ones"),
         |from| format!("offsets {from}-{last}"),

@@ -14,7 +14,7 @@ const MAGIC_AT: usize = 16;
 pub(super) struct Summary {
     pub(super) bytes: usize,
     pub(super) last_epoch: i32,
-    /// Compaction has removed records before or within them.
+    /// Whether compaction has removed records before or within the batches.
     pub(super) has_gap: bool,
 }
 
@@ -24,15 +24,17 @@ pub(super) fn records(data: &PartitionData) -> Result<Bytes> {
     Ok(data.records.as_ref().and_then(|records| records.to_bytes().ok()).unwrap_or_default())
 }
 
-/// Summarizes the batches that were fetched at `position`, up to the first that is partial or invalid. Their epochs must rise
-/// within `epochs`, and their offsets must stay below `high_watermark`: the CRC covers neither.
+/// Summarizes the batches that were fetched at `position`, up to the first batch that is partial or invalid. The
+/// batches' leader epochs must rise within the range `epochs`, and their offsets must stay below `high_watermark`.
+/// Both are checked here because the CRC covers neither.
 pub(super) fn summarize(
     bytes: &[u8],
     position: i64,
     high_watermark: i64,
     epochs: (i32, i32),
 ) -> Result<Summary> {
-    let (mut summary, mut next) = (Summary { last_epoch: epochs.0, ..Summary::default() }, position);
+    let mut summary = Summary { last_epoch: epochs.0, ..Summary::default() };
+    let mut next = position;
     for batch in Batches::new(bytes) {
         let reason = match batch {
             _ if bytes.get(summary.bytes + MAGIC_AT).is_some_and(|magic| *magic < 2) => {
@@ -50,10 +52,13 @@ pub(super) fn summarize(
             Ok(batch) => {
                 summary.has_gap |= batch.base_offset().0 > next || batch.record_count() <= batch.last_offset_delta();
                 summary.bytes += batch.size();
-                (summary.last_epoch, next) = (batch.partition_leader_epoch().0, batch.last_offset().0.saturating_add(1));
+                summary.last_epoch = batch.partition_leader_epoch().0;
+                next = batch.last_offset().0.saturating_add(1);
                 continue;
             }
         };
+
+        // The valid batches before an invalid one are appended first. The next fetch then fails at the invalid batch.
         return if summary.bytes > 0 { Ok(summary) } else { Err(Error::Batch { offset: next, reason }) };
     }
     Ok(summary)
@@ -61,17 +66,18 @@ pub(super) fn summarize(
 
 /// Returns whether two headers are of the same batch. Compaction may have rewritten either.
 pub(super) fn is_same_batch(own: &Batch<'_>, other: &Batch<'_>) -> bool {
-    let identity = |one: &Batch<'_>| {
+    let identity = |batch: &Batch<'_>| {
         (
-            one.base_offset(),
-            one.last_offset(),
-            one.partition_leader_epoch(),
-            one.producer_id(),
-            one.base_sequence(),
+            batch.base_offset(),
+            batch.last_offset(),
+            batch.partition_leader_epoch(),
+            batch.producer_id(),
+            batch.base_sequence(),
         )
     };
-    let is_rewritten =
-        |one: &Batch<'_>| one.delete_horizon().is_some() || one.record_count() <= one.last_offset_delta();
+    let is_rewritten = |batch: &Batch<'_>| {
+        batch.delete_horizon().is_some() || batch.record_count() <= batch.last_offset_delta()
+    };
     identity(own) == identity(other) && (own.crc() == other.crc() || is_rewritten(own) || is_rewritten(other))
 }
 
@@ -99,9 +105,9 @@ mod tests {
             summarize(&batches.concat(), 5, 10, (2, 4)).map_err(|error| error.to_string())
         };
         let (first, mut legacy) = (batch(5, 3), batch(5, 3));
-        let one = || Ok(Summary { bytes: first.len(), last_epoch: 3, has_gap: false });
-        assert_eq!(check(&[first.clone(), batch(6, 3)[..30].to_vec()]), one());
-        assert_eq!(check(&[first.clone(), batch(6, 2)]), one());
+        let only_first = || Ok(Summary { bytes: first.len(), last_epoch: 3, has_gap: false });
+        assert_eq!(check(&[first.clone(), batch(6, 3)[..30].to_vec()]), only_first());
+        assert_eq!(check(&[first.clone(), batch(6, 2)]), only_first());
         assert!(check(&[first.clone(), batch(7, 4)]).unwrap().has_gap);
         legacy[MAGIC_AT] = 1;
         for (batch, reason) in [

@@ -1,4 +1,4 @@
-//! A consumer's Fetch requests to one source broker, in an incremental session if that grants one (KIP-227).
+//! A consumer's Fetch requests to one source broker, in an incremental session if the broker grants one (KIP-227).
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,12 @@ use crate::error::{Error, Result};
 use crate::local::PartitionKey;
 use crate::source::Route;
 
-/// The last version that names topics.
+/// The last version of Fetch that names topics.
 const BY_NAME: i16 = 12;
+/// The session epoch of a Fetch that wants no session.
 const NO_SESSION: i32 = -1;
 
+/// A partition to fetch.
 pub(crate) struct Wanted<'a> {
     pub(crate) route: &'a Route,
     pub(crate) offset: i64,
@@ -25,10 +27,12 @@ pub(crate) struct Wanted<'a> {
 pub(crate) struct FetchSession {
     id: i32,
     epoch: i32,
-    /// What the broker knows: the topic id and the offset, and the last round in which it was wanted.
+    /// The partitions that the broker has in the session: each with its topic id, its fetch offset, and the last round
+    /// in which it was wanted.
     listed: BTreeMap<PartitionKey, (Uuid, i64, usize)>,
     round: usize,
-    /// The last response named its topics, so it does not prove that they are still the same ones.
+    /// Whether the last response named its topics instead of giving their ids. Such a response does not prove that
+    /// they are still the same topics.
     pub(super) is_by_name: bool,
 }
 
@@ -54,29 +58,38 @@ impl FetchSession {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        let version =
-            if wanted.iter().any(|one| one.route.topic_id == Uuid::ZERO) { BY_NAME } else { i16::MAX };
+
+        let version = if wanted.iter().any(|partition| partition.route.topic_id == Uuid::ZERO) {
+            BY_NAME
+        } else {
+            i16::MAX
+        };
         let request = FetchRequest { max_wait_ms, min_bytes: 1, max_bytes, ..self.request(&wanted) };
         let response = channel.call_up_to(version, request).await?;
         Error::check(response.error_code, None)?;
+
         let is_full = self.epoch <= 0;
         // A throttled response is empty, and its session has not advanced.
         if response.throttle_time_ms > 0 && response.responses.is_empty() {
             self.reset();
             return Ok(wanted.iter().map(|_| None).collect());
         }
-        (self.id, self.epoch) = (response.session_id, self.epoch.checked_add(1).unwrap_or(1));
+        self.id = response.session_id;
+        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         if self.id == 0 {
             self.reset();
         }
-        let (mut by_name, mut by_id) = (BTreeMap::new(), BTreeMap::new());
+
+        let mut by_name = BTreeMap::new();
+        let mut by_id = BTreeMap::new();
         for topic in response.responses {
             self.is_by_name = topic.topic_id == Uuid::ZERO;
             for data in topic.partitions {
-                _ = match self.is_by_name {
-                    true => by_name.insert((topic.topic.clone(), data.partition_index), data),
-                    false => by_id.insert((topic.topic_id, data.partition_index), data),
-                };
+                if self.is_by_name {
+                    by_name.insert((topic.topic.clone(), data.partition_index), data);
+                } else {
+                    by_id.insert((topic.topic_id, data.partition_index), data);
+                }
             }
         }
         let data = wanted.iter().map(|Wanted { route, .. }| {
@@ -85,10 +98,13 @@ impl FetchSession {
         data.map(|data| if is_full && data.is_none() { Err(Error::MISSING) } else { Ok(data) }).collect()
     }
 
+    /// Builds the next request, which lists the partitions whose offset has changed, and forgets those no longer
+    /// wanted.
     fn request(&mut self, wanted: &[Wanted<'_>]) -> FetchRequest {
         self.round = self.round.wrapping_add(1);
         let mut topics = Vec::<FetchTopic>::new();
-        // Without a session, the first partitions could fill every response.
+        // The partitions take turns at the front. Without a session, the first partitions could otherwise fill every
+        // response.
         let (last, first) = wanted.split_at(self.round % wanted.len());
         for &Wanted { route, offset, max_bytes } in first.iter().chain(last) {
             let entry = (route.topic_id, offset, self.round);
@@ -99,6 +115,7 @@ impl FetchSession {
             if before.is_some_and(|(_, known, _)| known == offset) {
                 continue;
             }
+
             let partition = FetchPartition {
                 partition: route.key.1,
                 current_leader_epoch: route.leader_epoch,
@@ -115,6 +132,7 @@ impl FetchSession {
                 }),
             }
         }
+
         let forgotten = self.listed.extract_if(.., |_, (.., round)| *round != self.round);
         let forgotten_topics_data = forgotten
             .map(|((topic, index), (topic_id, ..))| ForgottenTopic {

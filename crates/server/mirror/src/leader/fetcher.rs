@@ -40,19 +40,21 @@ const BY_NAME_PAUSE_MS_MAX: i64 = 2000;
 /// The partitions of a fetcher.
 pub(super) type Assigned = RefCell<Vec<Rc<Partition>>>;
 
-/// Runs until it has no partitions.
+/// Runs one fetcher until it has no partitions left.
 pub(super) async fn run(mirror: Rc<Mirror>, address: String, assigned: Rc<Assigned>) {
     let channel = mirror.source.connections.open(&address, FETCH_TIMEOUT_MS);
     let mut fetcher = Fetcher { mirror: &mirror, channel, session: FetchSession::default() };
     loop {
         fetcher.throttle().await;
-        assigned.borrow_mut().retain(|one| !one.is_replaced());
+        assigned.borrow_mut().retain(|partition| !partition.is_replaced());
         let partitions = assigned.borrow().clone();
         if partitions.is_empty() {
             return;
         }
         if let Err(error) = fetcher.round(&partitions).await {
-            partitions.iter().for_each(|one| mirror.partitions.retry(&mirror.local, one, error.clone()));
+            for partition in &partitions {
+                mirror.partitions.retry(&mirror.local, partition, error.clone());
+            }
         }
     }
 }
@@ -64,6 +66,7 @@ struct Fetcher<'a> {
 }
 
 impl Fetcher<'_> {
+    /// Waits until `mirror.replication.throttled.rate` allows the next fetch.
     async fn throttle(&self) {
         let local = &self.mirror.local;
         let next_check = || local.throttle.borrow_mut().next_check(self.rate(), local.host.now());
@@ -76,36 +79,46 @@ impl Fetcher<'_> {
         self.mirror.local.broker.config().mirror_replication_throttled_rate
     }
 
+    /// Aligns the partitions that need it, advances truncations, and sends one Fetch for the partitions that are
+    /// copying.
     async fn round(&mut self, partitions: &[Rc<Partition>]) -> Result<()> {
-        let (mirror, now) = (self.mirror, self.mirror.local.now());
+        let mirror = self.mirror;
+        let now = self.mirror.local.now();
         let mut wait_ms = i64::from(mirror.settings.fetch_wait_max_ms);
         if self.session.is_by_name {
             for partition in partitions {
                 partition.expire_alignment(now, wait_ms + BY_NAME_PAUSE_MS_MAX);
             }
         }
-        let unaligned: Vec<_> = partitions.iter().filter(|one| !one.is_aligned()).cloned().collect();
+
+        let unaligned: Vec<_> =
+            partitions.iter().filter(|partition| !partition.is_aligned()).cloned().collect();
         if !unaligned.is_empty() {
             self.session.reset();
             align(mirror, &self.channel, &unaligned).await?;
         }
+
         let mut fetched = Vec::with_capacity(partitions.len());
         let mut truncated = Vec::new();
-        for one in partitions.iter().filter(|one| !one.is_replaced() && !one.is_ready()) {
-            if !one.is_aligned() {
+        for partition in
+            partitions.iter().filter(|partition| !partition.is_replaced() && !partition.is_ready())
+        {
+            if !partition.is_aligned() {
                 wait_ms = wait_ms.min(ALIGN_BACKOFF_MS);
-            } else if one.topic.state == State::Truncating {
-                truncated.push(self.finish_truncation(one));
+            } else if partition.topic.state == State::Truncating {
+                truncated.push(self.finish_truncation(partition));
                 wait_ms = wait_ms.min(ALIGN_BACKOFF_MS);
-            } else if self.is_ahead_of_followers(one) {
-                wait_ms = wait_ms.min(mirror.local.ms_since(one.progress.appended_at.get()).max(1));
+            } else if self.is_ahead_of_followers(partition) {
+                wait_ms = wait_ms.min(mirror.local.ms_since(partition.progress.appended_at.get()).max(1));
             } else {
-                // The lag is unknown until the first response.
-                wait_ms =
-                    if one.progress.source.get().is_none() { wait_ms.min(ALIGN_BACKOFF_MS) } else { wait_ms };
-                fetched.push(one);
+                // The lag is unknown until the first response, so that response must come soon.
+                if partition.progress.source.get().is_none() {
+                    wait_ms = wait_ms.min(ALIGN_BACKOFF_MS);
+                }
+                fetched.push(partition);
             }
         }
+
         join_all(truncated).await;
         if fetched.is_empty() {
             mirror.wait_for_change(&mirror.view(), wait_ms).await;
@@ -116,37 +129,43 @@ impl Fetcher<'_> {
 
     async fn finish_truncation(&self, partition: &Partition) {
         let local = &self.mirror.local;
-        // The work in the store goes on after the wait, and a later attempt finds it done.
+        // The work in the object store goes on after the wait has ended, and a later attempt finds it done.
         if let Some(Err(error)) = local.within(STORE_WAIT_MS, truncation::finish(local, partition)).await {
             self.mirror.partitions.retry(local, partition, error);
         }
     }
 
-    /// Followers that never reach the log end offset would drop out of the ISR.
+    /// Returns whether the leader must pause until its followers catch up. Followers that never reach the log end
+    /// offset would drop out of the ISR.
     fn is_ahead_of_followers(&self, partition: &Partition) -> bool {
-        let (reader, limit) =
-            (partition.handle.shared.reader(), self.mirror.settings.partition_max_bytes / 2);
+        let reader = partition.handle.shared.reader();
+        let limit = self.mirror.settings.partition_max_bytes / 2;
         let ends = reader.ends();
         ends.high_watermark < ends.log_end
             && reader.bytes_between(ends.high_watermark, ends.log_end) > limit as u64
     }
 
+    /// Sends one Fetch, and appends or handles each partition's response.
     async fn fetch(&mut self, partitions: &[&Rc<Partition>], wait_ms: i32) -> Result<()> {
         let Mirror { local, settings, source, .. } = self.mirror;
-        let wanted = partitions.iter().map(|one| Wanted {
-            route: one.routed(),
-            offset: one.position(),
+        let wanted = partitions.iter().map(|partition| Wanted {
+            route: partition.routed(),
+            offset: partition.position(),
             max_bytes: settings.partition_max_bytes,
         });
-        let (sent, rate) = (local.now(), self.rate());
+        let sent = local.now();
+        let rate = self.rate();
         let max_bytes = rate.unwrap_or(i64::MAX).min(settings.response_max_bytes.into()) as i32;
         let response = self.session.fetch(&self.channel, wanted.collect(), wait_ms, max_bytes).await?;
-        // Fetched by name, the records may be of a topic that was created while the request was on its way.
+
+        // Records that were fetched by name may be of a topic that was re-created while the request was on its way, so
+        // the topics' ids are checked again.
         let has_news = self.session.is_by_name && response.iter().any(Option::is_some);
-        let names = || Vec::from_iter(partitions.iter().map(|one| one.key.0.as_str()));
+        let names = || Vec::from_iter(partitions.iter().map(|partition| partition.key.0.as_str()));
         let metadata =
             if has_news { Some(source.metadata_from(&self.channel, Some(&names())).await?) } else { None };
-        let (now, mut copies, mut outside) = (local.host.now(), Vec::new(), Vec::new());
+
+        let now = local.host.now();
         if let Some(rate) = rate {
             let bytes = response
                 .iter()
@@ -156,22 +175,28 @@ impl Fetcher<'_> {
                 .sum();
             local.throttle.borrow_mut().take(bytes, rate, now);
         }
-        for (&one, data) in partitions.iter().zip(response) {
+
+        let mut copies = Vec::new();
+        let mut outside = Vec::new();
+        for (&partition, data) in partitions.iter().zip(response) {
             if let Some(Err(error)) =
-                metadata.as_ref().map(|metadata| metadata.topic(&one.key.0, one.source_id))
+                metadata.as_ref().map(|metadata| metadata.topic(&partition.key.0, partition.source_id))
             {
-                self.mirror.partitions.retry(local, one, error);
+                self.mirror.partitions.retry(local, partition, error);
                 continue;
             }
-            one.mark_aligned(sent);
+            partition.mark_aligned(sent);
             match data {
-                Some(data) if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE => outside.push(one),
-                None if log_start(one) <= one.handle.shared.reader().ends().log_start => one.on_fetched(now),
-                data => copies.push(async move { (one.clone(), copy(one, data, now).await) }),
+                Some(data) if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE => outside.push(partition),
+                None if log_start(partition) <= partition.handle.shared.reader().ends().log_start => {
+                    partition.on_fetched(now)
+                }
+                data => copies.push(async move { (partition.clone(), copy(partition, data, now).await) }),
             }
         }
+
         let mut outcomes = join_all(copies).await;
-        if outcomes.iter().any(|(one, _)| one.progress.log.get().is_cut) {
+        if outcomes.iter().any(|(partition, _)| partition.progress.log.get().is_cut) {
             local.host.write_checkpoints();
         }
         if !outside.is_empty() {
@@ -190,20 +215,28 @@ fn log_start(partition: &Partition) -> Offset {
     Offset(partition.progress.source.get().map_or(0, |(start, _)| start))
 }
 
+/// Appends a partition's fetched batches, and follows the source's log start offset. Returns commands for the
+/// controller instead if the topic's state must change first.
 async fn copy(partition: &Partition, data: Option<PartitionData>, now: Now) -> Result<Commands> {
     if let Some(failure) = missed_marker(partition) {
         return Ok(vec![partition.change(failure)]);
     }
-    let (progress, mut batches) = (&partition.progress, Bytes::new());
+
+    let progress = &partition.progress;
+    let mut batches = Bytes::new();
     if let Some(data) = data {
         batches = batches::records(&data)?;
         progress.source.set(Some((data.log_start_offset, data.high_watermark)));
+
         let reader = partition.handle.shared.reader();
-        let (ends, source_epoch) = (reader.ends(), partition.routed().leader_epoch);
+        let ends = reader.ends();
+        let source_epoch = partition.routed().leader_epoch;
         let own_epoch = reader.epoch_of(ends.log_end.plus(-1)).filter(|_| ends.log_start < ends.log_end);
         let epochs =
             (own_epoch.map_or(0, |epoch| epoch.0), if source_epoch < 0 { i32::MAX } else { source_epoch });
         let summary = batches::summarize(&batches, partition.position(), data.high_watermark, epochs)?;
+
+        // The local leader epoch must stay above the epochs of all copied batches.
         if summary.last_epoch >= partition.epoch.0 {
             return Ok(vec![TopicCommand::ExceedEpoch(summary.last_epoch.max(source_epoch))]);
         }
@@ -215,13 +248,15 @@ async fn copy(partition: &Partition, data: Option<PartitionData>, now: Now) -> R
         }
         batches.truncate(summary.bytes);
     }
+
     partition.apply(MirrorOp::Append { batches, log_start: log_start(partition) }).await?;
     progress.appended_at.set(now.mono);
     partition.on_fetched(now);
     Ok(Vec::new())
 }
 
-/// Fails a copy that would continue after a gap with an open transaction, which a later marker of its producer would decide.
+/// Returns a failure for a copy that would continue after a gap while a transaction is open. A later marker of the
+/// same producer would wrongly decide that transaction.
 fn missed_marker(partition: &Partition) -> Option<PartitionChange> {
     if !partition.stored.keeps_records || !partition.progress.log.get().has_open_transaction {
         return None;
@@ -238,7 +273,9 @@ fn missed_marker(partition: &Partition) -> Option<PartitionChange> {
     )))
 }
 
-/// The source has compacted records that were not copied yet. It keeps tombstones and markers only for `delete.retention.ms`.
+/// Handles a gap that compaction has left in fetched batches. The source keeps tombstones and markers only for
+/// `delete.retention.ms`, so a copy that was behind for longer may have missed some. Returns the commands that record
+/// this, or `None` to go on.
 fn missed_deletions(partition: &Partition, now: Now) -> Option<Commands> {
     let log = partition.progress.log.get();
     if now.wall.0 - partition.progress.complete_ms.get()? <= log.delete_retention_ms {
@@ -270,7 +307,9 @@ async fn out_of_range(
             deleted.insert(partition.key.clone(), 0..start);
         }
     }
-    // After the restart, a consumer here resets its offset, and nothing would show what it has missed.
+
+    // After the restart, a consumer here resets its offset, and nothing would show what it has missed. So the groups
+    // that had yet to read the records are looked up first.
     let unread = unread_by_own_groups(mirror, &deleted).await;
     let outcome = |partition: &Partition| {
         let start = starts.of(&partition.key)?;
@@ -283,8 +322,10 @@ async fn out_of_range(
     partitions.iter().map(|&partition| (partition.clone(), outcome(partition))).collect()
 }
 
-/// The copy would have deleted the `missed` records anyway, so they are lost only to a `reader`: a group of this cluster.
-/// The restart also ends the transactions whose markers were among them. A copy that keeps its records does not restart.
+/// Returns the commands that restart a copy after the `missed` offsets, which the source has deleted.
+///
+/// The copy would have deleted those records anyway, so they are lost only to a `reader`: a group of this cluster. The
+/// restart also ends the transactions whose markers were among them. A copy that keeps its records does not restart.
 fn restart_after(partition: &Partition, missed: Range<i64>, reader: Option<&String>) -> Commands {
     let lost = partition.change(PartitionChange::Lost(missed.clone()));
     if partition.stored.keeps_records {
@@ -304,6 +345,8 @@ fn restart_after(partition: &Partition, missed: Range<i64>, reader: Option<&Stri
     vec![lost, partition.change(PartitionChange::Begin(missed.end))]
 }
 
+/// Handles a fetch offset that the source rejected although it is not below the source's start. `end` is the source's
+/// end offset.
 fn beyond_the_end(partition: &Partition, end: i64) -> Result<Commands> {
     let position = partition.position();
     let ends = partition.handle.shared.reader().ends();

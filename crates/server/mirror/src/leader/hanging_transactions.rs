@@ -1,7 +1,7 @@
 //! Aborts the transactions that a stop has missed.
 //!
-//! A reversal can truncate the marker of a transaction whose records lie below the log start offset. A replica whose log start
-//! offset was behind the leader's then takes it for open, so each new leader checks.
+//! A reversal can truncate the marker of a transaction whose records lie below the log start offset. A replica whose
+//! log start offset was behind the leader's then takes that transaction for open, so each new leader checks.
 
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::write_txn_markers_request::{
@@ -16,14 +16,17 @@ const RETRY_MS: i64 = 20;
 
 pub(super) async fn run(mirror: &Mirror) {
     loop {
-        let (view, mut partitions) = (mirror.view(), mirror.partitions.all());
-        partitions.retain(|one| {
-            one.stored.stopped_at.is_some() && one.topic.truncation.is_some() && !one.is_ready()
+        let view = mirror.view();
+        let mut partitions = mirror.partitions.all();
+        partitions.retain(|partition| {
+            partition.stored.stopped_at.is_some()
+                && partition.topic.truncation.is_some()
+                && !partition.is_ready()
         });
-        for one in &partitions {
-            match abort(mirror, one).await {
-                Ok(()) => one.set_ready(true),
-                Err(error) => mirror.partitions.retry(&mirror.local, one, error),
+        for partition in &partitions {
+            match abort(mirror, partition).await {
+                Ok(()) => partition.set_ready(true),
+                Err(error) => mirror.partitions.retry(&mirror.local, partition, error),
             }
         }
         let wait_ms = if partitions.is_empty() { 60_000 } else { RETRY_MS * partitions.len() as i64 };
@@ -31,16 +34,21 @@ pub(super) async fn run(mirror: &Mirror) {
     }
 }
 
+/// Aborts each open transaction of the partition that began before mirroring stopped.
 async fn abort(mirror: &Mirror, partition: &Partition) -> Result<()> {
-    let (channel, (name, index)) = (mirror.local.own_channel()?, &partition.key);
+    let channel = mirror.local.own_channel()?;
+    let (name, index) = &partition.key;
     let topics = vec![TopicRequest { name: name.clone(), partition_indexes: vec![*index] }];
     let mut response = channel.call(DescribeProducersRequest { topics }).await?;
     let described =
         response.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or(Error::MISSING)?;
     Error::check(described.error_code, None)?;
+
     let before_stop = 0..partition.stored.stopped_at.unwrap_or(0);
-    for producer in
-        described.active_producers.iter().filter(|one| before_stop.contains(&one.current_txn_start_offset))
+    for producer in described
+        .active_producers
+        .iter()
+        .filter(|producer| before_stop.contains(&producer.current_txn_start_offset))
     {
         let markers = vec![WritableTxnMarker {
             producer_id: producer.producer_id,
@@ -55,8 +63,10 @@ async fn abort(mirror: &Mirror, partition: &Partition) -> Result<()> {
             .await?
             .markers
             .into_iter()
-            .flat_map(|one| one.topics);
-        topics.flat_map(|topic| topic.partitions).try_for_each(|one| Error::check(one.error_code, None))?;
+            .flat_map(|marker| marker.topics);
+        topics
+            .flat_map(|topic| topic.partitions)
+            .try_for_each(|result| Error::check(result.error_code, None))?;
     }
     Ok(())
 }

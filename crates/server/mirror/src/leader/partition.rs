@@ -1,7 +1,8 @@
 //! The mirror partitions that this broker leads.
 //!
 //! Invariant: a [`Partition`] is one attempt to copy, with one local leader epoch and one source leader. After any error
-//! or change it is replaced, and the next attempt compares the logs again. A replaced attempt cannot change the log:
+//! or change the attempt is replaced, and the next one compares the logs again. A replaced attempt cannot change the
+//! log:
 //! [`Partition::apply`] enforces that.
 //!
 //! ```text
@@ -32,21 +33,26 @@ use crate::mirror::View;
 use crate::source::Route;
 use crate::tasks::grouped;
 
+/// The backoff after a transient error.
 const RETRY_MS: i64 = 100;
+/// The backoff after any other error, and after commands were sent to the controller.
 const FAILED_RETRY_MS: i64 = 1000;
 
+/// One attempt to copy a partition.
 #[derive(Clone)]
 pub(crate) struct Partition {
     pub(super) key: PartitionKey,
     pub(super) handle: PartitionHandle,
+    /// The partition's leader epoch in this cluster.
     pub(super) epoch: LeaderEpoch,
     pub(super) source_id: Option<Uuid>,
     pub(super) topic: Rc<TopicMirror>,
     pub(super) stored: PartitionMirror,
     pub(super) progress: Rc<Progress>,
+    /// When the attempt may begin.
     pub(super) retry_at: MonoTime,
     route: OnceCell<Route>,
-    /// When the source's log was last known to continue this one.
+    /// When the source's log was last known to continue the local log.
     aligned_at: Cell<Option<MonoTime>>,
     is_ready: Cell<bool>,
     is_replaced: Cell<bool>,
@@ -61,17 +67,19 @@ pub(super) struct Progress {
     pub(super) source: Cell<Option<(i64, i64)>>,
     pub(super) fetched_at: Cell<MonoTime>,
     pub(super) appended_at: Cell<MonoTime>,
-    /// See [`PartitionMirror::aborted_from`].
+    /// The first offset of the transactions that the stop aborted: see [`PartitionMirror::aborted_from`].
     pub(super) aborted_from: Cell<Option<i64>>,
     /// A wall clock time before which the source had no record that the copy lacks.
     pub(super) complete_ms: Cell<Option<i64>>,
-    /// A high watermark of the source and its time, which becomes `complete_ms` once it is copied.
+    /// A high watermark of the source, and the time at which it was seen. That time becomes `complete_ms` once the
+    /// copy reaches the offset.
     target: Cell<Option<(i64, i64)>>,
 }
 
 /// Commands that an attempt ends with.
 pub(super) type Commands = Vec<TopicCommand>;
 
+/// The current attempt of each mirror partition that this broker leads.
 #[derive(Default)]
 pub(crate) struct Partitions(RefCell<BTreeMap<PartitionKey, Rc<Partition>>>);
 
@@ -80,49 +88,60 @@ impl Partitions {
         self.0.borrow().values().cloned().collect()
     }
 
+    /// Starts an attempt for each led partition whose leader epoch or stored state has changed, and ends the attempts
+    /// that no longer apply.
     pub(crate) fn on_metadata_update(&self, local: &Local, view: &View) {
-        let (mut before, now) = (self.0.take(), local.now());
-        for (name, one) in &view.topics {
-            let topic = Rc::new(one.stored.clone());
-            for (index, partition) in
-                one.topic.partitions.iter().filter(|(_, one)| one.leader == local.broker.node())
-            {
-                let Some(handle) = local.broker.hosted(one.topic.id, *index) else { continue };
-                let (key, stored) = ((name.clone(), index.0), view.image.partition_mirror(name, index.0));
-                let earlier = before.get(&key).filter(|one| {
-                    Arc::ptr_eq(&one.handle.shared, &handle.shared) && one.topic.since_ms == topic.since_ms
+        let mut before = self.0.take();
+        let now = local.now();
+        for (name, copy) in &view.topics {
+            let topic = Rc::new(copy.stored.clone());
+            let led =
+                copy.topic.partitions.iter().filter(|(_, partition)| partition.leader == local.broker.node());
+            for (index, partition) in led {
+                let Some(handle) = local.broker.hosted(copy.topic.id, *index) else { continue };
+                let key = (name.clone(), index.0);
+                let stored = view.image.partition_mirror(name, index.0);
+
+                // An earlier attempt counts only if it copied the same topic into the same log.
+                let earlier = before.get(&key).filter(|earlier| {
+                    Arc::ptr_eq(&earlier.handle.shared, &handle.shared)
+                        && earlier.topic.since_ms == topic.since_ms
                 });
-                if earlier.is_some_and(|one| one.epoch == partition.leader_epoch && one.stored == stored) {
+                if earlier.is_some_and(|earlier| {
+                    earlier.epoch == partition.leader_epoch && earlier.stored == stored
+                }) {
                     self.0.borrow_mut().extend(before.remove_entry(&key));
                     continue;
                 }
+
                 let progress = earlier.map_or_else(
                     || Rc::new(Progress { fetched_at: now.into(), ..Progress::default() }),
-                    |one| one.progress.clone(),
+                    |earlier| earlier.progress.clone(),
                 );
-                let (route, aligned_at, is_ready, is_replaced) = Default::default();
                 let attempt = Partition {
                     key: key.clone(),
                     handle,
                     epoch: partition.leader_epoch,
-                    source_id: one.source_id(),
+                    source_id: copy.source_id(),
                     topic: topic.clone(),
                     stored,
                     progress,
                     retry_at: now,
-                    route,
-                    aligned_at,
-                    is_ready,
-                    is_replaced,
+                    route: OnceCell::new(),
+                    aligned_at: Cell::new(None),
+                    is_ready: Cell::new(false),
+                    is_replaced: Cell::new(false),
                 };
                 self.0.borrow_mut().insert(key, Rc::new(attempt));
             }
         }
+
         for attempt in before.values() {
             attempt.mark_replaced();
         }
     }
 
+    /// Ends an attempt, and starts the next at once.
     pub(super) fn restart(&self, partition: &Partition) {
         self.replace(partition, MonoTime(0));
     }
@@ -132,6 +151,7 @@ impl Partitions {
         if partition.is_replaced() {
             return;
         }
+
         let earlier = partition.progress.error.replace(Some(error.clone()));
         if !error.is_transient() {
             partition.progress.source.take();
@@ -139,13 +159,14 @@ impl Partitions {
         if !error.is_transient() && earlier.is_none_or(|earlier| earlier.is_transient()) {
             tracing::error!(topic = partition.key.0, partition = partition.key.1, %error, "cannot mirror");
         }
+
         self.replace(
             partition,
             local.now().plus_ms(if error.is_transient() { RETRY_MS } else { FAILED_RETRY_MS }),
         );
     }
 
-    /// Ends the attempts that failed or have commands for the controller, and sends those.
+    /// Ends the attempts that failed or have commands for the controller, and sends those commands.
     pub(super) async fn conclude(
         &self,
         local: &Local,
@@ -167,23 +188,23 @@ impl Partitions {
                 }
             }
         }
+
         let ended = grouped(ended);
         let topics = ended.iter().map(|(name, partitions)| {
-            let expectations = partitions.iter().map(|(one, _)| TopicCommand::ExpectLeader {
-                partition: one.key.1,
-                leader_epoch: one.epoch.0,
+            let expectations = partitions.iter().map(|(partition, _)| TopicCommand::ExpectLeader {
+                partition: partition.key.1,
+                leader_epoch: partition.epoch.0,
             });
             let commands: Vec<_> =
                 expectations.chain(partitions.iter().flat_map(|(_, commands)| commands.clone())).collect();
             (name.clone(), changes_of(&commands))
         });
+
         if !ended.is_empty() {
             for (name, error) in local.alter_topics(topics).await {
-                ended
-                    .get(&name)
-                    .into_iter()
-                    .flatten()
-                    .for_each(|(one, _)| _ = one.progress.error.replace(Some(error.clone())));
+                for (partition, _) in ended.get(&name).into_iter().flatten() {
+                    partition.progress.error.replace(Some(error.clone()));
+                }
             }
         }
     }
@@ -191,8 +212,14 @@ impl Partitions {
     fn replace(&self, partition: &Partition, retry_at: MonoTime) {
         if !partition.is_replaced() {
             partition.mark_replaced();
-            let (route, aligned_at, is_ready, is_replaced) = Default::default();
-            let next = Partition { retry_at, route, aligned_at, is_ready, is_replaced, ..partition.clone() };
+            let next = Partition {
+                retry_at,
+                route: OnceCell::new(),
+                aligned_at: Cell::new(None),
+                is_ready: Cell::new(false),
+                is_replaced: Cell::new(false),
+                ..partition.clone()
+            };
             let current = self.0.borrow_mut().insert(next.key.clone(), Rc::new(next));
             assert!(
                 current.is_some_and(|current| std::ptr::eq(&*current, partition)),
@@ -203,7 +230,7 @@ impl Partitions {
 }
 
 pub(super) fn topics(partitions: &[Rc<Partition>]) -> Vec<&str> {
-    partitions.iter().map(|one| one.key.0.as_str()).collect()
+    partitions.iter().map(|partition| partition.key.0.as_str()).collect()
 }
 
 /// Writes the checkpoints if a log was truncated. A stale recovery point would mark later appends as fsynced.
@@ -237,7 +264,7 @@ impl Partition {
         assert!(is_first, "an attempt has one source leader");
     }
 
-    /// Records that the source's log continued this one at the time `at`.
+    /// Records that the source's log continued the local log at the time `at`.
     pub(super) fn mark_aligned(&self, at: MonoTime) {
         assert!(self.route().is_some(), "a log is aligned with a known source leader");
         self.aligned_at.set(Some(at));
@@ -265,6 +292,7 @@ impl Partition {
         self.route.get()
     }
 
+    /// Returns the route of a partition that is known to have one.
     pub(super) fn routed(&self) -> &Route {
         self.route.get().expect("a fetcher gets only partitions with a route")
     }
@@ -273,6 +301,7 @@ impl Partition {
         self.handle.shared.reader().ends().log_end.0
     }
 
+    /// Returns the offset to fetch next.
     pub(super) fn position(&self) -> i64 {
         self.stored.position(self.log_end())
     }
@@ -281,6 +310,8 @@ impl Partition {
         TopicCommand::Partition(self.key.1, change)
     }
 
+    /// Runs an operation on the partition's log, in its shard. A replaced attempt gets `NotLeader`, and changes
+    /// nothing.
     pub(super) async fn apply(&self, op: MirrorOp) -> Result<Mirrored> {
         let state = self.topic.state;
         assert!(is_allowed(&op, state, self.is_aligned()), "a log operation is out of order in {state:?}");
@@ -299,28 +330,39 @@ impl Partition {
 
     /// Records a successful fetch, after its batches were appended.
     pub(super) fn on_fetched(&self, now: base::time::Now) {
-        let (progress, position) = (&self.progress, self.position());
+        let progress = &self.progress;
+        let position = self.position();
         progress.error.take();
         progress.fetched_at.set(now.mono);
+
+        // The copy is complete up to the time at which the source had a high watermark that the copy has now reached.
         let Some((_, source_end)) = progress.source.get() else { return };
         let latest = (source_end, now.wall.0);
         let (offset, time) = progress.target.get().filter(|_| position < source_end).unwrap_or(latest);
         if position >= offset {
             progress.complete_ms.set(Some(time));
+            progress.target.set(Some(latest));
+        } else {
+            progress.target.set(Some((offset, time)));
         }
-        progress.target.set(Some(if position >= offset { latest } else { (offset, time) }));
     }
 
     pub(crate) fn report(&self, local: &Local) -> PartitionReport {
-        let (reader, progress, now) = (self.handle.shared.reader(), &self.progress, local.host.now());
-        let (ends, error) = (reader.ends(), progress.error.borrow());
+        let reader = self.handle.shared.reader();
+        let progress = &self.progress;
+        let now = local.host.now();
+        let ends = reader.ends();
+        let error = progress.error.borrow();
         let error = error.as_ref().filter(|_| !matches!(self.topic.state, State::Paused | State::Stopped));
+
+        // After a stop, the copied records end where this cluster's own records begin.
         let own_start = self
             .topic
             .stop
             .as_ref()
             .map(|stop| reader.start_of_epoch(LeaderEpoch(stop.leader_epoch)).unwrap_or(ends.log_end));
         let end = self.stored.stopped_at.unwrap_or(own_start.unwrap_or(ends.high_watermark).0);
+
         let mut report = PartitionReport::default();
         (report.topic, report.partition) = self.key.clone();
         report.state = match self.topic.state {
@@ -333,11 +375,14 @@ impl Partition {
             State::Mirroring | State::Promoting if self.is_aligned() => PartitionState::Mirroring,
             _ => PartitionState::LogAlignment,
         };
-        (report.leader_epoch, report.version) = (self.epoch.0, self.topic.version);
+        report.leader_epoch = self.epoch.0;
+        report.version = self.topic.version;
+
         report.stored = self.stored.clone();
         report.offsets = ends.log_start.0.min(end)..end;
         report.source_offset =
             progress.source.get().filter(|_| self.stored.failure.is_none()).map(|(_, end)| end);
+
         report.lag_ms = match report.lag() {
             Some(0) => Some(0),
             lag => lag.and(progress.complete_ms.get()).map(|time| (now.wall.0 - time).max(0)),
@@ -349,6 +394,7 @@ impl Partition {
             }
             _ => now.mono.since(progress.fetched_at.get()).as_millis() as i64,
         };
+
         report.open_transaction = match self.topic.state {
             State::Stopped => self.stored.aborted_from,
             State::Stopping => progress.aborted_from.get(),

@@ -13,9 +13,10 @@ use crate::local::Local;
 
 /// Quarantines the leader's records from `offset` on, and possibly earlier ones, which are then fetched again.
 pub(super) async fn truncate(local: &Local, partition: &Partition, offset: i64) -> Result<Mirrored> {
-    // On any replica of a compacted log, the diverged records may have replaced older ones.
-    let is_whole = offset < partition.log_end() && partition.handle.shared.reader().is_compacted();
-    let offset = Offset(if is_whole { 0 } else { offset });
+    // On any replica of a compacted log, the diverged records may have replaced older ones, so the whole log is
+    // fetched again.
+    let truncates_all = offset < partition.log_end() && partition.handle.shared.reader().is_compacted();
+    let offset = Offset(if truncates_all { 0 } else { offset });
     let Some(tiers) = tiered_storage(local, partition) else {
         return partition.apply(MirrorOp::Truncate(offset)).await;
     };

@@ -17,6 +17,7 @@ use super::scope::{Resource, Scope, covering, is_pattern};
 use crate::coordinator::note;
 use crate::coordinator::ownership::{GroupOwners, Owner};
 
+/// What a plan is computed from: the ACLs of both clusters, and the owners of topics and groups.
 pub(super) struct Input<'a> {
     pub(super) settings: &'a Settings,
     /// The source's ACLs that `acls.include` and `acls.exclude` select.
@@ -47,16 +48,19 @@ impl Change {
 }
 
 pub(super) struct Plan {
-    /// In an order in which no step grants or denies what neither the old nor the new ACLs do.
+    /// The changes, in an order in which no step grants or denies what neither the old nor the new ACLs do.
     pub(super) changes: Vec<Change>,
     pub(super) notes: Vec<String>,
 }
 
+/// Computes the copies that this cluster should have, and the changes that lead there from the present copies.
 pub(super) fn plan(input: &Input<'_>) -> Plan {
     let scope = Scope::new(input);
     let mut wanted = handed_over(input, &scope);
     let is_unchanged = |acl: &&Acl| input.is_wide_allowed(acl) && !serves_promoted(&scope, acl);
     wanted.extend(input.source.iter().filter(is_unchanged).cloned());
+
+    // Each other ACL of the source is narrowed to the resources that the source still owns.
     for acl in &input.source {
         if wanted.contains(acl) {
             continue;
@@ -72,6 +76,7 @@ pub(super) fn plan(input: &Input<'_>) -> Plan {
             }
         }
     }
+
     let added = wanted.iter().filter(|acl| !input.exists(acl)).cloned().map(Change::Add);
     let removed = input.copies.keys().filter(|acl| !wanted.contains(*acl)).cloned().map(Change::Remove);
     let mut changes: Vec<Change> = added.chain(removed).collect();
@@ -84,11 +89,11 @@ pub(super) fn plan(input: &Input<'_>) -> Plan {
     Plan { changes, notes: notes(input, &scope, &wanted) }
 }
 
-/// Returns the ACLs of this cluster that would be copies, had it never been the source. Those on the cluster are left out,
-/// because its brokers and operators may depend on them.
+/// Returns the ACLs of this cluster that would be copies, had it never been the source. ACLs on the cluster resource
+/// are left out, because its brokers and operators may depend on them.
 ///
-/// A grant that the source lacks is among them if the source must have had a copy, and so has revoked it since it took
-/// over. A DENY is not: deleting one by mistake would open a resource.
+/// A grant that the source lacks is included if the source must have had a copy, and so has revoked it since it took
+/// over. A DENY that the source lacks is not included: deleting a DENY by mistake would open a resource.
 pub(super) fn adoptable(mut input: Input<'_>) -> BTreeSet<Acl> {
     let scope = Scope::new(&input);
     let was_copied =
@@ -96,9 +101,12 @@ pub(super) fn adoptable(mut input: Input<'_>) -> BTreeSet<Acl> {
     let revoked: Vec<Acl> =
         input.only_here().filter(|acl| is_grant(acl)).filter(was_copied).cloned().collect();
     input.source.extend(revoked);
+
     let shared =
         input.own.intersection(&input.source).filter(|acl| acl.resource_type != ResourceType::Cluster);
     let mut shared: BTreeSet<Acl> = shared.cloned().collect();
+
+    // The shared ACLs are treated as copies, and only those that the resulting plan leaves alone are adopted.
     input.own.retain(|acl| !shared.contains(acl));
     input.copies.extend(shared.iter().map(|acl| (acl.clone(), 0)));
     for change in plan(&input).changes {
@@ -126,11 +134,11 @@ impl Input<'_> {
     }
 }
 
-/// Returns the copies that stay whatever the source has.
+/// Returns the copies that stay whatever the source has, because a promotion has handed their resources over.
 fn handed_over(input: &Input<'_>, scope: &Scope) -> BTreeSet<Acl> {
     let mut kept = BTreeSet::new();
     for acl in input.copies.keys().filter(|acl| serves_promoted(scope, acl)) {
-        // Nothing says which transactional ids the moved producers use.
+        // A transactional id's ACL is kept whole, because nothing says which ids the moved producers use.
         if input.is_wide_allowed(acl) || acl.resource_type == ResourceType::TransactionalId {
             kept.insert(acl.clone());
         } else {
@@ -182,6 +190,7 @@ fn awaits_clients(input: &Input<'_>, scope: &Scope, acl: &Acl) -> bool {
     input.is_selected(acl) && (is_of_client || is_wide || serves_mirrored(scope, acl))
 }
 
+/// Returns the notes about ACLs that differ between the clusters, or that reach beyond the mirror.
 fn notes(input: &Input<'_>, scope: &Scope, wanted: &BTreeSet<Acl>) -> Vec<String> {
     let is_wide = |acl: &Acl| {
         scope.owner(acl).is_none() && (is_pattern(acl) || acl.resource_type == ResourceType::Cluster)
@@ -198,6 +207,7 @@ fn notes(input: &Input<'_>, scope: &Scope, wanted: &BTreeSet<Acl>) -> Vec<String
     };
     let missing = || input.source.iter().filter(|acl| !wanted.contains(*acl) && !input.exists(acl));
     let wide_copies = || input.copies.keys().filter(|acl| is_wide(acl));
+
     let notes = [
         note(
             "these ACLs of the source apply here only to mirrored topics and their groups; for more, create them \

@@ -9,15 +9,16 @@ use crate::coordinator::ownership::Owner;
 
 const EVERYONE: &str = "User:*";
 
-/// A resource pattern. Only those of transactional ids may be prefixes, because a mirror cannot list the ids.
+/// A resource pattern. Only the patterns of transactional ids may be prefixes, because a mirror cannot list those ids.
 pub(super) type Resource = (ResourceType, String, PatternType);
 
+/// The resources and principals that belong to a mirror, each with the cluster that owns it.
 #[derive(Default)]
 pub(super) struct Scope {
     resources: BTreeMap<Resource, Owner>,
     /// The principals that may use one of the mirror's topics.
     clients: BTreeMap<String, Owner>,
-    /// Those that may write to one.
+    /// The principals that may write to one of the mirror's topics.
     producers: BTreeMap<String, Owner>,
 }
 
@@ -34,6 +35,7 @@ impl Scope {
         scope
     }
 
+    /// Finds the principals that an ACL allows to use the mirror's topics.
     fn find_clients(&mut self, input: &Input<'_>) {
         for acl in input.source.iter().chain(input.copies.keys()).chain(&input.own) {
             if acl.permission != PermissionType::Allow {
@@ -58,7 +60,8 @@ impl Scope {
                 raise(&mut self.resources, resource_of(acl), owner);
             }
         }
-        // A prefix must not be copied without the exceptions to it.
+
+        // A prefix of transactional ids must not be copied without the narrower ACLs that make exceptions to it.
         for acl in
             acls().filter(|acl| acl.resource_type == ResourceType::TransactionalId && !is_wildcard(acl))
         {
@@ -69,7 +72,8 @@ impl Scope {
         }
     }
 
-    /// `has_copies` says that the resource was in the scope before it came to exist here.
+    /// Returns the owner of a resource that only `acl` names, or `None` if it is not the mirror's. `has_copies` says
+    /// that the resource was in the scope before it came to exist here.
     fn owner_of_named(&self, input: &Input<'_>, acl: &Acl, has_copies: bool) -> Option<Owner> {
         let name = acl.name.as_str();
         let owner = self.owner_of_principal(acl);
@@ -98,7 +102,7 @@ impl Scope {
             let resource = literal(ResourceType::Group, group);
             // A restarting coordinator of the source lists no groups, which must not cost them their ACLs.
             let is_mirrored = groups.at_source.contains_key(group) || copied.contains(&resource);
-            // No ACL can name only such a group.
+            // An ACL cannot single out a group whose id is empty or is the wildcard.
             let has_name = !group.is_empty() && group != WILDCARD;
             if has_name && (is_mirrored || owner == Owner::Destination) {
                 self.resources.insert(resource, owner);
@@ -124,7 +128,7 @@ impl Scope {
         principals.get(&acl.principal).max(principals.get(EVERYONE)).copied()
     }
 
-    /// Returns the resources to all of which `acl` applies.
+    /// Returns the resources that `acl` covers entirely, each with its owner.
     pub(super) fn covered_by(&self, acl: &Acl) -> impl Iterator<Item = (&Resource, Owner)> {
         let prefix = if is_wildcard(acl) { "" } else { acl.name.as_str() };
         let is_covered = move |(kind, name, pattern): &Resource| {
@@ -143,7 +147,7 @@ pub(super) fn is_pattern(acl: &Acl) -> bool {
     acl.pattern == PatternType::Prefixed || is_wildcard(acl)
 }
 
-/// Returns the resource pattern of `acl`, and each wider one.
+/// Returns the resource pattern of `acl`, and each wider pattern.
 pub(super) fn covering(acl: &Acl) -> impl Iterator<Item = Resource> {
     let name = if is_wildcard(acl) { "" } else { acl.name.as_str() };
     let prefixes = name.char_indices().map(move |(index, letter)| &name[..index + letter.len_utf8()]);
@@ -163,6 +167,7 @@ fn literal(kind: ResourceType, name: &str) -> Resource {
     (kind, name.to_owned(), PatternType::Literal)
 }
 
+/// Sets the owner of `key`, unless it has a greater owner already.
 fn raise<K: Ord>(owners: &mut BTreeMap<K, Owner>, key: K, owner: Owner) {
     let known = owners.entry(key).or_insert(owner);
     *known = owner.max(*known);
