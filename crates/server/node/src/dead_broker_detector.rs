@@ -18,7 +18,7 @@ use net::node_identity::Identity;
 use net::peer::{PeerError, Route};
 use protocol::request::Response;
 
-/// Probes after a suspicion. An exiting process may reset a connection before its listener closes.
+/// How many probes follow a suspicion. An exiting process may reset a connection before its listener closes.
 const SUSPICION_PROBES: u32 = 4;
 
 /// The liveness probe state of each unfenced broker.
@@ -32,12 +32,13 @@ pub(crate) struct FailureDetector {
 struct WatchedBroker {
     identity: Identity,
     endpoints: Vec<Endpoint>,
-    /// The endpoint to probe.
+    /// The index in `endpoints` of the endpoint to probe.
     current: usize,
-    /// When the process last responded there.
+    /// When the process last responded at that endpoint, if that was within the session timeout.
     reached_at: Option<MonoTime>,
-    /// `None` while a probe is in flight.
+    /// When the next probe is due, or `None` while a probe is in flight.
     next_probe: Option<MonoTime>,
+    /// How many probes of the current suspicion are left.
     suspicion_probes: u32,
 }
 
@@ -59,6 +60,7 @@ impl FailureDetector {
         self.brokers.retain(|id, watched| {
             image.broker(*id).is_some_and(|broker| !broker.fenced && broker.epoch == watched.identity.epoch)
         });
+
         // This node has credentials for no other secured listener.
         let is_usable =
             |endpoint: &Endpoint| endpoint.name == listener || probe_route(endpoint) == Route::Plaintext;
@@ -123,9 +125,11 @@ impl FailureDetector {
         else {
             return false;
         };
+
         let probes_left = std::mem::take(&mut watched.suspicion_probes);
         watched.next_probe = Some(now.mono.plus_ms(self.session_timeout_ms / 3));
         watched.reached_at.take_if(|at| at.plus_ms(self.session_timeout_ms) < now.mono);
+
         match result {
             Ok(Response::ApiVersions(response))
                 if Identity::read(response).as_ref() == Some(&watched.identity) =>
@@ -134,17 +138,20 @@ impl FailureDetector {
                 let unconfirmed = std::mem::take(&mut self.unconfirmed);
                 self.suspect(|other, _| other != id && unconfirmed.contains(&other));
             }
+            // A refused connection at an address that responded recently is the proof, if the broker is suspected.
             Err(PeerError::Refused(_)) if watched.reached_at.is_some() => {
                 return probes_left > 0 && !self.unconfirmed.contains(&id);
             }
             Err(_) if watched.reached_at.is_some() => {
                 if probes_left > 1 {
-                    (watched.suspicion_probes, watched.next_probe) = (probes_left - 1, Some(now.mono));
+                    watched.suspicion_probes = probes_left - 1;
+                    watched.next_probe = Some(now.mono);
                 }
             }
+            // This endpoint does not lead to the process, so the next one is tried.
             _ => {
-                (watched.reached_at, watched.current) =
-                    (None, (watched.current + 1) % watched.endpoints.len());
+                watched.reached_at = None;
+                watched.current = (watched.current + 1) % watched.endpoints.len();
                 if watched.current > 0 {
                     watched.next_probe = Some(now.mono);
                 }

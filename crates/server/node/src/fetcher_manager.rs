@@ -39,7 +39,7 @@ const FETCHERS_MAX: usize = 64;
 /// The event queue of a [`Fetcher`].
 pub type FetcherQueue = Queue<FetcherEvent>;
 
-/// Runs fetchers on threads of their own. Dropping it stops them.
+/// Runs fetchers on threads of their own. Dropping this value stops the threads.
 pub trait FetcherThreads: Send {
     /// Starts the fetcher that `make` returns for its queue.
     ///
@@ -52,9 +52,13 @@ pub trait FetcherThreads: Send {
 pub struct FetcherEvent(pub(crate) Event);
 
 pub(crate) enum Event {
+    /// A new metadata image, which the local logs already reflect.
     Published(Arc<Image>, Arc<Delta>),
+    /// The fetcher is to take the partitions of this assignment.
     Assigned(Arc<Image>, Assignment),
+    /// The fetcher is to drop its partitions, and to report once its shard operations have finished.
     Released(Arc<Release>),
+    /// A request to this leader, or a shard operation for its response, has completed.
     Completed(NodeId, Completion),
 }
 
@@ -75,8 +79,8 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Handles `events` and sends the fetches that are due. Unless `may_block`, a checkpoint write is left
-    /// for a later call, and fetching waits for it.
+    /// Handles `events` and sends the fetches that are due. Unless `may_block` is set, a checkpoint write is left for
+    /// a later call, and no fetch is sent until then.
     pub fn run(&mut self, events: &mut Vec<FetcherEvent>, may_block: bool, now: Now) {
         for FetcherEvent(event) in events.drain(..) {
             match event {
@@ -97,6 +101,9 @@ impl Fetcher {
                 }
             }
         }
+
+        // After a truncation the checkpoints are rewritten first, so that the old recovery point does not mark later
+        // appends as fsynced.
         if self.replica_fetcher.needs_checkpoint() {
             if !may_block {
                 return;
@@ -104,6 +111,7 @@ impl Fetcher {
             self.dirs.write_checkpoints(&self.broker);
             self.replica_fetcher.checkpointed();
         }
+
         if let Some(release) = self.release.take_if(|_| self.replica_fetcher.is_settled()) {
             release.pending.fetch_sub(1, Ordering::AcqRel);
             release.waker.wake_by_ref();
@@ -137,7 +145,8 @@ pub(crate) struct FetcherManager {
     threads: Option<Box<dyn FetcherThreads>>,
     /// Wakes the metadata thread.
     waker: Waker,
-    /// By mode and index. It only grows, so some fetchers may have no assignment.
+    /// The event queue of each fetcher, by mode and index. The map only grows, so some fetchers may have no
+    /// assignment.
     queues: BTreeMap<(ReplicationMode, usize), Arc<FetcherQueue>>,
     /// The fetchers without a thread, which the metadata thread runs.
     local: Vec<(Arc<FetcherQueue>, Fetcher)>,
@@ -170,7 +179,7 @@ impl FetcherManager {
         }
     }
 
-    /// Sends a metadata update to the fetchers. It must already be applied to the local logs.
+    /// Sends a metadata update to the fetchers. The update must already be applied to the local logs.
     pub(crate) fn published(&mut self, image: &Arc<Image>, delta: Delta) {
         if self.update_relayed_topics(image, &delta) {
             self.release_all();
@@ -188,10 +197,12 @@ impl FetcherManager {
         for id in delta.topics_deleted.keys() {
             self.relayed_topics.remove(id);
         }
+
         let is_relayed =
             |name: &str| relay::mode_of(&self.template.broker, image, name) == ReplicationMode::Store;
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
         self.relayed_topics.extend(created.filter(|topic| is_relayed(&topic.name)).map(|topic| topic.id));
+
         let mut has_changed = false;
         let configured = delta.configs_changed.iter().filter(|resource| resource.kind == ResourceType::Topic);
         for topic in configured.filter_map(|resource| image.topic_by_name(&resource.name)) {
@@ -204,6 +215,7 @@ impl FetcherManager {
         has_changed || (had_none && !self.relayed_topics.is_empty())
     }
 
+    /// Tells every assigned fetcher to drop its partitions. [`Self::run`] assigns them again once all have done so.
     fn release_all(&mut self) {
         if self.assigned.is_empty() {
             return;
@@ -223,6 +235,9 @@ impl FetcherManager {
         if self.count != wanted {
             self.release_all();
         }
+
+        // Partitions are assigned again only after every fetcher has released its own, so that no two fetchers write
+        // one log.
         self.release.take_if(|release| release.pending.load(Ordering::Acquire) == 0);
         if self.assigned.is_empty() && self.release.is_none() {
             if wanted != self.count.max(1) {
@@ -234,6 +249,7 @@ impl FetcherManager {
                 self.assign(ReplicationMode::Store);
             }
         }
+
         let mut events = Vec::new();
         for (queue, fetcher) in &mut self.local {
             queue.drain(&mut events);
@@ -258,6 +274,7 @@ impl FetcherManager {
         }
     }
 
+    /// Starts a fetcher on a thread of its own, or else keeps it for the metadata thread to run.
     fn add_fetcher(&mut self, mode: ReplicationMode, index: usize) {
         let FetcherTemplate { broker, dirs, peers, listener } = &self.template;
         let make = |queue: &Arc<FetcherQueue>| Fetcher {
@@ -272,6 +289,7 @@ impl FetcherManager {
             dirs: dirs.clone(),
             release: None,
         };
+
         let started = self.threads.as_mut().and_then(|threads| {
             threads
                 .start(&make)

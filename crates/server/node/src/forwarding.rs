@@ -28,7 +28,7 @@ const RETRY_MS: i64 = 50;
 pub(crate) struct ForwardedRequest {
     request: ControllerRequest,
     on_reply: OnReply,
-    /// The deadline.
+    /// When the request fails if no active controller has responded.
     pub(crate) deadline: MonoTime,
     /// The earliest time of the next attempt.
     pub(crate) not_before: MonoTime,
@@ -48,7 +48,7 @@ impl ForwardedRequest {
     /// Returns the message to send: an Envelope for a client's request, otherwise the request itself.
     ///
     /// # Errors
-    /// INVALID_REQUEST if it cannot be encoded in the client's version.
+    /// INVALID_REQUEST if the request cannot be encoded in the client's version.
     pub(crate) fn message(&self) -> Result<Request, ErrorCode> {
         let body = Request::from(self.request.body.clone());
         let Some(client) = &self.request.client else { return Ok(body) };
@@ -63,6 +63,7 @@ impl ForwardedRequest {
         Ok(Request::Envelope(envelope))
     }
 
+    /// Returns the version in which to forward: the client's, but no higher than the latest known version.
     fn version(&self, body: &Request) -> i16 {
         let latest = body.api_key().api().map_or(0, |api| api.max);
         self.request.api_version.min(latest)
@@ -86,6 +87,7 @@ impl ForwardedRequest {
                 Err(ErrorCode::NOT_CONTROLLER)
             }
         };
+
         if reply == Err(ErrorCode::NOT_CONTROLLER) && now.mono < self.deadline {
             self.not_before = now.mono.plus_ms(RETRY_MS);
             return None;
@@ -108,6 +110,7 @@ impl ForwardedRequest {
         (self.on_reply)(Err(code));
     }
 
+    /// Extracts the controller's reply from a response, unwrapping it if it came in an Envelope.
     fn read(&self, response: Response) -> ControllerResponse {
         let response = match response {
             Response::Envelope(envelope)
@@ -128,6 +131,7 @@ impl ForwardedRequest {
             }
             direct => direct,
         };
+
         ControllerReply::from_response(response).map_err(|other| {
             tracing::error!(api = %other.api_key(), "the active controller's response is for another API");
             ErrorCode::UNKNOWN_SERVER_ERROR

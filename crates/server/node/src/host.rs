@@ -62,7 +62,7 @@ pub trait Host {
     fn create_logs(&self) -> CreateLogs;
 
     /// Runs both closures, in parallel if the host can, and returns their results.
-    fn both<A: Send, B>(&self, one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B);
+    fn both<A: Send, B>(&self, first: impl FnOnce() -> A + Send, second: impl FnOnce() -> B) -> (A, B);
 
     /// Returns the waker that schedules a call of [`crate::Metadata::run`].
     fn metadata_waker(&self) -> Waker;
@@ -90,8 +90,8 @@ pub trait Host {
         Err("this host has no tiered storage".to_owned())
     }
 
-    /// Opens the same store for replication. The host runs a [`broker::relay::RelayWorker`] once the node has started.
-    /// A node without a relay replicates directly.
+    /// Opens the object store of tiered storage for replication too. The host runs a [`broker::relay::RelayWorker`]
+    /// once the node has started. A node without a relay replicates directly.
     ///
     /// # Errors
     /// A message that gives the cause.

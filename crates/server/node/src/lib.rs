@@ -7,6 +7,11 @@
 //! ```
 //! The crate starts no thread, opens no socket and reads no clock. A [`Host`] provides these, so that the
 //! `ottla` binary and the simulator run the same node.
+//!
+//! Read `host` first, and then `start`, which builds the node. `metadata_loop` is the event loop that drives the
+//! metadata replica, with `forwarding`, `peers`, `read_your_writes`, `controller_registration` and
+//! `dead_broker_detector` as its parts. `fetcher_manager` and `replica_fetcher` replicate the partitions that this
+//! broker follows.
 
 mod checkpoint_writer;
 mod controller_registration;

@@ -5,7 +5,7 @@
 //!  broker ─► ControllerHandle ─► local controller ─► Publish ─► ReplicaManager ─► the broker's image
 //!                          └───► peers ─► remote controller ─► log replicated ────────┘
 //! ```
-//! It has no thread of its own. The runtime calls [`Metadata::run`] when it is woken or at
+//! The loop has no thread of its own. The runtime calls [`Metadata::run`] when the loop is woken or at
 //! [`Metadata::next_timeout`], and executes the fsync that [`Metadata::take_sync`] returns.
 //!
 //! Invariant: if the controller on this node writes metadata records for a request, the successful reply is
@@ -52,7 +52,7 @@ use crate::peers::{Peers, Purpose};
 use crate::periodic_timer::PeriodicTimer;
 use crate::read_your_writes::DelayedResponses;
 
-/// The longest that the quorum leader delays a Fetch without new data, in ms. It is added to the request
+/// The longest that the quorum leader delays a Fetch without new data, in ms. This time is added to the request
 /// timeout.
 const FETCH_MAX_WAIT_MS: i64 = 500;
 /// The interval of the free space check of the log directories.
@@ -67,6 +67,7 @@ pub struct Metadata {
     broker: Arc<Broker>,
     handle: Arc<ControllerHandle>,
     dirs: Arc<LogDirs>,
+    /// The components of the broker role; `None` on a controller-only node.
     member: Option<BrokerComponents>,
     /// The controller registration; `None` on a broker-only node.
     registration: Option<ControllerRegistration>,
@@ -94,6 +95,7 @@ pub struct Metadata {
     producer_expiry: PeriodicTimer,
     /// Looks for transactions whose markers were lost.
     open_transactions: PeriodicTimer,
+    /// Checks the free space of the log directories.
     space: PeriodicTimer,
     detector: FailureDetector,
     /// The inter-broker listener.
@@ -159,6 +161,7 @@ impl Metadata {
             fetcher_threads,
             background,
         } = parts;
+
         let events = Arc::new(Queue::new(handle.waker()));
         let member = member.map(|(replica_manager, lifecycle)| {
             let template = FetcherTemplate {
@@ -173,6 +176,7 @@ impl Metadata {
                 fetchers: FetcherManager::new(template, fetcher_threads, handle.waker()),
             }
         });
+
         let config = broker.config();
         let first_ms = config.log_initial_task_delay_ms;
         let every = |interval_ms| PeriodicTimer::new(now, first_ms, interval_ms);
@@ -210,7 +214,7 @@ impl Metadata {
         }
     }
 
-    /// Handles all queued requests, responses and expired timers. It may leave an fsync to execute: see
+    /// Handles all queued requests, responses and expired timers. A run may leave an fsync to execute: see
     /// [`Metadata::take_sync`].
     ///
     /// # Errors
@@ -223,17 +227,20 @@ impl Metadata {
         }
         self.forward_pending(now);
         self.send_broker_requests(now);
-        // Resign only after the broker's controlled shutdown, which needs an active controller.
+
+        // The controller resigns only after the broker's controlled shutdown, which needs an active controller.
         if self.is_handing_over && self.is_controlled_shutdown_complete() {
             self.replica.shut_down(now).map_err(|error| failed(&error))?;
         }
+
         let mut effects = Vec::new();
         self.replica.run(now, &mut effects).map_err(|error| failed(&error))?;
         if self.handle.active() != self.replica.leader().0 {
             self.handle.set_active(self.replica.leader().0);
-            // Run again: a new active controller needs a BrokerHeartbeat at once.
+            // The loop runs again, because a new active controller needs a BrokerHeartbeat at once.
             self.handle.waker().wake();
         }
+
         for effect in effects {
             match effect {
                 NodeEffect::Publish { image, delta } => {
@@ -248,10 +255,12 @@ impl Metadata {
                 }
             }
         }
+
         if self.replica.is_current() && self.broker.image().offset() >= Offset::ZERO {
             self.broker.access().mark_loaded();
         }
         self.delayed_responses.release(|end| self.replica.has_committed(end), now);
+
         self.send_raft_requests(now);
         self.probe_brokers(now);
         self.handle_responses(now)?;
@@ -285,7 +294,9 @@ impl Metadata {
         let member = self.member.as_ref();
         let timers = [
             self.replica.next_timeout(),
-            self.registration.as_ref().and_then(|one| one.next_timeout(&self.broker.image())),
+            self.registration
+                .as_ref()
+                .and_then(|registration| registration.next_timeout(&self.broker.image())),
             member.and_then(|member| member.lifecycle.next_timeout()),
             member.and_then(|member| member.replica_manager.next_timeout()),
             member.and_then(|member| member.fetchers.next_timeout()),
@@ -360,22 +371,33 @@ impl Metadata {
         (self.member.map(|member| member.replica_manager), closed)
     }
 
+    /// Runs the periodic work that is due, and sends this node's registrations and heartbeats.
     fn on_timers(&mut self, now: Now) -> Result<(), String> {
-        let (is_checkpoint, is_retention) = (self.checkpoints.is_due(now), self.retention.is_due(now));
-        let (is_expiry, is_isr_shrink) = (self.producer_expiry.is_due(now), self.isr_shrink.is_due(now));
+        // These timers are read first, so that they advance on a controller-only node too.
+        let is_checkpoint = self.checkpoints.is_due(now);
+        let is_retention = self.retention.is_due(now);
+        let is_expiry = self.producer_expiry.is_due(now);
+        let is_isr_shrink = self.isr_shrink.is_due(now);
+
         let registration = self.registration.as_mut();
-        if let Some(body) = registration.and_then(|one| one.next_request(&self.broker.image(), now)) {
+        if let Some(body) =
+            registration.and_then(|registration| registration.next_request(&self.broker.image(), now))
+        {
             let events = self.events.clone();
             let on_reply = Box::new(move |response| events.submit_one(Event::Registered(response)));
             self.submit(Submission::Active(ControllerRequest::internal(body), on_reply), now)?;
         }
+
         if self.open_transactions.is_due(now) {
             self.broker.check_open_transactions(now);
         }
         if self.space.is_due(now) {
             self.dirs.check_space(&self.broker);
-            self.member.iter().for_each(|member| member.replica_manager.reclaim_space());
+            if let Some(member) = &self.member {
+                member.replica_manager.reclaim_space();
+            }
         }
+
         let Some(member) = &mut self.member else { return Ok(()) };
         if is_retention {
             member.replica_manager.maintain();
@@ -389,17 +411,21 @@ impl Metadata {
         if is_checkpoint && member.replica_manager.may_write_checkpoints() {
             self.checkpoint_writer.start(&self.dirs, &self.broker);
         }
+
         let must_step_back = self.replica.is_active()
             && self.replica.has_other_voters()
             && self.dirs.metadata_stall_ms() >= STEP_BACK_MS;
         if must_step_back && member.replica_manager.may_write_checkpoints() {
-            // It could not commit its own broker's fencing. While it waits for the disk, the voters elect another.
+            // With a stalled disk, this controller could not commit the fencing of its own broker. So it blocks on a
+            // write to that disk, and meanwhile the voters elect another controller.
             self.dirs.write_checkpoints(&self.broker);
         }
+
         member.replica_manager.run(now)?;
         if member.replica_manager.may_write_checkpoints() {
             member.replica_manager.rewrite_stale_checkpoints(&|broker| self.dirs.write_checkpoints(broker));
         }
+
         member.lifecycle.stay_fenced(member.replica_manager.has_unreported_losses());
         member.lifecycle.tick(now)?;
         if let Some(body) = member.lifecycle.next_request(now) {
@@ -410,6 +436,7 @@ impl Metadata {
         Ok(())
     }
 
+    /// Routes a submission to the local controller, to the active controller, or to the Raft replica.
     fn submit(&mut self, submission: Submission, now: Now) -> Result<(), String> {
         match submission {
             Submission::Active(request, on_reply) => {
@@ -463,9 +490,11 @@ impl Metadata {
     /// and suspects all brokers.
     fn probe_brokers(&mut self, now: Now) {
         let is_active = self.replica.is_active() && self.replica.image().offset() >= Offset::ZERO;
-        if !std::mem::replace(&mut self.was_active, is_active) && is_active {
+        if is_active && !self.was_active {
             self.detector.suspect_all();
         }
+        self.was_active = is_active;
+
         for (id, epoch, endpoint) in self.detector.due_probes(now) {
             let events = self.events.clone();
             let on_response = Box::new(move |result| events.submit_one(Event::Probed(id, epoch, result)));
@@ -507,18 +536,20 @@ impl Metadata {
                 continue;
             }
             let Some(endpoint) = active.as_ref().filter(|_| forwarded.not_before <= now.mono) else {
-                // Discovering a controller triggers no wakeup, so poll.
+                // Discovering a controller triggers no wakeup, so the request is polled.
                 forwarded.not_before = forwarded.not_before.max(now.mono.plus_ms(10));
                 self.forwarded.push(forwarded);
                 continue;
             };
+
             match forwarded.message() {
                 Ok(request) => {
                     let purpose = match request.api_key() {
                         ApiKey::BROKER_REGISTRATION | ApiKey::BROKER_HEARTBEAT => Purpose::Membership,
                         _ => Purpose::Requests,
                     };
-                    let (events, deadline) = (self.events.clone(), forwarded.deadline);
+                    let events = self.events.clone();
+                    let deadline = forwarded.deadline;
                     let on_response = Box::new(move |response| {
                         events.submit_one(Event::Forwarded(Box::new(forwarded), response))
                     });
@@ -563,6 +594,7 @@ impl Metadata {
                 on_response(Err(PeerError::Unreachable(format!("broker {node} is not registered"))));
                 continue;
             };
+
             let purpose = match request.api_key() {
                 ApiKey::WRITE_TXN_MARKERS => Purpose::Markers,
                 ApiKey::ADD_PARTITIONS_TO_TXN => Purpose::Transactions,
@@ -599,6 +631,7 @@ impl Metadata {
         }
     }
 
+    /// Handles the responses to the requests that this node has sent.
     fn handle_responses(&mut self, now: Now) -> Result<(), String> {
         let mut events = Vec::new();
         self.events.drain(&mut events);
@@ -644,6 +677,7 @@ impl Metadata {
         Ok(())
     }
 
+    /// Applies a committed image to this node: to the broker's partitions first, and then to the replica fetchers.
     fn publish(&mut self, image: Arc<Image>, delta: Delta, now: Now) {
         if self.replica.is_controller() && !delta.brokers_changed.is_empty() {
             self.detector.watch(&image, self.broker.node(), &self.listener);
@@ -652,6 +686,7 @@ impl Metadata {
             self.broker.follow_configs(&image, &delta);
             return self.broker.set_image(image);
         };
+
         if self.replica.is_current() {
             member.lifecycle.published(&image);
         }
@@ -659,16 +694,18 @@ impl Metadata {
         let dirs = &self.dirs;
         member.replica_manager.publish(image.clone(), &delta, now, |broker| dirs.write_checkpoints(broker));
         note_unclean_elections(&self.replica, &self.broker, &image, &delta);
+
         let is_fenced = |id: &NodeId| image.broker(*id).is_some_and(|broker| broker.fenced);
         if delta.brokers_changed.iter().any(is_fenced) && member.lifecycle.serving().is_some() {
             // An idle disk may hang too. The controller must know that before it fences another broker.
             self.checkpoint_writer.start(&self.dirs, &self.broker);
         }
+
         member.fetchers.published(&image, delta);
     }
 }
 
-/// Tells the replicas of their unclean elections. Their fetchers must not learn of the new leaders before.
+/// Tells the replicas of their unclean elections. This must happen before their fetchers learn of the new leaders.
 fn note_unclean_elections(replica: &MetadataReplica, broker: &Broker, image: &Image, delta: &Delta) {
     let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
     let created = created.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index)));

@@ -85,10 +85,7 @@ impl Peers {
         (host, port): (&str, u16),
         purpose: Purpose,
     ) -> &Arc<Peer> {
-        let address = match host.contains(':') {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
-        };
+        let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let (dial, client_id) = (&self.dial, &self.client_id);
         let peer = self.peers.entry((address, purpose)).or_insert_with_key(|(address, _)| {
             let peer = Peer::by_route(purpose.route(), address.clone(), client_id.clone());

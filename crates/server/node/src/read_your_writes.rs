@@ -4,7 +4,7 @@
 //! ```text
 //!  controller's response ─► DescribeQuorum for its high watermark ─► local image reaches it ─► client
 //! ```
-//! Invariant: the delay never changes, drops or repeats a response. It ends at the latest in the first run of
+//! Invariant: the delay never changes, drops or repeats a response. The delay ends at the latest in the first run of
 //! the metadata loop after [`DELAY_MS_MAX`]. If the node stops first, the response is lost. Tested by
 //! `a_response_is_sent_once_when_the_metadata_catches_up_or_at_the_deadline`.
 //!
@@ -37,22 +37,25 @@ struct DelayedResponse {
 impl DelayedResponses {
     /// Delays a response. Returns the DescribeQuorum request to send to the active controller.
     pub(crate) fn delay(&mut self, response: ControllerResponse, on_reply: OnReply, now: Now) -> Submission {
-        let (committed, deadline) = (Arc::new(OnceLock::new()), now.mono.plus_ms(DELAY_MS_MAX));
+        let committed = Arc::new(OnceLock::new());
+        let deadline = now.mono.plus_ms(DELAY_MS_MAX);
         self.0.push(DelayedResponse { response, on_reply, committed: committed.clone(), deadline });
         describe_high_watermark(move |offset| _ = committed.set(offset.unwrap_or(Offset::ZERO)))
     }
 
     /// Sends each response whose high watermark `is_published` locally, or whose deadline has passed.
     pub(crate) fn release(&mut self, is_published: impl Fn(Offset) -> bool, now: Now) {
-        let is_ready = |one: &mut DelayedResponse| {
-            one.deadline <= now.mono || one.committed.get().is_some_and(|end| is_published(*end))
+        let is_ready = |delayed: &mut DelayedResponse| {
+            delayed.deadline <= now.mono || delayed.committed.get().is_some_and(|end| is_published(*end))
         };
-        self.0.extract_if(.., is_ready).for_each(|one| (one.on_reply)(one.response));
+        for delayed in self.0.extract_if(.., is_ready) {
+            (delayed.on_reply)(delayed.response);
+        }
     }
 
     /// Returns the earliest deadline.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
-        self.0.first().map(|one| one.deadline)
+        self.0.first().map(|delayed| delayed.deadline)
     }
 }
 

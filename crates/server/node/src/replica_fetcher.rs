@@ -52,13 +52,13 @@ use applied_response::AppliedResponse;
 use leader_state::{LeaderState, PartitionState};
 use out_of_range::{FoundOffset, LATEST};
 
-/// The backoff after a partition's first error, in ms. It doubles with each further error, up to
-/// `replica.fetch.backoff.ms`. It starts short because the leader's metadata is usually only slightly behind,
-/// and producers are waiting.
+/// The backoff after a partition's first error, in ms. The backoff doubles with each further error, up to
+/// `replica.fetch.backoff.ms`. It starts short because the leader's metadata is usually only slightly behind, and
+/// producers are waiting.
 const FIRST_BACKOFF_MS: i64 = 5;
 
-/// The longest wait of a fetch, in ms, that acknowledges records from the store. Its response has their high watermark,
-/// for which this broker's consumers would otherwise wait until the next upload.
+/// The longest wait, in ms, of a fetch that acknowledges records from the object store. The response carries the high
+/// watermark for those records, for which this broker's consumers would otherwise wait until the next upload.
 const RELAYED_WAIT_MS: i32 = 50;
 
 /// The completion of a request to a leader, or of an operation on a shard.
@@ -79,7 +79,7 @@ pub(crate) enum Completion {
     RoleApplied,
 }
 
-/// The partitions of fetcher number `index` of the `count` for topics in `mode`.
+/// Which partitions a fetcher has: it is number `index` of the `count` fetchers for topics in `mode`.
 #[derive(Clone, Copy)]
 pub(crate) struct Assignment {
     pub(crate) mode: ReplicationMode,
@@ -88,7 +88,8 @@ pub(crate) struct Assignment {
 }
 
 impl Assignment {
-    /// Hashed, because the partitions of one leader often have indexes with a common stride.
+    /// Returns whether a partition belongs to this fetcher. The partition is hashed, because the partitions of one
+    /// leader often have indexes with a common stride.
     fn contains(self, (topic, partition): TopicIdPartition) -> bool {
         let key = [&topic.0.as_bytes()[..], &partition.0.to_be_bytes()].concat();
         self.count == 1 || wire::murmur2::murmur2(&key).unsigned_abs() as usize % self.count == self.index
@@ -110,16 +111,17 @@ pub(crate) struct ReplicaFetcher {
     events: Arc<FetcherQueue>,
     listener: String,
     assignment: Option<Assignment>,
-    /// Shared by all fetchers of the broker.
+    /// The follower replication throttle, which all fetchers of the broker share.
     throttle: Arc<Mutex<Throttle>>,
     leaders: BTreeMap<NodeId, LeaderState>,
+    /// The leader of each partition that this fetcher follows.
     followed: BTreeMap<TopicIdPartition, NodeId>,
     /// The partitions that are parked on their shard. [`Self::track_applying`] adds those of the responses in flight.
     pending_on_shard: BTreeSet<TopicIdPartition>,
     /// The appends and truncations that are not submitted yet.
     actions: Vec<Action>,
     ops: ShardOps,
-    /// As of the last Fetch.
+    /// The broker's configs as of the last Fetch.
     config: Arc<BrokerConfig>,
     /// Whether a log was truncated since the checkpoints were last written.
     was_truncated: bool,
@@ -133,7 +135,6 @@ impl ReplicaFetcher {
         throttle: Arc<Mutex<Throttle>>,
         listener: String,
     ) -> Self {
-        let (leaders, followed, pending_on_shard) = Default::default();
         Self {
             config: broker.config(),
             broker,
@@ -141,9 +142,9 @@ impl ReplicaFetcher {
             listener,
             assignment: None,
             throttle,
-            leaders,
-            followed,
-            pending_on_shard,
+            leaders: BTreeMap::new(),
+            followed: BTreeMap::new(),
+            pending_on_shard: BTreeSet::new(),
             actions: Vec::new(),
             ops: ShardOps::default(),
             was_truncated: false,
@@ -157,14 +158,18 @@ impl ReplicaFetcher {
         let mut hosted: Vec<TopicIdPartition> =
             self.broker.partitions().iter().map(|handle| handle.shared.replica()).collect();
         hosted.sort_unstable();
-        hosted.into_iter().for_each(|replica| self.update_partition(image, replica));
+        for replica in hosted {
+            self.update_partition(image, replica);
+        }
     }
 
     /// Stops fetching. Another fetcher may take the partitions once this one [is settled](Self::is_settled).
     pub(crate) fn release(&mut self) {
         self.assignment = None;
         let all: Vec<TopicIdPartition> = self.followed.keys().copied().collect();
-        all.into_iter().for_each(|replica| self.forget(replica));
+        for replica in all {
+            self.forget(replica);
+        }
     }
 
     /// Returns whether no shard operation of this fetcher is in flight.
@@ -186,46 +191,58 @@ impl ReplicaFetcher {
     /// Applies a metadata update that the local logs already reflect.
     pub(crate) fn published(&mut self, image: &Image, delta: &Delta) {
         self.on_metadata_change();
+
         for id in delta.topics_deleted.keys() {
             let first = (*id, PartitionIndex(0));
             let gone = self.followed.range(first..).take_while(|((topic, _), _)| topic == id);
             let gone: Vec<TopicIdPartition> = gone.map(|(replica, _)| *replica).collect();
-            gone.into_iter().for_each(|replica| self.forget(replica));
+            for replica in gone {
+                self.forget(replica);
+            }
         }
+
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
         let created = created.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index)));
         for replica in created.chain(delta.partitions_changed.iter().copied()) {
             self.update_partition(image, replica);
         }
+
         if delta.brokers_changed.contains(&self.broker.node()) {
             // The repair of lost replicas can start once this broker is registered.
             let all: Vec<TopicIdPartition> = self.followed.keys().copied().collect();
-            all.into_iter().for_each(|replica| self.update_partition(image, replica));
+            for replica in all {
+                self.update_partition(image, replica);
+            }
         }
+
         let configured = delta.configs_changed.iter().filter(|resource| resource.kind == ResourceType::Topic);
         let configured: Vec<TopicId> =
             configured.filter_map(|resource| Some(image.topic_by_name(&resource.name)?.id)).collect();
-        for partition in self.leaders.values_mut().flat_map(|leader| &mut leader.partitions) {
-            if configured.contains(&partition.0.0) {
-                partition.1.is_throttled = is_follower_throttled(image, *partition.0, self.broker.node());
+        for (replica, partition) in self.leaders.values_mut().flat_map(|leader| &mut leader.partitions) {
+            if configured.contains(&replica.0) {
+                partition.is_throttled = is_follower_throttled(image, *replica, self.broker.node());
             }
         }
     }
 
     /// Drops the cached addresses, and prepares for partitions that change their leader.
     fn on_metadata_change(&mut self) {
-        self.leaders.values_mut().for_each(|leader| leader.peer = None);
+        for leader in self.leaders.values_mut() {
+            leader.peer = None;
+        }
         self.track_applying();
     }
 
-    /// Adds the partitions of the responses in flight to `pending_on_shard`. Until the metadata changes, their leader's
-    /// wait for the whole response is enough.
+    /// Adds the partitions of the responses in flight to `pending_on_shard`, so that a new leader's fetch waits for
+    /// them. Until the metadata changes this is not needed, because each leader waits for its whole response to be
+    /// applied.
     fn track_applying(&mut self) {
         for response in self.leaders.values().filter_map(|leader| leader.applying.as_ref()) {
             self.pending_on_shard.extend(response.replicas());
         }
     }
 
+    /// Starts, continues or stops following a partition, according to its leader in `image`.
     fn update_partition(&mut self, image: &Image, replica: TopicIdPartition) {
         let Some(assignment) = self.assignment.filter(|assignment| assignment.contains(replica)) else {
             return;
@@ -235,11 +252,14 @@ impl ReplicaFetcher {
         {
             return;
         }
-        let (node, handle) = (self.broker.node(), self.broker.hosted(replica.0, replica.1));
+
+        let node = self.broker.node();
+        let handle = self.broker.hosted(replica.0, replica.1);
         let found = image.partition(replica.0, replica.1).zip(handle);
         let is_moving = found.as_ref().is_some_and(|(partition, _)| {
             partition.adding_replicas.contains(&node) && !partition.isr.contains(&node)
         });
+
         // A lost replica is always added again: its repair needs a response from the leader, which an idle
         // partition gets only when it is added to the session.
         if let Some((partition, handle)) = &found
@@ -255,11 +275,14 @@ impl ReplicaFetcher {
             followed.is_moving = is_moving;
             return;
         }
+
         self.forget(replica);
         let Some((partition, handle)) = found else { return };
         if partition.leader == node || partition.leader == NodeId::NONE || handle.shared.is_offline() {
             return;
         }
+
+        // No Fetch goes to the leader until the shard has passed this barrier, and so has applied the follower role.
         let leader = self.leaders.entry(partition.leader).or_default();
         leader.pending_roles += 1;
         let (events, id) = (self.events.clone(), partition.leader);
@@ -267,6 +290,7 @@ impl ReplicaFetcher {
             handle.slot,
             Box::new(move || submit(&events, id, Completion::RoleApplied)),
         ));
+
         let is_throttled = is_follower_throttled(image, replica, node);
         leader.partitions.insert(
             replica,
@@ -296,8 +320,9 @@ impl ReplicaFetcher {
         handle: &PartitionHandle,
     ) -> bool {
         let followed = self.leaders.get(&leader).and_then(|leader| leader.partitions.get(&replica));
-        followed.is_some_and(|one| one.epoch == epoch && Arc::ptr_eq(&one.handle.shared, &handle.shared))
-            && !handle.shared.is_offline()
+        followed.is_some_and(|followed| {
+            followed.epoch == epoch && Arc::ptr_eq(&followed.handle.shared, &handle.shared)
+        }) && !handle.shared.is_offline()
     }
 
     fn forget(&mut self, replica: TopicIdPartition) {
@@ -310,9 +335,12 @@ impl ReplicaFetcher {
     /// Returns when the next Fetch to an idle leader is due.
     pub(crate) fn next_timeout(&self) -> Option<MonoTime> {
         let idle = self.leaders.values().filter(|leader| leader.is_idle());
-        let next = idle.filter_map(|leader| match leader.session.is_empty() {
-            true => leader.delayed.first().map(|(at, _)| leader.next_at.max(*at)),
-            false => Some(leader.next_at),
+        let next = idle.filter_map(|leader| {
+            if leader.session.is_empty() {
+                leader.delayed.first().map(|(at, _)| leader.next_at.max(*at))
+            } else {
+                Some(leader.next_at)
+            }
         });
         next.min()
     }
@@ -328,6 +356,7 @@ impl ReplicaFetcher {
             if !leader.is_idle() || leader.next_at > now.mono {
                 continue;
             }
+
             self.config = self.broker.config();
             if leader.peer.is_none() {
                 let image = self.broker.image();
@@ -340,12 +369,14 @@ impl ReplicaFetcher {
                 leader.next_at = now.mono.plus_ms(100);
                 continue;
             };
+
             leader.end_delays(&self.pending_on_shard, now);
             let rate = self.config.follower_replication_throttled_rate;
             let throttled_until = self.throttle.lock().next_check(rate, now);
             if let Some(until) = throttled_until {
                 leader.hold_throttled(until);
             }
+
             let Some(mut request) = leader.fetch(&self.broker, &self.config, leaders) else { continue };
             assert!(
                 !self.was_truncated,
@@ -359,6 +390,7 @@ impl ReplicaFetcher {
                 })),
                 "no partition is fetched while a shard is changing its log"
             );
+
             leader.is_fetch_in_flight = true;
             leader.next_at = now.mono;
             let (events, id) = (self.events.clone(), *id);
@@ -371,6 +403,7 @@ impl ReplicaFetcher {
                     request.max_wait_ms = request.max_wait_ms.min(RELAYED_WAIT_MS);
                 }
             }
+
             let on_response = Box::new(move |response| on_fetched(events, id, relay, response));
             let deadline = now.mono.plus_ms(i64::from(self.config.replica_socket_timeout_ms));
             peer.call(Call { request: Request::Fetch(request), deadline, on_response });
@@ -386,6 +419,7 @@ impl ReplicaFetcher {
                 || (leader.is_fetch_in_flight && !leader.is_applying()),
             "a Fetch is the only operation in flight for its leader"
         );
+
         match completion {
             Completion::Fetched(Ok(response)) if response.error_code == ErrorCode::NONE => {
                 leader.is_fetch_in_flight = false;
@@ -407,7 +441,7 @@ impl ReplicaFetcher {
                 tracing::debug!(leader = %id, ?refusal, failure = ?other.err(), "a fetch from the leader failed");
                 leader.is_fetch_in_flight = false;
                 leader.session.reset();
-                // Keep this short: the connection has its own backoff, and the leader may change meanwhile.
+                // The pause is short, because the connection has its own backoff, and the leader may change meanwhile.
                 let is_session_unknown = refusal == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
                 leader.next_at = if is_session_unknown { now.mono } else { now.mono.plus_ms(20) };
             }
@@ -435,6 +469,7 @@ impl ReplicaFetcher {
                 }
             }
         }
+
         self.handle_found_offsets(id, peers, now);
         self.submit_actions(id);
     }
@@ -459,9 +494,11 @@ impl ReplicaFetcher {
         self.ops.submit();
     }
 
+    /// Handles the shards' results for all partitions of a response.
     fn on_response_applied(&mut self, id: NodeId, results: &[Followed], backoff: MonoTime) {
         let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
         let response = leader.applying.take().expect("only a submitted response is applied");
+
         // A plain append needs nothing more, unless its partition may have changed its leader meanwhile.
         let is_tracked = !self.pending_on_shard.is_empty();
         for (&replica, &followed) in response.replicas().iter().zip(results) {
@@ -474,16 +511,19 @@ impl ReplicaFetcher {
                 self.on_applied(id, replica, followed, backoff);
             }
         }
+
         debug_assert!(
             !response.replicas().iter().any(|replica| self.leaders[&id].has_stale_offset(*replica)),
             "the next Fetch lists a partition whose offset has changed, or forgets it"
         );
     }
 
+    /// Handles the result of one partition's append or truncation, and lists the partition again if necessary.
     fn on_applied(&mut self, id: NodeId, replica: TopicIdPartition, followed: Followed, backoff: MonoTime) {
         let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
         self.pending_on_shard.remove(&replica);
         self.was_truncated |= followed == Followed::Truncated;
+
         if followed == Followed::Refused {
             leader.delay(replica, backoff);
         }
@@ -498,6 +538,7 @@ impl ReplicaFetcher {
         );
     }
 
+    /// Turns one partition of a Fetch response into an action for its shard, or handles its error.
     fn handle_partition_data(
         &mut self,
         id: NodeId,
@@ -521,11 +562,13 @@ impl ReplicaFetcher {
                     Piece::Memory(batches) => batches,
                     Piece::File(_) => unreachable!("a decoded response is in memory"),
                 };
+
                 if let Some(rate) = self.config.follower_replication_throttled_rate
                     && partition.is_throttled
                 {
                     self.throttle.lock().take(batches.len(), rate, now);
                 }
+
                 let high_watermark = Offset(data.high_watermark);
                 partition.handle.shared.set_lag(high_watermark.0 - partition.listed_offset.0);
                 if !batches.is_empty() {
@@ -538,6 +581,7 @@ impl ReplicaFetcher {
                     }
                     leader.session.mark_if_known(replica);
                 }
+
                 let follow =
                     Follow::Append { batches, high_watermark, log_start: Offset(data.log_start_offset) };
                 self.actions.push(Action::new(replica, partition, follow));

@@ -40,10 +40,12 @@ pub(crate) fn format_empty_dirs(
     random: &Random,
     now: Now,
 ) -> Result<(), String> {
-    match dirs.iter().all(|dir| dir.meta().is_none()) {
-        true => check_may_found_cluster(config)?,
-        false => check_no_disk_is_missing(dirs, config, now)?,
+    if dirs.iter().all(|dir| dir.meta().is_none()) {
+        check_may_found_cluster(config)?;
+    } else {
+        check_no_disk_is_missing(dirs, config, now)?;
     }
+
     let empty = EmptyFormat {
         node_id: config.node_id,
         cluster_id: None,
@@ -57,7 +59,7 @@ pub(crate) fn format_empty_dirs(
     Ok(())
 }
 
-/// A node without any formatted directory creates a cluster, which only a sole controller may do.
+/// Checks that a node without any formatted directory may create a cluster, which only a sole controller may do.
 fn check_may_found_cluster(config: &NodeConfig) -> Result<(), String> {
     let reason = if !config.roles.controller {
         "a broker-only node cannot determine its cluster id: ottla storage format --cluster-id ID \
@@ -75,20 +77,24 @@ fn check_may_found_cluster(config: &NodeConfig) -> Result<(), String> {
     Err(format!("{}: not formatted, and {reason}", config.log_dirs.join(", ")))
 }
 
-/// An empty directory may be a new disk, or the mount point of one that is not mounted. A missing replica is copied
-/// again from another broker; without one, its partition would start again at offset 0.
+/// Checks that formatting an empty directory loses no partition. The directory may be a new disk, or the mount point
+/// of a disk that is not mounted. A missing replica is copied again from another broker; without another in-sync
+/// replica, its partition would start again at offset 0.
 fn check_no_disk_is_missing(dirs: &[LogDir], config: &NodeConfig, now: Now) -> Result<(), String> {
     let home = dirs.iter().find(|dir| dir.path() == Path::new(&config.metadata_log_dir));
     let home = home.filter(|dir| dir.meta().is_some_and(|meta| meta.directory_id.is_some()));
     let Some((home, unformatted)) = home.zip(dirs.iter().find(|dir| dir.meta().is_none())) else {
         return Ok(());
     };
+
     let present: Vec<_> = dirs.iter().filter_map(|dir| dir.meta()?.directory_id).collect();
     let stored = StoredMetadata::new(home.disk().clone(), home.path(), Vec::new())
         .map_err(|error| error.to_string())?;
     let mut missing =
         BTreeSet::from_iter(stored.replicas_outside(&present, now).map_err(|error| error.to_string())?);
-    // The metadata log may have been reset, or may not name a replica's directory.
+
+    // The node's own inventory of its logs is checked too, because the metadata log may have been reset, or may not
+    // name a replica's directory.
     let recorded = Recorded::read(&**home.disk(), home.path()).map_err(|error| error.to_string())?;
     let inside = stored.replicas_inside(&present, now).map_err(|error| error.to_string())?;
     for (name, extent) in recorded.unwrap_or_default().logs {
@@ -108,6 +114,7 @@ fn check_no_disk_is_missing(dirs: &[LogDir], config: &NodeConfig, now: Now) -> R
     if missing.is_empty() {
         return Ok(());
     }
+
     let replicated = stored.in_sync_elsewhere(now).map_err(|error| error.to_string())?;
     let Some(example) = missing.difference(&replicated).next() else {
         tracing::warn!(
@@ -134,9 +141,11 @@ pub(crate) fn replica(
     dirs: &LogDirs,
     disk: &dyn storage::disk::Disk,
 ) -> Result<NodeSettings, String> {
+    // A file system ignores letter case if `meta.properties` can be found under its upper-case name.
     let ignores_case = |dir: &String| {
         disk.metadata(&PathBuf::from(dir).join(storage::meta_properties::FILE_NAME.to_uppercase())).is_ok()
     };
+
     let metadata_dir = PathBuf::from(&config.metadata_log_dir);
     let directory_id = dirs
         .id_of(&metadata_dir)
@@ -147,6 +156,7 @@ pub(crate) fn replica(
         host: server.host.clone(),
         port: server.port,
     });
+
     Ok(NodeSettings {
         node_id: config.node_id,
         cluster_id: dirs.cluster_id().to_owned(),
@@ -225,6 +235,7 @@ pub(crate) fn controller_registration(config: &NodeConfig, random: &Random) -> C
         min_supported_version: feature.min,
         max_supported_version: feature.max,
     });
+
     ControllerRegistrationRequest {
         controller_id: config.node_id.0,
         incarnation_id: Uuid::from_u128(random()),

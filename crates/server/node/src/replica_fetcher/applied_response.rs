@@ -1,7 +1,7 @@
 //! Collects what the shards make of one Fetch response, so that its fetcher runs once for all partitions.
 //!
-//! Invariant: the fetcher gets one [`Completion::Applied`] with a result for each partition. If that is
-//! [`Followed::Parked`], one [`Completion::Resumed`] follows it
+//! Invariant: the fetcher gets one [`Completion::Applied`] with a result for each partition. If a partition's result
+//! is [`Followed::Parked`], one [`Completion::Resumed`] for it follows
 //! (`a_response_completes_once_and_its_parked_partitions_afterwards`).
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct AppliedResponse {
 }
 
 struct Results {
-    /// By position. They move to the fetcher when none is missing.
+    /// The result of each partition, by position. The results move to the fetcher when none is missing.
     followed: Vec<Option<Followed>>,
     missing: usize,
 }
@@ -63,12 +63,14 @@ impl FollowListener for AppliedResponse {
             let all = std::mem::take(&mut results.followed).into_iter();
             Completion::Applied(all.map(|followed| followed.expect("none is missing")).collect())
         } else if followed == Followed::Parked {
-            // It was parked again before its turn came.
+            // The partition was parked again before its turn came.
             return;
         } else {
             Completion::Resumed(self.replicas[position], followed)
         };
-        // Queued under the lock, which keeps the order. The wake-up may run the fetcher, so it comes after.
+
+        // The event is queued under the lock, which keeps the order of events. The wake-up may run the fetcher, so it
+        // comes after the lock is released.
         let must_wake = self.events.push_one(self.event(completion));
         drop(results);
         if must_wake {

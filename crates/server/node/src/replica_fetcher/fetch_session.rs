@@ -28,9 +28,11 @@ use broker::partition::TopicIdPartition;
 pub(super) struct Session {
     id: i32,
     epoch: i32,
+    /// The partitions that the leader has in the session.
     known: BTreeSet<TopicIdPartition>,
     to_list: BTreeSet<TopicIdPartition>,
-    /// Known partitions that are to be listed too. Most requests have only these, which need no set.
+    /// The partitions in `known` whose fetch offset has moved, which are to be listed too. Most requests have only
+    /// these, and a `Vec` is cheaper than a set.
     moved: Vec<TopicIdPartition>,
     to_forget: BTreeSet<TopicIdPartition>,
 }
@@ -95,16 +97,20 @@ impl Session {
                 has_more_to_list: false,
             };
         }
+
         self.to_list.extend(self.moved.drain(..));
         let mut forgotten = std::mem::take(&mut self.to_forget);
         if is_full {
             forgotten.clear();
         }
+
+        // A partition that this request forgets stays in `to_list`, and is listed by the next request.
         let listed: Vec<TopicIdPartition> = self.to_list.difference(&forgotten).copied().collect();
         self.to_list.retain(|replica| forgotten.contains(replica));
         self.known.extend(listed.iter().copied());
         let listed = if is_full { self.known.iter().copied().collect() } else { listed };
-        let (forgotten, has_more_to_list) = (forgotten.into_iter().collect(), !self.to_list.is_empty());
+        let forgotten = forgotten.into_iter().collect();
+        let has_more_to_list = !self.to_list.is_empty();
         SessionUpdate { id: self.id, epoch: self.epoch, listed, forgotten, has_more_to_list }
     }
 

@@ -21,10 +21,11 @@ use super::out_of_range::FoundOffset;
 /// cost does not grow with the cluster. A leader still responds as soon as it has records or a new partition.
 const LEADERS_PER_WAIT: usize = 12;
 
-/// The longest wait of a fetch, in ms, while a parked partition is missing from it. The next one adds it again.
+/// The longest wait of a fetch, in ms, while a parked partition is missing from it. The next fetch adds the partition
+/// again.
 const PARKED_WAIT_MS: i32 = 5;
 
-/// The room for partitions that a topic of a request begins with.
+/// The initial capacity of a topic's partition list in a request.
 const PARTITIONS_RESERVED: usize = 16;
 
 /// The fetch state for one leader.
@@ -39,13 +40,13 @@ pub(super) struct LeaderState {
     pub(super) has_responded: bool,
     /// The bytes of the current response that were accepted for moving replicas.
     pub(super) moving_bytes: u64,
-    /// The connection to it, until the metadata changes.
+    /// The connection to the leader, which is cached until the metadata changes.
     pub(super) peer: Option<Arc<Peer>>,
     /// The response that the shards are applying.
     pub(super) applying: Option<Arc<AppliedResponse>>,
     /// The number of ListOffsets requests outstanding for the last response.
     pub(super) pending_offsets: usize,
-    /// Their results, while `applying` is set.
+    /// The results of those ListOffsets requests, which are held back while `applying` is set.
     pub(super) found_offsets: Vec<FoundOffset>,
     /// The number of shard operations that wait for the disk, and that the next Fetch does not wait for.
     pub(super) parked_operations: usize,
@@ -55,19 +56,20 @@ pub(super) struct LeaderState {
     pub(super) next_at: MonoTime,
 }
 
+/// The fetch state of one follower partition.
 pub(super) struct PartitionState {
     pub(super) handle: PartitionHandle,
     pub(super) epoch: LeaderEpoch,
-    /// Whether it is in `follower.replication.throttled.replicas`.
+    /// Whether the partition is in `follower.replication.throttled.replicas`.
     pub(super) is_throttled: bool,
-    /// A reassignment is adding this replica, and it is not in sync yet.
+    /// Whether a reassignment is adding this replica, and it is not in sync yet.
     pub(super) is_moving: bool,
-    /// Whether a Fetch has listed it with the current leader epoch and log. Until then, response data for it
-    /// is stale and is ignored.
+    /// Whether a Fetch has listed the partition with the current leader epoch and log. Until then, response data for
+    /// the partition is stale and is ignored.
     pub(super) is_listed: bool,
-    /// The fetch offset that it was last listed with.
+    /// The fetch offset with which the partition was last listed.
     pub(super) listed_offset: Offset,
-    /// Consecutive errors.
+    /// The number of consecutive errors.
     pub(super) failures: u32,
 }
 
@@ -90,7 +92,8 @@ impl LeaderState {
         let Some(partition) = self.partitions.get(&replica) else { return false };
         let shared = &partition.handle.shared;
         let has_moved = shared.reader().ends().log_end != partition.listed_offset;
-        // Read second: a replica that has become the leader appends before its fetcher learns of that.
+        // The epoch is read after the log end offset: a replica that has become the leader appends before its fetcher
+        // learns of that.
         let is_followed = shared.leader_epoch() == partition.epoch;
         has_moved && is_followed && self.session.keeps_offset_of(replica)
     }
@@ -103,15 +106,21 @@ impl LeaderState {
         }
     }
 
+    /// Delays each throttled partition that is not delayed already.
     pub(super) fn hold_throttled(&mut self, until: MonoTime) {
         let held: BTreeSet<TopicIdPartition> = self.delayed.iter().map(|(_, replica)| *replica).collect();
-        let throttled =
-            self.partitions.iter().filter(|(replica, one)| one.is_throttled && !held.contains(replica));
+        let throttled = self
+            .partitions
+            .iter()
+            .filter(|(replica, partition)| partition.is_throttled && !held.contains(replica));
         let throttled: Vec<TopicIdPartition> = throttled.map(|(replica, _)| *replica).collect();
-        throttled.into_iter().for_each(|replica| self.delay(replica, until));
+        for replica in throttled {
+            self.delay(replica, until);
+        }
     }
 
-    /// A partition in `pending_on_shard` is listed again when its operation completes.
+    /// Returns the partitions whose delay has ended to the session. A partition in `pending_on_shard` is listed again
+    /// only when its operation completes.
     pub(super) fn end_delays(&mut self, pending_on_shard: &BTreeSet<TopicIdPartition>, now: Now) {
         while let Some((at, replica)) = self.delayed.first().copied().filter(|(at, _)| *at <= now.mono) {
             self.delayed.remove(&(at, replica));
@@ -123,7 +132,8 @@ impl LeaderState {
         }
     }
 
-    /// Returns the next Fetch request, or `None` if there is no partition to fetch. The fetcher has `leaders`.
+    /// Returns the next Fetch request, or `None` if there is no partition to fetch. `leaders` is the number of leaders
+    /// from which this fetcher fetches.
     pub(super) fn fetch(
         &mut self,
         broker: &Broker,
@@ -133,13 +143,18 @@ impl LeaderState {
         if self.session.is_empty() {
             return None;
         }
+
         let next = self.session.next();
-        let max_wait_ms = match next.listed.is_empty() && self.delayed.is_empty() {
-            _ if next.has_more_to_list => 0,
-            _ if self.parked_operations > 0 => config.replica_fetch_wait_max_ms.min(PARKED_WAIT_MS),
-            true => idle_wait_ms(config, leaders),
-            false => config.replica_fetch_wait_max_ms,
+        let max_wait_ms = if next.has_more_to_list {
+            0
+        } else if self.parked_operations > 0 {
+            config.replica_fetch_wait_max_ms.min(PARKED_WAIT_MS)
+        } else if next.listed.is_empty() && self.delayed.is_empty() {
+            idle_wait_ms(config, leaders)
+        } else {
+            config.replica_fetch_wait_max_ms
         };
+
         let mut topics: Vec<FetchTopic> = Vec::new();
         let listed_count = next.listed.len();
         for replica in next.listed {
@@ -149,6 +164,7 @@ impl LeaderState {
             let reader = partition.handle.shared.reader();
             let ends = reader.ends();
             partition.listed_offset = ends.log_end;
+
             let (topic, index) = replica;
             let data = FetchPartition {
                 partition: index.0,
@@ -169,6 +185,7 @@ impl LeaderState {
                 }
             }
         }
+
         Some(FetchRequest {
             replica_state: ReplicaState {
                 replica_id: broker.node().0,
@@ -186,7 +203,7 @@ impl LeaderState {
     }
 }
 
-/// Returns the wait of a fetch that lists no partition. It stays well below the timeouts that it could trigger.
+/// Returns the wait of a fetch that lists no partition. The wait stays well below the timeouts that it could trigger.
 fn idle_wait_ms(config: &BrokerConfig, leaders: usize) -> i32 {
     let configured = i64::from(config.replica_fetch_wait_max_ms);
     let limit = config.replica_lag_time_max_ms.min(config.replica_socket_timeout_ms.into()) / 6;
@@ -194,7 +211,7 @@ fn idle_wait_ms(config: &BrokerConfig, leaders: usize) -> i32 {
 }
 
 fn forgotten(replicas: &[TopicIdPartition]) -> Vec<ForgottenTopic> {
-    let of_topic = replicas.chunk_by(|one, next| one.0 == next.0);
+    let of_topic = replicas.chunk_by(|previous, next| previous.0 == next.0);
     let topics = of_topic.map(|replicas| ForgottenTopic {
         topic_id: replicas[0].0.0,
         partitions: replicas.iter().map(|(_, index)| index.0).collect(),

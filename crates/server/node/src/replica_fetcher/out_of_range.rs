@@ -18,7 +18,7 @@ pub(super) const LATEST: i64 = -1;
 /// The ListOffsets timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
 
-/// A leader's answer to the request for `timestamp`; `None` if that has failed.
+/// A leader's answer to the ListOffsets request for `timestamp`. The offset is `None` if the request has failed.
 pub(super) struct FoundOffset {
     pub(super) replica: TopicIdPartition,
     pub(super) timestamp: i64,
@@ -26,7 +26,8 @@ pub(super) struct FoundOffset {
 }
 
 impl ReplicaFetcher {
-    /// Acts on the leader's answers, unless the shards are still applying an earlier response of it.
+    /// Acts on the leader's ListOffsets answers, unless the shards are still applying an earlier response of that
+    /// leader.
     pub(super) fn handle_found_offsets(&mut self, id: NodeId, peers: &mut Peers, now: Now) {
         let leader = self.leaders.get_mut(&id).expect("the response is from a known leader");
         if leader.found_offsets.is_empty() || leader.applying.is_some() {
@@ -57,6 +58,7 @@ impl ReplicaFetcher {
         let endpoint = image.broker(id).and_then(|broker| broker.endpoint(&self.listener));
         let requested = leader.partitions.get(&replica).zip(endpoint);
         let Some((partition, endpoint)) = requested else { return };
+
         leader.pending_offsets += 1;
         let partition_data = ListOffsetsPartition {
             partition_index: replica.1.0,
@@ -69,6 +71,7 @@ impl ReplicaFetcher {
             topics: vec![ListOffsetsTopic { name, partitions: vec![partition_data] }],
             ..ListOffsetsRequest::default()
         };
+
         let events = self.events.clone();
         let on_response = Box::new(move |response| {
             submit(&events, id, Completion::Offset(replica, timestamp, offset_in(response)));
@@ -78,7 +81,8 @@ impl ReplicaFetcher {
         peers.call(Some(id), (&endpoint.host, endpoint.port), Purpose::Replicas, call);
     }
 
-    /// Handles that ListOffsets response: truncates the log, or restarts it at the leader's log start offset.
+    /// Handles the ListOffsets response after OFFSET_OUT_OF_RANGE: truncates the log, or restarts it at the leader's
+    /// log start offset.
     fn handle_out_of_range(
         &mut self,
         id: NodeId,
@@ -92,8 +96,9 @@ impl ReplicaFetcher {
         let Some(partition) = leader.partitions.get(&replica).filter(|partition| partition.is_listed) else {
             return;
         };
-        let own = partition.handle.shared.reader().ends().log_end;
-        // Once registered, a broker knows every leader epoch that its logs can hold, so a higher one is
+        let log_end = partition.handle.shared.reader().ends().log_end;
+
+        // Once registered, a broker knows every leader epoch that its logs can hold, so a higher epoch in the log is
         // corruption.
         let is_registered = self
             .broker
@@ -103,16 +108,19 @@ impl ReplicaFetcher {
         if let Some(start) =
             partition.handle.shared.reader().start_of_epoch(LeaderEpoch(partition.epoch.0.saturating_add(1)))
         {
-            return match is_registered {
-                true => self.apply(id, replica, Follow::TruncateTo(start)),
-                false => self.leaders.entry(id).or_default().delay(replica, now.mono.plus_ms(100)),
-            };
+            if is_registered {
+                self.apply(id, replica, Follow::TruncateTo(start));
+            } else {
+                self.leaders.entry(id).or_default().delay(replica, now.mono.plus_ms(100));
+            }
+            return;
         }
+
         match timestamp {
             // The leader's log is shorter only after an unclean leader election.
-            LATEST if offset < own => self.apply(id, replica, Follow::TruncateTo(offset)),
+            LATEST if offset < log_end => self.apply(id, replica, Follow::TruncateTo(offset)),
             LATEST => self.list_offset(id, replica, EARLIEST, peers, now),
-            _ if offset > own => self.apply(id, replica, Follow::BeginAt(offset)),
+            _ if offset > log_end => self.apply(id, replica, Follow::BeginAt(offset)),
             // The fetch offset is back within the leader's range. Fetch again.
             _ => self.leaders.entry(id).or_default().session.mark(replica),
         }
