@@ -74,10 +74,10 @@ async fn health(State(observed): State<Observed>) -> (StatusCode, &'static str) 
 
 /// Only problems of this node fail the probe: one that all nodes share would take all of them out of service.
 async fn readiness(State(observed): State<Observed>, caller: Caller) -> (StatusCode, String) {
-    let (own, others): (Vec<_>, Vec<_>) = health::findings(&observed.broker, observed.clock.now())
+    let (own, others): (Vec<_>, Vec<_>) = health::problems(&observed.broker, observed.clock.now())
         .into_iter()
-        .partition(|finding| finding.scope == Scope::Node);
-    let mut problems: Vec<String> = own.into_iter().map(|finding| finding.text).collect();
+        .partition(|(scope, _)| *scope == Scope::Node);
+    let mut problems: Vec<String> = own.iter().map(|(_, finding)| health::plain_text(finding)).collect();
     if !observed.ready.load(Ordering::Acquire) {
         problems.push("the node is shutting down".to_owned());
     }
@@ -90,7 +90,8 @@ async fn readiness(State(observed): State<Observed>, caller: Caller) -> (StatusC
         return (status, verdict.to_owned());
     }
     let errors = problems.into_iter().map(|problem| format!("error: {problem}\n"));
-    let warnings = others.into_iter().map(|finding| finding.text).chain(observed.services.problems());
+    let warnings =
+        others.iter().map(|(_, finding)| health::plain_text(finding)).chain(observed.services.problems());
     let lines: String = errors.chain(warnings.map(|warning| format!("warning: {warning}\n"))).collect();
     (status, format!("{verdict}{lines}"))
 }

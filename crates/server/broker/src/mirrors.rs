@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use base::sync::Mutex;
 use futures_util::task::AtomicWaker;
+use reports::findings::{Code, Finding, Kind, Subject};
 use reports::mirrors::{PartitionState, Report};
 
 /// The most problems of one mirror that the health lists.
@@ -60,22 +61,29 @@ impl Mirrors {
         chunks
     }
 
-    /// Returns the mirror and a sentence for each problem. Partitions with the same cause share one.
-    pub(crate) fn problems(&self) -> Vec<(String, String)> {
-        let mut all = Vec::new();
+    /// Returns a finding for each problem of a mirror. Partitions with the same cause share one finding.
+    pub(crate) fn problems(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
         for report in self.reports().iter() {
-            let mut causes = BTreeMap::<_, Vec<_>>::new();
-            for one in &report.partitions {
-                one.problem().into_iter().for_each(|cause| {
-                    causes.entry(cause).or_default().push(format!("{}-{}", one.topic, one.partition))
-                });
+            let mut partitions_by_cause = BTreeMap::<_, Vec<_>>::new();
+            for partition in &report.partitions {
+                if let Some(cause) = partition.problem() {
+                    let name = format!("{}-{}", partition.topic, partition.partition);
+                    partitions_by_cause.entry(cause).or_default().push(name);
+                }
             }
-            let of_partitions =
-                causes.into_iter().filter_map(|(cause, names)| crate::health::name_examples(names, &cause));
-            let texts = report.coordinator.iter().flat_map(|one| one.problems.clone()).chain(of_partitions);
-            all.extend(texts.take(PROBLEMS_MAX).map(|text| (report.name.clone(), format!("{text:.1000}"))));
+
+            let coordinator_problems =
+                report.coordinator.iter().flat_map(|coordinator| coordinator.problems.clone());
+            let partition_problems = partitions_by_cause
+                .into_iter()
+                .filter_map(|(cause, names)| crate::health::name_examples(names, &cause));
+            for text in coordinator_problems.chain(partition_problems).take(PROBLEMS_MAX) {
+                let mirror = Subject::new(Kind::Mirror, &report.name);
+                findings.push(Finding::new(mirror, Code::MirrorFailing, format!("{text:.1000}")));
+            }
         }
-        all
+        findings
     }
 
     /// Returns a sentence with the lag of each mirror that has partitions on this broker.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base::time::Now;
 use broker::broker::Broker;
-use broker::health::{self, Check, Scope};
+use broker::health::{self, Scope};
 
 use super::super::http::Observed;
 use super::page::Page;
@@ -25,13 +25,14 @@ pub(super) fn add_findings(page: &mut Page, observed: &Observed, of_status: Vec<
 }
 
 pub(super) fn add(page: &mut Page, broker: &Broker, now: Now) {
-    let findings = health::findings(broker, now);
-    let is_ready = findings.iter().all(|finding| finding.scope != Scope::Node);
+    let problems = health::problems(broker, now);
+    let is_ready = problems.iter().all(|(scope, _)| *scope != Scope::Node);
     page.gauge("ottla_ready", "1 if /readyz succeeds", &[]).add([], f64::from(u8::from(is_ready)));
     let family =
         page.gauge("ottla_health_problems", "Problems that this node reports to ottla status", &["check"]);
-    for (check, label) in Check::LABELS {
-        family.add([(*label).into()], findings.iter().filter(|one| one.check == *check).count() as f64);
+    for (label, codes) in health::CHECKS {
+        let count = problems.iter().filter(|(_, finding)| codes.contains(&finding.code)).count();
+        family.add([(*label).into()], count as f64);
     }
     let Some(age_ms) = broker.health().backup_age_ms(now) else { return };
     page.gauge("ottla_backup_age_seconds", "Age of the newest backup that this node found in the store", &[])

@@ -213,11 +213,11 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
         health_keys::BACKUP,
     ];
     let requested = all.into_iter().filter(|name| keys.unwrap_or_default().iter().any(|key| key == name));
-    let found = std::cell::LazyCell::new(|| health::findings(broker, now));
+    let found = std::cell::LazyCell::new(|| health::problems(broker, now));
     let config = |name: &str| {
         let findings = match name {
-            health_keys::BROKER => health::texts(found.to_vec(), &[Scope::Node, Scope::Replica]),
-            health_keys::CLUSTER => health::texts(found.to_vec(), &[Scope::Cluster]),
+            health_keys::BROKER => health::texts(&found, &[Scope::Node, Scope::Replica]),
+            health_keys::CLUSTER => health::texts(&found, &[Scope::Cluster]),
             health_keys::BACKUP => {
                 broker.health().backup_time().iter().map(|time| time.0.to_string()).collect()
             }

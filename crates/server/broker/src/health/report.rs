@@ -1,25 +1,25 @@
-//! Turns what a node knows into the list of findings, with their codes and times.
+//! Assembles the list that `ottla status` shows: a node's problems and warnings, each with the time at which it began.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use base::time::Now;
-use reports::findings::{Code, Finding, Kind, Onsets, Progress, Severity, Skips, Subject};
+use reports::findings::{Code, Finding, Kind, Onsets, Progress, Skips, Subject};
 use reports::mirrors::{PartitionState, Report};
 
-use super::{Check, Scope};
+use super::Scope;
 use crate::broker::Broker;
 
 /// The services that run beside a node.
 pub trait Services: Debug + Send + Sync {
-    /// Returns whether this service has started, which it does on first use.
+    /// Returns whether the named service has started. A service starts on first use.
     fn has_started(&self, name: &str) -> bool;
 
     /// Returns a finding for each service whose process has failed or hangs.
     fn failures(&self, now_ms: i64) -> Vec<Finding>;
 }
 
-/// What can only be judged over time.
+/// What earlier reports have shown: when each finding began, and how each mirror has progressed.
 #[derive(Debug, Default)]
 pub(super) struct History {
     onsets: Onsets,
@@ -34,35 +34,20 @@ struct MirrorHistory {
 
 /// Returns all findings of this node that need no I/O. Each call is also a sample, from which later ones get their times.
 pub fn report(broker: &Broker, now: Now) -> Vec<Finding> {
-    let own = || Subject::new(Kind::Broker, broker.node());
-    let mut all = Vec::new();
-    let stuck = broker.health().watchdog_findings(Severity::Problem);
-    for found in super::findings(broker, now) {
-        match (found.scope, found.check) {
-            (_, Check::Disks) if stuck.iter().any(|(_, text)| *text == found.text) => {
-                all.push(Finding::new(own(), Code::DiskStuck, found.text))
-            }
-            // These follow, with their own codes and subjects.
-            (Scope::Metadata, _) | (_, Check::Mirrors) => {}
-            (Scope::Cluster, check) => all.push(Finding::new(Subject::cluster(), code_of(check), found.text)),
-            (Scope::Node | Scope::Replica, check) => {
-                all.push(Finding::new(own(), code_of(check), found.text))
-            }
+    // The report lists the problems of the partitions' metadata after the others, and those of mirrors last.
+    let mut problems = super::problems(broker, now);
+    problems
+        .sort_by_key(|(scope, finding)| (finding.subject.kind == Kind::Mirror, *scope == Scope::Metadata));
+    let mut all: Vec<Finding> = problems.into_iter().map(|(_, finding)| finding).collect();
+    all.extend(super::warnings(broker, now));
+
+    if let Some(services) = broker.health().services.get() {
+        for mut failure in services.failures(now.wall.0) {
+            failure.cause = format!("on node {}, {}", broker.node(), failure.cause);
+            all.push(failure);
         }
     }
-    for (code, text) in super::partition_problems(&broker.image()) {
-        all.push(Finding::new(Subject::cluster(), code, text));
-    }
-    for (name, text) in broker.mirrors().problems() {
-        all.push(Finding::new(Subject::new(Kind::Mirror, name), Code::MirrorFailing, text));
-    }
-    all.extend(super::warnings(broker, now).into_iter().map(|(code, text)| Finding::new(own(), code, text)));
-    for mut failure in
-        broker.health().services.get().iter().flat_map(|services| services.failures(now.wall.0))
-    {
-        failure.cause = format!("on node {}, {}", broker.node(), failure.cause);
-        all.push(failure);
-    }
+
     let reports = broker.mirrors().reports();
     let mut history = broker.health().history.lock();
     history.mirrors.retain(|name, _| reports.iter().any(|report| report.name == *name));
@@ -71,43 +56,23 @@ pub fn report(broker: &Broker, now: Now) -> Vec<Finding> {
         all.extend(mirror.stall(report, now.wall.0));
         all.extend(mirror.skipped(report, now.wall.0));
     }
+
     history.onsets.date(&mut all, now.wall.0);
     all
-}
-
-pub(super) fn of_disks(broker: &Broker) -> impl Iterator<Item = Finding> {
-    let warning = |(code, text)| Finding::new(Subject::new(Kind::Broker, broker.node()), code, text);
-    super::disk_warnings(broker).into_iter().map(warning)
-}
-
-fn code_of(check: Check) -> Code {
-    match check {
-        Check::Controller => Code::ControllerContact,
-        Check::Disks => Code::LogDirectory,
-        Check::Replication => Code::Replication,
-        Check::Integrity => Code::Integrity,
-        Check::InternalTopics => Code::InternalTopics,
-        Check::Store => Code::ObjectStore,
-        Check::Backup => Code::Backup,
-        Check::Moves => Code::Moves,
-        Check::DeadLetters => Code::DeadLetters,
-        Check::Mirrors => Code::MirrorFailing,
-        Check::Schemas => Code::SchemaRegistry,
-    }
 }
 
 impl MirrorHistory {
     /// Finds a mirror whose fetches succeed, but whose copies do not grow.
     fn stall(&mut self, report: &Report, now_ms: i64) -> Option<Finding> {
         let fetching = || {
-            report
-                .partitions
-                .iter()
-                .filter(|one| one.state == PartitionState::Mirroring && one.problem().is_none())
+            report.partitions.iter().filter(|partition| {
+                partition.state == PartitionState::Mirroring && partition.problem().is_none()
+            })
         };
-        let position = fetching().map(|one| one.offsets.end).fold(0, i64::wrapping_add);
-        let lag = fetching().filter_map(|one| one.lag()).fold(0, i64::saturating_add);
+        let position = fetching().map(|partition| partition.offsets.end).fold(0, i64::wrapping_add);
+        let lag = fetching().filter_map(|partition| partition.lag()).fold(0, i64::saturating_add);
         self.progress.observe(position, lag > 0, now_ms);
+
         let since_ms = self.progress.stalled_since(now_ms)?;
         let cause = format!("{lag} records wait at the source, and none is being copied");
         Some(
@@ -116,12 +81,19 @@ impl MirrorHistory {
         )
     }
 
+    /// Finds a mirror whose source has recently deleted records before they were copied.
     fn skipped(&mut self, report: &Report, now_ms: i64) -> Option<Finding> {
-        let skipped =
-            || report.partitions.iter().filter_map(|one| Some((one, one.stored.skipped.as_ref()?.count)));
+        let skipped = || {
+            report
+                .partitions
+                .iter()
+                .filter_map(|partition| Some((partition, partition.stored.skipped.as_ref()?.count)))
+        };
         let count = skipped().map(|(_, count)| count).fold(0, i64::saturating_add);
         let since_ms = self.skips.observe(count.unsigned_abs(), now_ms)?;
-        let names = skipped().map(|(one, _)| format!("{}-{}", one.topic, one.partition)).collect();
+
+        let names =
+            skipped().map(|(partition, _)| format!("{}-{}", partition.topic, partition.partition)).collect();
         let what = format!("the source deleted {count} offsets before they were copied");
         let cause = super::name_examples(names, &what)?;
         Some(
@@ -140,7 +112,8 @@ pub(crate) fn used_service_urls(broker: &Broker) -> Option<String> {
     Some(Vec::from_iter(entries).join(","))
 }
 
-/// The services of a local cluster run in another process. There, their topics show that they have been used.
+/// Returns whether a service has ever been used. The services of a local cluster run in another process, so there only
+/// their topics show that.
 fn is_used(broker: &Broker, service: &str) -> bool {
     let prefix = format!("_ottla_{service}_");
     broker.health().services.get().is_some_and(|services| services.has_started(service))

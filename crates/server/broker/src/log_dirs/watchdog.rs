@@ -10,12 +10,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use base::ids::NodeId;
 use base::time::{MonoTime, Now};
 use metadata::controller::DISK_STUCK_MS;
-use reports::findings::Code;
+use reports::findings::{Code, Finding};
 
 use super::{LogDirState, LogDirs};
 use crate::broker::Broker;
+use crate::health::broker_finding;
 
 const TICK_MS: i64 = 1_000;
 /// A stall of this length counts towards a slow disk.
@@ -115,7 +117,8 @@ impl Watchdog {
         if must_withdraw && !was_withdrawn {
             events.push(WatchdogEvent::Withdrawn);
         }
-        let findings = self.dirs.iter().filter_map(WatchedDir::finding).chain(self.clock.finding());
+        let node = self.broker.node();
+        let findings = self.dirs.iter().filter_map(|dir| dir.finding(node)).chain(self.clock.finding(node));
         self.broker.health().set_watchdog_findings(findings.collect());
         events
     }
@@ -157,13 +160,16 @@ impl WatchedDir {
         (before_ms < DISK_STUCK_MS && stall_ms >= DISK_STUCK_MS).then(|| WatchdogEvent::Stuck(path()))
     }
 
-    fn finding(&self) -> Option<(Code, String)> {
+    fn finding(&self, node: NodeId) -> Option<Finding> {
         let path = self.state.path().display();
         if self.state.is_stuck() {
-            return Some((Code::DiskStuck, format!("log directory {path} does not respond")));
+            Some(broker_finding(node, Code::DiskStuck, format!("log directory {path} does not respond")))
+        } else if self.recent_stalls >= SLOW_STALLS {
+            let cause = format!("log directory {path} keeps stalling for seconds, and writes wait for it");
+            Some(broker_finding(node, Code::DiskSlow, cause))
+        } else {
+            None
         }
-        let text = || format!("log directory {path} keeps stalling for seconds, and writes wait for it");
-        (self.recent_stalls >= SLOW_STALLS).then(|| (Code::DiskSlow, text()))
     }
 }
 
@@ -180,10 +186,10 @@ impl ClockWatch {
         is_new.then_some(WatchdogEvent::ClockJumped(gain_ms))
     }
 
-    fn finding(&self) -> Option<(Code, String)> {
-        let text =
+    fn finding(&self, node: NodeId) -> Option<Finding> {
+        let cause =
             "the clock has jumped ahead, or the machine was suspended; retention waits for two minutes";
-        self.jumped_at.map(|_| (Code::ClockJump, text.to_owned()))
+        self.jumped_at.map(|_| broker_finding(node, Code::ClockJump, cause))
     }
 }
 
@@ -215,7 +221,7 @@ mod tests {
             let lead_ms = dir.retention_time(now).wall.0 - second * 1000;
             clock.tick(now);
             dir.set_clock_offset_max(clock.trusted_offset_ms + CLOCK_TOLERANCE_MS);
-            assert_eq!(clock.finding().is_some(), jump_ms > 0 && second <= 120, "at {second} s");
+            assert_eq!(clock.finding(NodeId(1)).is_some(), jump_ms > 0 && second <= 120, "at {second} s");
             lead_ms
         };
         (0..200).map(lead).collect()

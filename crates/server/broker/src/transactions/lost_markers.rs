@@ -19,7 +19,7 @@ use machine::{Marker, Producer};
 use protocol::messages::list_transactions_request::{ListTransactionsRequest, OpenTransaction};
 use protocol::messages::list_transactions_response::ListTransactionsResponse;
 use protocol::request::{Request, Response};
-use reports::findings::Code;
+use reports::findings::{Code, Finding};
 use storage::log::Log;
 use transactions::TRANSACTIONS_TOPIC;
 
@@ -27,7 +27,7 @@ use super::markers::write_marker_locally;
 use super::verdicts::{self, Verdict};
 use crate::broker::Broker;
 use crate::gather::gather;
-use crate::health::name_examples;
+use crate::health::{broker_finding, name_examples};
 use crate::inter_broker_requests::InterBrokerRequest;
 use crate::partition::{PartitionHandle, Writer};
 use crate::shard::{Op, ShardOps};
@@ -86,7 +86,7 @@ impl LostMarkers {
         self.suspects.lock().values().map(|suspect| suspect.seen_at).min()
     }
 
-    pub(crate) fn findings(&self, broker: &Broker, now: MonoTime) -> Vec<(Code, String)> {
+    pub(crate) fn findings(&self, broker: &Broker, now: MonoTime) -> Vec<Finding> {
         // A transaction that ends normally is denied too, but is gone in the next round.
         let round_ms = i64::from(broker.config().transaction_abort_timed_out_transaction_cleanup_interval_ms);
         let is_hanging =
@@ -112,8 +112,9 @@ impl LostMarkers {
             }),
             "a transaction whose outcome was lost has been aborted; its producer may have committed it",
         );
-        let hanging = hanging.map(|text| (Code::TransactionHanging, text));
-        hanging.into_iter().chain(aborted.map(|text| (Code::TransactionAborted, text))).collect()
+        let hanging = hanging.map(|cause| broker_finding(broker.node(), Code::TransactionHanging, cause));
+        let aborted = aborted.map(|cause| broker_finding(broker.node(), Code::TransactionAborted, cause));
+        hanging.into_iter().chain(aborted).collect()
     }
 
     fn stuck_partitions(&self, broker: &Broker) -> Vec<PartitionHandle> {
