@@ -2,12 +2,12 @@
 //!
 //! Invariant: with an authorizer, a node serves Kafka requests only from super users until
 //! [`AccessControl::mark_loaded`] is called, because an incomplete set of ACLs could lack a DENY.
-//! ApiVersions, SaslHandshake and SaslAuthenticate are exempt. For any other request, `BrokerSession::admit`
-//! closes the connection, and the Envelope handler refuses a forwarded one with NOT_CONTROLLER.
-//! [`Rights::allows`] also returns false for other users. `only_super_users_are_served_before_the_acls_load`
-//! tests that and the session.
+//! ApiVersions, SaslHandshake and SaslAuthenticate are exempt. For any other request, `BrokerSession::admit` closes
+//! the connection, and the Envelope handler refuses a forwarded request with NOT_CONTROLLER. [`Rights::allows`] also
+//! returns false for other users. The test `only_super_users_are_served_before_the_acls_load` covers both that method
+//! and the session.
 //!
-//! This guards only the initial load, which ends when the node's metadata first catches up with the quorum.
+//! This rule guards only the initial load, which ends when the node's metadata first catches up with the quorum.
 //! Afterwards the node authorizes with the ACLs that it has, even if they lag behind the controller's.
 
 mod acl_checks;
@@ -42,7 +42,7 @@ pub trait SecurityHost: Send + Sync {
 
 /// The authorizer of a node. The ACLs are in the metadata image.
 pub struct AccessControl {
-    /// `None`: no authorizer is configured.
+    /// The authorizer's settings, or `None` if no authorizer is configured.
     policy: Option<Policy>,
     is_loaded: AtomicBool,
     host: OnceLock<Arc<dyn SecurityHost>>,
@@ -54,9 +54,9 @@ pub struct Caller {
     pub(crate) principal: Principal,
     pub(crate) subject: Subject,
     pub(crate) address: IpAddr,
-    /// The caller is authenticated, and not by a delegation token.
+    /// Whether the caller may manage delegation tokens: it is authenticated, and not by a delegation token.
     pub(crate) may_hold_tokens: bool,
-    /// ACLs apply: an authorizer is configured and the caller is not a super user.
+    /// Whether ACLs apply: an authorizer is configured and the caller is not a super user.
     pub(crate) is_restricted: bool,
     listener: String,
     /// The number of denials in the current request.

@@ -1,10 +1,10 @@
 //! What each client and topic has done on this broker in the last seconds, for `ottla top`.
 //!
-//! A connection adds to the counters of its client. [`Activity::tick`] remembers all totals at intervals, and a rate is the
-//! growth since the older of the last two.
+//! A connection adds to the counters of its client. [`Activity::tick`] samples all totals at intervals, and a rate is
+//! the growth since the older of the last two samples.
 //!
-//! Invariant: the table has at most [`ROWS_MAX`] rows, and one more, however many clients appear. Those that get no row of
-//! their own are counted under [`OTHERS`] (`a_flood_of_client_ids_hides_no_other_client`).
+//! Invariant: the table has at most [`ROWS_MAX`] rows, and one more, however many clients appear. Clients that get no
+//! row of their own are counted under [`OTHERS`] (see the test `a_flood_of_client_ids_hides_no_other_client`).
 
 mod connection;
 #[cfg(test)]
@@ -25,18 +25,20 @@ use crate::metrics::{Metrics, Traffic};
 pub(crate) use connection::ConnectionActivity;
 
 const INTERVAL_MS: i64 = 5_000;
-/// The most rows with a client id, and with one of a single user and address.
+/// The maximum number of rows in the table at which a new client id still gets a row of its own.
 const CLIENTS_MAX: usize = 8_000;
+/// The maximum number of client ids with their own row for one user and address.
 const CLIENTS_PER_ORIGIN_MAX: usize = 1_000;
 const ROWS_MAX: usize = 10_000;
-/// A client with so few requests and no connection gives way to a new one.
-const PASSING_REQUESTS_MAX: u64 = 10;
-/// A response has the first rows by each measure.
+/// A client with no connection and at most this many requests is short-lived, and gives up its row to a new client.
+const SHORT_LIVED_REQUESTS_MAX: u64 = 10;
+/// A response has this many of the busiest rows by each measure.
 const REPORTED_MAX: usize = 500;
 const NAME_BYTES_MAX: usize = 128;
-/// Stands for several client ids or users.
+/// The name of a row that stands for several client ids or users.
 const OTHERS: &str = "*";
-/// Libraries number their default client ids, so a leak would appear as many clients that do little.
+/// The prefixes of the client ids that libraries generate with a counter. The number is dropped, because an
+/// application that leaks clients would otherwise appear as many clients that do little.
 const NUMBERED_PREFIXES: [&str; 5] =
     ["producer-", "consumer-", "adminclient-", "kafka-python-producer-", "aiokafka-producer-"];
 
@@ -66,13 +68,13 @@ pub struct Activity(Mutex<Table>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ThrottledClient {
-    /// The name of its principal.
+    /// The name of the client's principal.
     pub user: String,
-    /// Its client id.
+    /// The client id.
     pub client_id: String,
-    /// Its address.
+    /// The address from which the client connects.
     pub address: IpAddr,
-    /// For how long its connections were muted since it became active.
+    /// For how long the client's connections have been muted since it became active.
     pub throttle_ms: u64,
 }
 
@@ -85,6 +87,7 @@ struct Table {
     newer_at: MonoTime,
 }
 
+/// The user and the address that a client connects with.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Origin {
     user: String,
@@ -94,7 +97,7 @@ struct Origin {
 #[derive(Default)]
 struct OriginRows {
     by_client_id: BTreeMap<String, Row>,
-    /// Few rows gave way at the last attempt, so there is none until the next interval.
+    /// Whether the last merge of short-lived clients freed few rows. No merge is then tried until the next interval.
     is_crowded: bool,
 }
 
@@ -122,7 +125,7 @@ impl<const N: usize> Samples<N> {
         self.older = std::mem::replace(&mut self.newer, totals);
     }
 
-    /// Returns `None` if nothing has happened.
+    /// Returns the growth per second since the older sample, or `None` if no total has grown.
     fn rates(&self, totals: [u64; N], seconds: f64) -> Option<[f64; N]> {
         let rate = |index: usize| totals[index].saturating_sub(self.older[index]) as f64 / seconds;
         (totals != self.older).then(|| std::array::from_fn(rate))
@@ -155,31 +158,34 @@ impl Row {
 }
 
 impl OriginRows {
-    /// Moves the clients that came and went into the row of [`OTHERS`].
-    fn merge_passing_clients(&mut self) {
-        let is_passing = |client_id: &String, row: &mut Row| {
+    /// Moves the counts of short-lived clients into the row of [`OTHERS`], which frees their rows.
+    fn merge_short_lived_clients(&mut self) {
+        let is_short_lived = |client_id: &String, row: &mut Row| {
             let requests = row.counters.totals()[Measure::Requests as usize];
-            client_id != OTHERS && row.connections() == 0 && requests <= PASSING_REQUESTS_MAX
+            client_id != OTHERS && row.connections() == 0 && requests <= SHORT_LIVED_REQUESTS_MAX
         };
-        let passing = Vec::from_iter(self.by_client_id.extract_if(.., is_passing));
-        self.is_crowded = passing.len() < CLIENTS_PER_ORIGIN_MAX / 10;
-        for (_, row) in &passing {
+        let short_lived = Vec::from_iter(self.by_client_id.extract_if(.., is_short_lived));
+        self.is_crowded = short_lived.len() < CLIENTS_PER_ORIGIN_MAX / 10;
+        for (_, row) in &short_lived {
             self.by_client_id.entry(OTHERS.to_owned()).or_default().absorb(row);
         }
     }
 }
 
 impl Table {
+    /// Returns the row of a client, or a shared [`OTHERS`] row if there is no room for it.
     fn row(&mut self, mut origin: Origin, mut client_id: String) -> &mut Row {
         let has_row = |table: &Self, origin: &Origin, client_id: &str| {
             table.origins.get(origin).is_some_and(|rows| rows.by_client_id.contains_key(client_id))
         };
+
         if !has_row(self, &origin, &client_id) && !self.make_room(&origin) {
             OTHERS.clone_into(&mut client_id);
             if !has_row(self, &origin, OTHERS) && self.row_count >= ROWS_MAX {
                 origin = Origin { user: OTHERS.to_owned(), address: Ipv4Addr::UNSPECIFIED.into() };
             }
         }
+
         self.row_count += usize::from(!has_row(self, &origin, &client_id));
         assert!(self.row_count <= ROWS_MAX + 1, "the table is bounded");
         self.origins.entry(origin).or_default().by_client_id.entry(client_id).or_default()
@@ -190,7 +196,7 @@ impl Table {
         let Some(rows) = self.origins.get_mut(origin) else { return self.row_count < CLIENTS_MAX };
         if rows.by_client_id.len() >= CLIENTS_PER_ORIGIN_MAX && !rows.is_crowded {
             self.row_count -= rows.by_client_id.len();
-            rows.merge_passing_clients();
+            rows.merge_short_lived_clients();
             self.row_count += rows.by_client_id.len();
         }
         rows.by_client_id.len() < CLIENTS_PER_ORIGIN_MAX && self.row_count < CLIENTS_MAX
@@ -208,7 +214,7 @@ impl Table {
 }
 
 impl Activity {
-    /// Returns the counters of a client, which counts as having another connection until they are dropped.
+    /// Returns the counters of a client. The client counts as having one more connection until they are dropped.
     fn attach(&self, user: &str, address: IpAddr, client_id: &str, library: &str) -> Arc<Counters> {
         let origin = Origin { user: shortened(user).to_owned(), address: address.to_canonical() };
         let client_id = without_number(shortened(client_id));
@@ -227,6 +233,7 @@ impl Activity {
             return;
         }
         table.older_at = std::mem::replace(&mut table.newer_at, now);
+
         table.origins.retain(|_, rows| {
             rows.is_crowded = false;
             rows.by_client_id.retain(|_, row| {
@@ -237,6 +244,7 @@ impl Activity {
             !rows.by_client_id.is_empty()
         });
         table.row_count = table.rows().count();
+
         let mut before = std::mem::take(&mut table.topics);
         for (id, traffic) in metrics.traffic() {
             let mut samples = before.remove(&id).unwrap_or_default();
@@ -266,17 +274,18 @@ impl Activity {
                 producer_ids,
             })
         };
+
         let clients = table.rows().filter_map(describe).collect();
         drop(table);
-        busiest(clients, |one: &ActiveClient| {
-            let connections = one.connections.into();
+        busiest(clients, |client: &ActiveClient| {
+            let connections = client.connections.into();
             [
-                one.bytes_in,
-                one.bytes_out,
-                one.requests,
-                one.errors,
-                one.throttle_ms,
-                one.producer_ids,
+                client.bytes_in,
+                client.bytes_out,
+                client.requests,
+                client.errors,
+                client.throttle_ms,
+                client.producer_ids,
                 connections,
             ]
         })
@@ -297,12 +306,13 @@ impl Activity {
         };
         let rates = Vec::from_iter(traffic.into_iter().filter_map(rates_of));
         drop(table);
+
         let topics =
             rates.into_iter().filter_map(|(id, [bytes_in, bytes_out, records_in, requests, errors])| {
                 Some(ActiveTopic { name: name_of(id)?, bytes_in, bytes_out, records_in, requests, errors })
             });
-        busiest(topics.collect(), |one: &ActiveTopic| {
-            [one.bytes_in, one.bytes_out, one.records_in, one.requests, one.errors]
+        busiest(topics.collect(), |topic: &ActiveTopic| {
+            [topic.bytes_in, topic.bytes_out, topic.records_in, topic.requests, topic.errors]
         })
     }
 
@@ -334,7 +344,7 @@ fn busiest<T, const N: usize>(rows: Vec<T>, measures: impl Fn(&T) -> [f64; N]) -
     let mut values = Vec::from_iter(rows.iter().map(measures).enumerate());
     let mut kept = BTreeSet::<usize>::new();
     for measure in 0..N {
-        values.sort_by(|(_, one), (_, other)| other[measure].total_cmp(&one[measure]));
+        values.sort_by(|(_, left), (_, right)| right[measure].total_cmp(&left[measure]));
         kept.extend(values.iter().take(REPORTED_MAX).map(|(index, _)| index));
     }
     rows.into_iter().enumerate().filter(|(index, _)| kept.contains(index)).map(|(_, row)| row).collect()

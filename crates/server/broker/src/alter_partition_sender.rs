@@ -62,7 +62,9 @@ struct AlterPartitionState {
     pending: BTreeMap<TopicIdPartition, InSyncChange>,
     /// The changes in the request in flight; empty if there is none.
     in_flight: BTreeMap<TopicIdPartition, InSyncChange>,
+    /// The earliest time at which the next request may be sent.
     next: MonoTime,
+    /// Whether the last request has failed. The next `submit` starts the backoff, because only it knows the time.
     has_failed: bool,
     image: Option<Arc<Image>>,
 }
@@ -75,7 +77,7 @@ impl AlterPartitionManager {
     }
 
     /// Enqueues a change, replacing any unsent one for the same partition.
-    pub fn ask(&self, change: InSyncChange) {
+    pub fn enqueue(&self, change: InSyncChange) {
         self.state().pending.insert(change.replica, change);
         self.waker.wake_by_ref();
     }
@@ -115,6 +117,7 @@ impl AlterPartitionManager {
             state.in_flight = std::mem::take(&mut state.pending);
             request(broker, &state.in_flight)
         };
+
         let (manager, owner) = (self.clone(), broker.clone());
         let on_reply = Box::new(move |response| manager.on_response(&owner, response));
         let body = ControllerRequestBody::AlterPartition(request);
@@ -133,12 +136,14 @@ impl AlterPartitionManager {
                 tracing::warn!(reply = ?other, "AlterPartition failed; retrying");
             }
         }
+
+        // The changes that remain are retried, unless a newer change for the same partition is already pending.
         if !in_flight.is_empty() {
             let mut state = self.state();
             state.has_failed = true;
-            in_flight
-                .into_iter()
-                .for_each(|(replica, change)| _ = state.pending.entry(replica).or_insert(change));
+            for (replica, change) in in_flight {
+                state.pending.entry(replica).or_insert(change);
+            }
         }
         self.waker.wake_by_ref();
     }
@@ -175,6 +180,7 @@ fn notify_rejected(
         for partition in &topic.partitions {
             let replica = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
             let Some(change) = in_flight.get(&replica) else { continue };
+
             let is_unchanged = partition.error_code == ErrorCode::NONE
                 && partition.partition_epoch == change.partition_epoch;
             let is_rejected = matches!(
@@ -183,6 +189,7 @@ fn notify_rejected(
                     | ErrorCode::OPERATION_NOT_ATTEMPTED
                     | ErrorCode::INVALID_REQUEST
             );
+
             if (is_unchanged || is_rejected)
                 && let Some(handle) = broker.hosted(replica.0, replica.1)
             {
@@ -207,6 +214,7 @@ fn request(broker: &Broker, in_flight: &BTreeMap<TopicIdPartition, InSyncChange>
             leader_recovery_state: 0,
             partition_epoch: change.partition_epoch,
         };
+
         match topics.last_mut().filter(|last| last.topic_id == topic.0) {
             Some(last) => last.partitions.push(data),
             None => topics.push(TopicData { topic_id: topic.0, partitions: vec![data] }),
@@ -230,7 +238,7 @@ mod tests {
             let (broker, manager) = (broker(&[]), AlterPartitionManager::new(Waker::noop().clone()));
             let now = Now { mono: MonoTime(0), wall: WallTime(0) };
             let topic_id = Uuid::from_u128(1);
-            manager.ask(InSyncChange {
+            manager.enqueue(InSyncChange {
                 replica: (TopicId(topic_id), PartitionIndex(0)),
                 leader_epoch: LeaderEpoch(1),
                 partition_epoch: 1,

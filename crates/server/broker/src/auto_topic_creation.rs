@@ -24,18 +24,19 @@ type Waiting = (Weak<dyn Expire>, BTreeSet<String>);
 #[derive(Clone, Default)]
 pub(crate) struct AutoCreation {
     in_flight: Arc<Mutex<BTreeSet<String>>>,
-    /// The last error of each topic that could not be created. It is logged once, because clients retry many
-    /// times a second.
+    /// The last error of each topic that could not be created. An error is logged only once, because clients retry
+    /// many times a second.
     failures: Arc<Mutex<BTreeMap<String, String>>>,
-    /// Set if Metadata and FindCoordinator responses wait for the topics that they create.
+    /// The responses that wait. This is set only if Metadata and FindCoordinator responses wait for the topics that
+    /// they create.
     waiting: Arc<OnceLock<Mutex<Vec<Waiting>>>>,
 }
 
-/// Distinct failures remembered before all are logged again.
+/// The number of failures that are remembered. Above it, all are forgotten, and so get logged again.
 const FAILURES_MAX: usize = 1000;
 
-/// The internal topics, each with what cannot work without it.
-const AWAITED: [(&str, &str); 4] = [
+/// The internal topics, each with a hint that says what cannot work without it.
+const INTERNAL_TOPIC_HINTS: [(&str, &str); 4] = [
     (groups::OFFSETS_TOPIC, " Consumer groups wait for it; see offsets.topic.replication.factor."),
     (
         transactions::TRANSACTIONS_TOPIC,
@@ -60,13 +61,18 @@ impl AutoCreation {
         if topics.is_empty() {
             return;
         }
-        let (this, names) = (self.clone(), topics.iter().map(|topic| topic.name.clone()).collect::<Vec<_>>());
+
+        let this = self.clone();
+        let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
         let on_reply = Box::new(move |result| {
-            names.iter().for_each(|name| _ = this.in_flight().remove(name));
+            for name in &names {
+                this.in_flight().remove(name);
+            }
             if let Ok(ControllerReply::CreateTopics(response)) = result {
                 this.record_failures(&response);
             }
         });
+
         let topics = CreateTopicsRequest {
             topics,
             timeout_ms: broker.config().request_timeout_ms,
@@ -79,7 +85,8 @@ impl AutoCreation {
         self.waiting.get_or_init(Mutex::default);
     }
 
-    /// Whether a response should wait for these new topics.
+    /// Returns whether a response should wait for these new topics. It does not wait for a topic whose creation has
+    /// failed before.
     pub(crate) fn is_awaited(&self, names: &BTreeSet<String>) -> bool {
         self.waiting.get().is_some()
             && !names.is_empty()
@@ -111,13 +118,13 @@ impl AutoCreation {
     /// Describes the internal topics that were needed, and for which there are still too few brokers.
     pub(crate) fn problems(&self, broker: &Broker) -> Vec<String> {
         let (image, config) = (broker.image(), broker.config());
-        // Tiered storage reports its own topic.
+        // The topic of tiered storage is left out, because tiered storage reports on it itself.
         let factors = [
             config.offsets_topic_replication_factor,
             config.transaction_state_log_replication_factor,
             config.share_coordinator_state_topic_replication_factor,
         ];
-        let missing = AWAITED.iter().zip(factors).filter(|((name, _), factor)| {
+        let missing = INTERNAL_TOPIC_HINTS.iter().zip(factors).filter(|((name, _), factor)| {
             image.topic_by_name(name).is_none() && image.brokers().count() < *factor as usize
         });
         missing
@@ -138,7 +145,10 @@ impl AutoCreation {
                 continue;
             }
             let reason = topic.error_message.as_deref().unwrap_or(topic.error_code.message());
-            let hint = AWAITED.iter().find(|(name, _)| *name == topic.name).map_or("", |(_, hint)| hint);
+            let hint = INTERNAL_TOPIC_HINTS
+                .iter()
+                .find(|(name, _)| *name == topic.name)
+                .map_or("", |(_, hint)| hint);
             if failures.insert(topic.name.clone(), reason.to_owned()).is_none_or(|before| before != reason) {
                 tracing::warn!("cannot create topic {}: {reason}{hint}", topic.name);
             }

@@ -125,12 +125,12 @@ pub struct Broker {
 pub(crate) struct MetadataWriter(());
 
 impl Broker {
-    /// Returns what its clients have done lately.
+    /// Returns what this broker's clients have done lately.
     pub fn activity(&self) -> &Activity {
         &self.activity
     }
 
-    /// Updates the rates of [`Self::activity`], and logs the records that were lost. It must be called about once a second.
+    /// Updates the rates of [`Self::activity`], and logs the records that were lost. Call this about once a second.
     pub fn keep_accounts(&self, now: base::time::MonoTime) {
         self.activity.tick(self.metrics(), now);
         for dir in self.log_dirs() {
@@ -142,7 +142,7 @@ impl Broker {
         &self.lost_markers
     }
 
-    /// Ends the transactions whose markers were lost. It must be called every
+    /// Ends the transactions whose markers were lost. Call this every
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
     pub fn check_open_transactions(self: &Arc<Self>, now: base::time::Now) {
         LostMarkers::check(self, now);
@@ -209,7 +209,7 @@ impl Broker {
         let _ = self.decoded_request_max.set(bytes);
     }
 
-    /// Returns the addresses of the services, which commands ask for.
+    /// Returns the addresses of the services, such as the schema registry. Commands of the CLI ask a broker for them.
     pub fn service_urls(&self) -> &ServiceUrls {
         &self.service_urls
     }
@@ -270,7 +270,7 @@ impl Broker {
         self.configs.layers()
     }
 
-    /// Registers a listener for dynamic config changes. It runs on the thread that publishes metadata.
+    /// Registers a listener for dynamic config changes. The listener runs on the thread that publishes metadata.
     pub fn on_configured(&self, listener: ConfigListener) {
         self.configs.on_change(listener);
     }
@@ -285,8 +285,8 @@ impl Broker {
         has_changed
     }
 
-    /// Returns a number that grows after each change of the image, the configs or the partition table. What was derived
-    /// from them after a call is valid until it does.
+    /// Returns a number that grows after each change of the image, the configs or the partition table. Whatever is
+    /// derived from those after this call stays valid until the number grows.
     pub(crate) fn metadata_generation(&self) -> u64 {
         self.metadata_generation.load(Ordering::Acquire)
     }
@@ -336,7 +336,7 @@ impl Broker {
         &self.health
     }
 
-    /// Returns what it shares with the task of its cluster mirrors.
+    /// Returns the state that the broker shares with the task that runs its cluster mirrors.
     pub fn mirrors(&self) -> &Mirrors {
         &self.mirrors
     }
@@ -436,7 +436,7 @@ impl Broker {
         MetadataWriter(())
     }
 
-    /// Publishes a new metadata image on a node without the broker role. Panics on any other.
+    /// Publishes a new metadata image on a node without the broker role. Panics on a node with that role.
     pub fn set_image(&self, image: Arc<Image>) {
         assert!(!self.has_writer.load(Ordering::Relaxed), "the replica manager publishes a broker's images");
         self.publish_image(&MetadataWriter(()), image);
@@ -448,6 +448,9 @@ impl Broker {
         }
         self.telemetry.on_metadata_update(&image);
         self.health.on_metadata_update(&image, self.node);
+
+        // The generation advances after the image is replaced, so that whoever sees the new generation also gets the
+        // new image.
         let before = std::mem::replace(&mut *self.image.write(), image.clone());
         self.advance_metadata_generation();
         if image.has_other_quotas(&before) {

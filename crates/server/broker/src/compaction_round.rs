@@ -7,8 +7,8 @@
 //! [`Cleaning::begin`] persists a log's first cleaner checkpoint before any segment is swapped, so that
 //! recovery knows that the log is compacted.
 //!
-//! Invariant: no replica removes a tombstone or a transaction marker while another one is out of the ISR. That one may
-//! have the older records, and would serve deleted keys and aborted records for good. Tested by
+//! Invariant: no replica removes a tombstone or a transaction marker while another replica is out of the ISR. The
+//! absent replica may have the older records, and would serve deleted keys and aborted records for good. Tested by
 //! `an_absent_replica_still_gets_tombstones`.
 
 use std::path::Path;
@@ -60,6 +60,8 @@ impl<F: FnMut()> Cleaning<'_, F> {
         let (job, now) =
             self.with_log(move |log, now| Ok((log.clean_job(&plan, dir.retention_time(now)), now)))?;
         let mut job = job.ok_or(CleanError::Aborted)?;
+
+        // Tombstones and markers are kept while a replica is out of the ISR.
         let (image, (topic, index)) = (self.broker.image(), self.handle.shared.replica());
         if image
             .partition(topic, index)
@@ -67,7 +69,9 @@ impl<F: FnMut()> Cleaning<'_, F> {
         {
             job.retain_expired();
         }
-        // Without its index entry, an aborted record would replace the committed ones of its key for good.
+
+        // Damaged transaction indexes are rebuilt first. Without its index entry, an aborted record would replace the
+        // committed ones of its key for good.
         let (reader, mut offset) = (self.handle.shared.reader(), plan.first_dirty);
         while offset < plan.first_uncleanable {
             if reader.check_transaction_index(offset, now).is_err() {
@@ -75,6 +79,7 @@ impl<F: FnMut()> Cleaning<'_, F> {
             }
             offset = reader.segment_range(offset).end.max(offset.next());
         }
+
         if plan.is_first {
             self.write_first_dirty()?;
         }
@@ -92,7 +97,9 @@ impl<F: FnMut()> Cleaning<'_, F> {
             let cleaned = shared.lock().take_if(|cleaned| log.can_swap(cleaned));
             cleaned.map_or(Ok(false), |cleaned| log.swap(cleaned, now))
         });
-        // Dropping an unused segment deletes its files, for which the shard must not wait.
+
+        // The shard leaves a segment that it cannot swap in. Dropping that segment deletes its files, so it is dropped
+        // here, where the shard does not wait for it.
         let unused = offered.lock().take();
         drop(unused);
         is_swapped?.then_some(()).ok_or(CleanError::Aborted)

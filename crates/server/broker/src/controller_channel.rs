@@ -1,7 +1,7 @@
 //! The queue from the broker to the controller. Every metadata change that a broker requests goes through it.
 //!
-//! The runtime (`node::metadata_loop`) drains the queue and passes each request to this node's controller, or
-//! forwards it to the active one. It calls each submission's callback once, in any order.
+//! The runtime (`node::metadata_loop`) drains the queue and passes each request to this node's controller, or forwards
+//! it to the active one. The runtime calls each submission's callback once, in any order.
 
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::task::Waker;
@@ -119,6 +119,7 @@ impl ControllerHandle {
                 _ => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             });
         });
+
         let request = AllocateProducerIdsRequest { broker_id: node.0, broker_epoch: epoch.0 };
         self.submit(
             ControllerRequest::internal(ControllerRequestBody::AllocateProducerIds(request)),
@@ -138,6 +139,7 @@ pub fn describe_high_watermark(then: impl FnOnce(Option<base::ids::Offset>) + Se
         topic_name: quorum::fetch_messages::TOPIC.to_owned(),
         partitions: vec![PartitionData { partition_index: 0 }],
     }];
+
     let on_reply = move |result: ControllerResponse| {
         let Ok(ControllerReply::DescribeQuorum(described)) = result else { return then(None) };
         then(

@@ -7,6 +7,7 @@ use base::ids::Offset;
 use base::time::WallTime;
 use groups::list::{list, member_count};
 use protocol::messages::list_groups_request::ListGroupsRequest;
+use protocol::messages::list_groups_response::ListedGroup;
 
 use crate::broker::Broker;
 use crate::gather::gather;
@@ -47,6 +48,7 @@ impl Broker {
         let Some(shares) = self.shares() else { return finish(Vec::new()) };
         let partitions = shares.coordinators.partitions();
         let parts = gather(vec![Vec::new(); partitions.len()], |all| finish(all.concat()));
+
         for (partition, part) in partitions.into_iter().zip(parts) {
             let image = self.image();
             shares.coordinators.read_partition(partition, move |shard| {
@@ -71,25 +73,25 @@ impl Broker {
         let partitions = self.groups().partitions();
         let parts =
             gather(vec![Vec::new(); partitions.len()], |all| finish(all.into_iter().flatten().collect()));
+
         for (partition, part) in partitions.into_iter().zip(parts) {
             self.groups().read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };
                 let (coordinator, groups) = (shard.leader_state(), shard.committed());
-                let listed =
-                    list(coordinator, groups, &ListGroupsRequest::default()).into_iter().map(|group| {
-                        let offsets = groups.offsets().of_group(&group.group_id);
-                        GroupStatistics {
-                            members: member_count(coordinator, groups, &group.group_id),
-                            offsets: offsets
-                                .map(|(topic, partition, committed)| {
-                                    (topic.to_owned(), partition, committed.offset)
-                                })
-                                .collect(),
-                            id: group.group_id,
-                            state: group.group_state,
-                        }
-                    });
-                part.complete(listed.collect());
+                let statistics = |group: ListedGroup| {
+                    let offsets = groups.offsets().of_group(&group.group_id);
+                    let offsets = offsets
+                        .map(|(topic, partition, committed)| (topic.to_owned(), partition, committed.offset));
+                    GroupStatistics {
+                        members: member_count(coordinator, groups, &group.group_id),
+                        offsets: offsets.collect(),
+                        id: group.group_id,
+                        state: group.group_state,
+                    }
+                };
+
+                let listed = list(coordinator, groups, &ListGroupsRequest::default());
+                part.complete(listed.into_iter().map(statistics).collect());
             });
         }
     }
@@ -102,6 +104,7 @@ impl Broker {
     ) {
         let partitions = self.transactions().partitions();
         let parts = gather(vec![Vec::new(); partitions.len()], |all| finish(all.concat()));
+
         for (partition, part) in partitions.into_iter().zip(parts) {
             self.transactions().read_partition(partition, move |shard| {
                 let Ok(shard) = shard else { return };

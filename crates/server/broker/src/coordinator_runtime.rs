@@ -6,7 +6,7 @@
 //!  metadata    ─►     ▲                                                                        │
 //!                     └────────────── committed offset, or append error ◄──────────────────────┘
 //! ```
-//! It has no thread or clock: the caller supplies the events and the time. All events of a partition go
+//! The runtime has no thread or clock: the caller supplies the events and the time. All events of a partition go
 //! through one queue. Load and append results carry their leader epoch, and are ignored in any other epoch.
 
 mod batches;
@@ -68,7 +68,8 @@ pub trait Logged:
 
 /// The callback for a coordinator's reply.
 pub type OnReply<R> = Box<dyn FnOnce(Result<R, ErrorCode>) + Send>;
-/// A read operation on a coordinator's committed state. It gets an error if the coordinator is not available.
+/// A read operation on a coordinator's committed state. The operation gets an error if the coordinator is not
+/// available.
 pub type ReadOperation<M> = Box<dyn FnOnce(Result<&Shard<M>, ErrorCode>) + Send>;
 /// Executes a side effect of a partition's state machine, such as writing transaction markers.
 pub type OnEffect<M> = Arc<dyn Fn(PartitionIndex, <M as LeaderState>::Effect, Now) + Send + Sync>;
@@ -193,12 +194,15 @@ impl<M: Logged> Coordinators<M> {
         for event in events.drain(..) {
             self.handle(event, now, loads);
         }
+
         while let Some((at, partition)) = self.due.first().copied()
             && at <= now.mono
         {
             self.due.pop_first();
             self.touched.push(partition);
         }
+
+        // Each partition writes once per run, so that the operations of this run share batches.
         self.touched.sort_unstable();
         self.touched.dedup();
         for partition in self.touched.drain(..) {

@@ -5,9 +5,10 @@
 //! again if it both moves the leader and drops the old broker. So a response is delayed while one of its
 //! leaders is suspected to have crashed, and a crashed broker stays listed briefly.
 //!
-//! It stays listed longer for librdkafka on a cluster with transactions. librdkafka stops the thread of a broker
-//! that Metadata omits, even if it has cached that broker as the group coordinator, and then never returns from
-//! `send_offsets_to_transaction`. While the broker is listed, a failed reconnect makes it find the new one.
+//! On a cluster with transactions, a crashed broker stays listed longer for librdkafka. That library stops the thread
+//! of a broker that Metadata omits, even if it has cached that broker as the group coordinator, and then never returns
+//! from `send_offsets_to_transaction`. While the broker is listed, a failed reconnect makes librdkafka find the new
+//! coordinator.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -31,7 +32,7 @@ const SERIES_MS: i64 = 30_000;
 /// default backoff, and a margin.
 const LISTED_FOR_TRANSACTIONS_MS: i64 = 30_000;
 
-/// Recent crashes of other brokers, as this one sees them.
+/// Recent crashes of other brokers, as this broker sees them.
 #[derive(Default)]
 pub struct Failover(Mutex<FailoverState>);
 
@@ -82,8 +83,8 @@ impl Failover {
         self.state().crashed_at.get(&id).is_some_and(|at| now.mono < at.plus_ms(LISTED_FOR_TRANSACTIONS_MS))
     }
 
-    /// Records the brokers that `image` fences without a controlled shutdown. Returns the delayed responses
-    /// to send once it is published.
+    /// Records the brokers that `image` fences without a controlled shutdown. Returns the delayed responses to send
+    /// once `image` is published.
     pub(crate) fn record_crashes(
         &self,
         before: &Image,
@@ -95,7 +96,9 @@ impl Failover {
             before.broker(**id).is_some_and(|was| was.is_active())
                 && image.broker(**id).is_some_and(|is| is.fenced)
         };
-        let (mut state, mut released) = (self.state(), Vec::new());
+
+        let mut state = self.state();
+        let mut released = Vec::new();
         for id in delta.brokers_changed.iter().filter(has_crashed) {
             state.crashed_at.insert(*id, now.mono);
             let is_isolated =

@@ -4,10 +4,10 @@
 //! keeps its first result. With `acks=all`, the request's timeout gives the remaining partitions
 //! REQUEST_TIMED_OUT, even though their batches may still be committed.
 //!
-//! With `acks=1`, the timeout applies only if a partition is relayed.
-//! With `acks=0`, there is no response, and an error closes the
-//! connection. In debug builds, `PendingProduce::finish_if_complete` asserts that no result is missing.
-//! `a_partition_keeps_its_first_result_in_any_order` tests the orders in which shards and the timeout take the lock.
+//! With `acks=1`, the timeout applies only if a partition replicates through the object store. With `acks=0`, there is
+//! no response, and an error closes the connection. In debug builds, `PendingProduce::finish_if_complete` asserts that
+//! no result is missing. `a_partition_keeps_its_first_result_in_any_order` tests the orders in which shards and the
+//! timeout take the lock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub(crate) struct ProduceState {
     response: ProduceResponse,
     /// The number of partitions without a result; see [`is_pending`].
     remaining: usize,
-    /// How many of those are appended, and wait for replication through the store.
+    /// How many of the remaining partitions are appended, and wait for replication through the object store.
     awaiting_relay: usize,
     _permit: Option<Permit>,
 }
@@ -72,7 +72,7 @@ pub struct ProducePart {
     pub(crate) sequenced: Option<(Producer, Sequence)>,
     /// The counters of the topic, with the bytes and records of an admitted batch.
     pub(crate) traffic: Option<(Arc<Traffic>, u32, i32)>,
-    /// Whether it counts in [`ProduceState::awaiting_relay`].
+    /// Whether this partition counts in [`ProduceState::awaiting_relay`].
     pub(crate) awaits_relay: bool,
 }
 
@@ -85,6 +85,8 @@ impl PendingProduce {
         self.state.lock()
     }
 
+    /// Gives a partition its result, unless it has one. `part` has the positions of its topic and of the partition in
+    /// the request.
     fn complete_partition(
         &self,
         part: (u32, u32),
@@ -93,15 +95,17 @@ impl PendingProduce {
     ) {
         {
             let mut state = self.state();
-            // The response has already been sent, after a timeout.
+            // The topic is missing if the response has already been sent, after a timeout.
             let Some(topic) = state.response.responses.get_mut(part.0 as usize) else { return };
             let response = &mut topic.partition_responses[part.1 as usize];
             if !is_pending(response) {
                 return;
             }
+
             fill(response);
             debug_assert!(!is_pending(response), "a result is an offset or an error");
             state.remaining -= 1;
+
             // Only the last partition may finish: a second caller would take an empty response, and could
             // send it first.
             if state.remaining > 0 {
@@ -112,6 +116,7 @@ impl PendingProduce {
         self.finish_if_complete(effects);
     }
 
+    /// Sends the response if every partition has a result.
     pub(crate) fn finish_if_complete(&self, effects: &mut Effects) {
         let response = {
             let mut state = self.state();
@@ -142,6 +147,7 @@ impl PendingProduce {
                 None => Reply::Silent,
             };
         }
+
         let has_leader_error =
             partitions.any(|partition| partition.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER);
         if has_leader_error && self.context.header.api_version >= LEADER_FROM {
@@ -170,6 +176,7 @@ impl PendingProduce {
                 }
             }
         }
+
         response.node_endpoints = self
             .broker
             .leader_endpoints(&self.context.connection, &leaders)
@@ -196,6 +203,7 @@ impl Expire for PendingProduce {
             });
             pending_partitions.collect()
         };
+
         for part in pending_partitions {
             self.complete_partition(
                 part,
@@ -230,6 +238,7 @@ impl ProducePart {
             traffic.bytes_in.fetch_add((*bytes).into(), Relaxed);
             traffic.records_in.fetch_add(records.unsigned_abs().into(), Relaxed);
         }
+
         let fill = |response: &mut PartitionProduceResponse| {
             response.base_offset = appended.first_offset.0;
             response.log_append_time_ms = appended.log_append_time.map_or(-1, |time| time.0);
@@ -277,6 +286,7 @@ impl ProducePart {
                 if broker.schema_checks().has_topics() { RETENTION_WITH_HOLDS_MS } else { RETENTION_MS };
             broker.refused_batches.record(key, sequence, refusal.code, self.pending.received, retention_ms);
         }
+
         let fill = |response: &mut PartitionProduceResponse| {
             fill_error(response, refusal.code);
             if refusal.tells_log_start_offset {
@@ -304,7 +314,8 @@ impl ProduceState {
         Self { response, remaining, awaiting_relay: 0, _permit: permit }
     }
 
-    /// Requests that kept their memory while they wait for the store would block the producers of all topics.
+    /// Releases the request's memory reservation once all remaining partitions only wait for the object store.
+    /// Requests that kept it during that wait would block the producers of all topics.
     fn release_unused_permit(&mut self) {
         if self.remaining == self.awaiting_relay {
             self._permit = None;
@@ -382,7 +393,7 @@ mod tests {
                 }
                 Event::Timeout => pending.expire(),
             }
-            tickets.look(&pending.replies, &mut ready);
+            tickets.collect_ready(&pending.replies, &mut ready);
             assert_eq!(ready.len(), usize::from(index >= last), "{events:?}, after {event:?}");
         }
         let mut expected = ProduceState::new(&request, None).response;

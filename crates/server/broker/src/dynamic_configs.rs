@@ -48,6 +48,7 @@ impl Configs {
         if !delta.configs_changed.contains(&own) && !delta.configs_changed.contains(&all) {
             return false;
         }
+
         let layers = Arc::new(Layers {
             static_broker: self.layers().static_broker.clone(),
             dynamic_default: to_properties(&image.config(&all)),
@@ -55,13 +56,14 @@ impl Configs {
         });
         let config = match layers.broker_config() {
             Ok(config) => Arc::new(config),
-            // They were validated before they were committed, but possibly by a node with different static
+            // The configs were validated before they were committed, but possibly by a node with different static
             // configs.
             Err(error) => {
                 tracing::error!(%error, "ignoring invalid dynamic broker configs");
                 return false;
             }
         };
+
         warn_of_ineffective_configs(node, &self.layers(), &layers);
         *self.current.write() = (config.clone(), layers.clone());
         for listener in self.listeners.lock().iter() {

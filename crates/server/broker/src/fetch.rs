@@ -42,13 +42,13 @@ use table::LogOffsets;
 /// The partitions of a request, and the session that they belong to.
 pub(crate) struct OpenTable {
     table: Box<FetchTable>,
-    /// 0 for none.
+    /// The id of the fetch session, or 0 if the fetch has none.
     session_id: i32,
     /// Whether unchanged partitions are omitted from the response.
     is_incremental: bool,
 }
 
-/// A validated Fetch request. It is kept in its connection while it waits for data or its deadline.
+/// A validated Fetch request. Its connection keeps it while it waits for data or its deadline.
 pub(crate) struct Fetch {
     pub(crate) context: RequestContext,
     pub(crate) ticket: Ticket,
@@ -58,7 +58,7 @@ pub(crate) struct Fetch {
     pub(crate) quota: Option<Meter>,
     pub(crate) min_bytes: usize,
     pub(crate) max_bytes: usize,
-    /// When it completes regardless of `min_bytes`.
+    /// When the fetch completes regardless of `min_bytes`.
     pub(crate) deadline: MonoTime,
 }
 
@@ -85,6 +85,8 @@ impl OpenTable {
         let privileged = fetcher.is_follower();
         let session =
             SessionRequest { id: request.session_id, epoch: request.session_epoch, by_id, privileged };
+
+        // An epoch of 0 or less marks a full fetch, which lists all its partitions.
         if session.epoch <= 0 {
             let mut table = kept.take().unwrap_or_default();
             table.begin(fetcher, broker.metadata_generation());
@@ -92,6 +94,7 @@ impl OpenTable {
             let session_id = broker.open_fetch_session(session, &table, now);
             return Ok(Self { table, session_id, is_incremental: false });
         }
+
         let mut table = broker.check_out_fetch_session(session, now)?;
         table.begin(fetcher, broker.metadata_generation());
         table.update(&request.topics, &request.forgotten_topics_data, by_id, privileged);
@@ -108,7 +111,8 @@ impl OpenTable {
         if self.session_id != 0 {
             broker.check_in_fetch_session(self.session_id, self.table);
         } else if self.table.is_resolved() {
-            // Its size is then bounded by the hosted partitions, and not by what a client can name.
+            // Only a resolved table is kept, because its size is bounded by the hosted partitions, and not by what a
+            // client can name.
             *kept = Some(self.table);
         }
     }
@@ -155,6 +159,7 @@ impl Fetch {
         table.assert_current(self.min_bytes <= 1 && table.changes().is_awaited());
     }
 
+    /// Reads the pending partitions. Responds if the fetch is satisfied or has expired, and otherwise parks it.
     fn attempt(
         mut self,
         attempt: Attempt,
@@ -167,6 +172,7 @@ impl Fetch {
             Reader { broker, fetcher: &self.fetcher, rights: &self.rights, max_bytes: self.max_bytes, now };
         let mut reads = reader.read(&mut self.open.table, &mut connection.ops);
         connection.ops.submit();
+
         if reads.is_delayed && attempt == Attempt::First {
             // As in Kafka, a remote read has its own timeout.
             self.deadline = now.mono.plus_ms(broker.config().remote_fetch_max_wait_ms.into());
@@ -175,13 +181,15 @@ impl Fetch {
         if is_expired && attempt == Attempt::Later {
             self.fail_delayed(&mut reads);
         }
+
         if is_expired || self.is_satisfied(&reads) {
             return self.respond(reads, broker, replies, connection, now);
         }
+
         self.open.table.settle(self.open.is_incremental);
         let missing = self.min_bytes.saturating_sub(reads.bytes).max(1);
         self.open.table.changes().wait(&connection.waker, missing as u64);
-        // After the wait has begun, so that a concurrent `expedite_follower_fetches` is not missed.
+        // The limit is read after the wait has begun, so that a concurrent `expedite_follower_fetches` is not missed.
         if self.fetcher.is_follower()
             && let Some(limit) = broker.follower_deadline_limit(now)
         {
@@ -196,7 +204,8 @@ impl Fetch {
             || reads.bytes >= self.min_bytes.max(reads.is_delayed.into())
     }
 
-    /// Reports failing remote reads. That waits for the deadline, because consumers retry this error without a backoff.
+    /// Turns the remote reads that keep failing into errors. This is done only at the deadline, because consumers
+    /// retry this error without a backoff.
     fn fail_delayed(&mut self, reads: &mut FetchReads) {
         for read in &mut reads.found {
             if matches!(read.found, Found::Delayed(Delay::Failing)) {
@@ -214,12 +223,15 @@ impl Fetch {
         connection: &mut ConnectionState,
         now: Now,
     ) {
+        // A throttled fetch gets no records.
         let throttle_time_ms =
             self.quota.as_ref().and_then(|quota| quota.admit_fetch(reads.bytes, now.mono).err());
         if throttle_time_ms.is_some() {
-            let with_records = reads.found.iter_mut().filter(|read| matches!(read.found, Found::Records(_)));
-            with_records.for_each(|read| read.found = Found::Nothing);
+            for read in reads.found.iter_mut().filter(|read| matches!(read.found, Found::Records(_))) {
+                read.found = Found::Nothing;
+            }
         }
+
         let response = Response {
             broker,
             context: &self.context,
@@ -230,8 +242,10 @@ impl Fetch {
         };
         let reply = response.send(&mut self.open.table, reads.found);
         self.open.table.settle(self.open.is_incremental);
-        // First, because the client may send its next request on another connection.
+
+        // The table is released before the response is sent, because the client may send its next request on another
+        // connection.
         self.open.release(broker, &mut connection.fetch_table);
-        replies.answer(self.ticket, reply);
+        replies.fulfil_and_wake(self.ticket, reply);
     }
 }

@@ -71,6 +71,8 @@ impl<T> Gather<T> {
         if state.remaining > 0 {
             return;
         }
+
+        // The completion runs without the lock.
         let (results, finish) = (std::mem::take(&mut state.results), state.finish.take());
         drop(state);
         if let Some(finish) = finish {

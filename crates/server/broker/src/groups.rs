@@ -41,7 +41,7 @@ impl Logged for GroupCoordinator {
 pub type GroupCoordinators = Leading<GroupCoordinator>;
 
 impl GroupCoordinators {
-    /// Validates a request without group state, and then submits it to the group's coordinator.
+    /// Makes the checks that need no group state, and then submits the request to the group's coordinator.
     pub(crate) fn submit(
         &self,
         coordinator_context: &CoordinatorContext,
@@ -84,6 +84,7 @@ impl GroupCoordinators {
         let make = || GroupCoordinator::new(coordinator_context.clone());
         let on_effect: OnEffect<GroupCoordinator> = Arc::new(|_, never, _| match never {});
         let mut events = self.lead(broker, &coordinator_context.image, make, &on_effect);
+
         let deleted_topics: Vec<String> =
             delta.topics_deleted.values().map(|name| name.to_string()).collect();
         let affects_groups = !deleted_topics.is_empty()
@@ -100,6 +101,7 @@ impl GroupCoordinators {
                 },
             })));
         }
+
         if !events.is_empty() {
             self.queue.submit(&mut events);
         }

@@ -35,7 +35,7 @@ use crate::request_context::{ConnectionContext, RequestContext};
 use crate::response_queue::{Replies, Reply, Ticket, Tickets};
 use crate::shard::{Op, ShardOps, ShardQueue};
 
-/// The log has no more of a client id.
+/// A log line has at most this many bytes of a client id.
 const CLIENT_ID_BYTES_MAX: usize = 128;
 
 /// One request, with everything that its handler needs.
@@ -66,25 +66,25 @@ pub struct ConnectionState {
     pub(crate) ops: ShardOps,
     pub(crate) caller: Arc<Caller>,
     pub(crate) activity: ConnectionActivity,
-    /// Present on a SASL listener.
+    /// The SASL state, on a SASL listener.
     pub(crate) login: Option<Box<LoginState>>,
-    /// Present while the cluster has client quotas.
+    /// The connection's quota meters, while the cluster has client quotas.
     pub(crate) throttle: Option<Box<Throttle>>,
     /// The name and version of the client library, from ApiVersions.
     pub(crate) software: Option<Box<(String, String)>>,
     /// Identifies the connection to the share worker, once it has sent a share request.
     pub(crate) share_connection: Option<u64>,
     /// The broker that sends heartbeats over this connection, with its broker epoch.
-    pub heard: Option<(NodeId, BrokerEpoch)>,
+    pub heartbeat_sender: Option<(NodeId, BrokerEpoch)>,
     /// The fetch that waits for data or its deadline.
     pub(crate) parked: Option<Fetch>,
-    /// The partitions of its last fetch, if that had no session.
+    /// The partitions of the connection's last fetch, if that fetch had no session.
     pub(crate) fetch_table: Option<Box<FetchTable>>,
     /// The batches that wait for the schema registry.
     pub(crate) held: Option<Box<HeldProduce>>,
-    /// Whether it has written to a partition that replicates through the store.
+    /// Whether the connection has written to a partition that replicates through the object store.
     pub(crate) has_relayed_produces: bool,
-    /// When it last committed offsets without being a member of their group.
+    /// When the connection last committed offsets without being a member of their group.
     pub(crate) committed_from_outside_at: Option<MonoTime>,
     /// Wakes the connection.
     pub waker: Waker,
@@ -131,7 +131,7 @@ impl Call<'_> {
         &self.connection_state.caller
     }
 
-    /// Names the sender for the log.
+    /// Describes the sender of the request for a log line: its principal, address and client id.
     pub(crate) fn sender(&self) -> String {
         let client_id = self.context.header.client_id.as_deref().unwrap_or_default();
         let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
@@ -150,6 +150,7 @@ impl Call<'_> {
         Request::decode(api_key, api_version, &mut self.body.clone())
             .map_err(|error| unreadable(api_key, &error))
     }
+
     /// Decodes the body.
     ///
     /// # Errors
@@ -163,20 +164,20 @@ impl Call<'_> {
     ///
     /// # Errors
     /// The response cannot be encoded in the request's version.
-    pub fn answer<M: Message>(&self, response: &M) -> Result<(), Close> {
+    pub fn send_response<M: Message>(&self, response: &M) -> Result<(), Close> {
         let output = frame(&self.context, response)?;
-        self.replies.answer(self.ticket, Reply::Send(output));
+        self.replies.fulfil_and_wake(self.ticket, Reply::Send(output));
         Ok(())
     }
 
-    /// Submits a request to the controller. `respond` converts the result to the response. If it returns
-    /// `Err`, the controller's reply was for another API, and the connection closes.
-    pub fn decide<M: Message>(
+    /// Submits a request to the controller. `respond` converts the result to the response. If `respond` returns `Err`,
+    /// the controller's reply was for another API, and the connection closes.
+    pub fn forward_to_controller<M: Message>(
         &self,
         body: ControllerRequestBody,
         respond: impl FnOnce(ControllerResponse) -> Result<M, ControllerReply> + Send + 'static,
     ) {
-        self.ask_controller(body, |context, result| match respond(result) {
+        self.submit_to_controller(body, |context, result| match respond(result) {
             Ok(response) => reply(context, &response),
             Err(other) => {
                 Reply::Close(format!("{} got the unexpected reply {other:?}", context.header.api_key))
@@ -185,7 +186,7 @@ impl Call<'_> {
     }
 
     /// Submits a request to the controller. `respond` converts the result to a [`Reply`].
-    pub fn ask_controller(
+    pub fn submit_to_controller(
         &self,
         body: ControllerRequestBody,
         respond: impl FnOnce(&RequestContext, ControllerResponse) -> Reply + Send + 'static,
@@ -193,7 +194,7 @@ impl Call<'_> {
         self.submit_to_controller_as(self.caller(), &self.context.header, body, respond);
     }
 
-    /// Like [`Call::ask_controller`], with the caller and header of a request inside an Envelope.
+    /// Like [`Call::submit_to_controller`], with the caller and header of a request inside an Envelope.
     pub(crate) fn submit_to_controller_as(
         &self,
         caller: &Arc<Caller>,
@@ -204,7 +205,8 @@ impl Call<'_> {
         let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
         let connection = &self.context.connection;
         let request = controller_request(self.broker, caller, header, body, self.now.mono);
-        let on_reply = Box::new(move |result| replies.answer(ticket, respond(&context, result)));
+        let on_reply = Box::new(move |result| replies.fulfil_and_wake(ticket, respond(&context, result)));
+
         // A request on a controller listener is for that controller and is not forwarded.
         let submission = match connection.listener.is_controller {
             true => Submission::Here(request, on_reply),
@@ -213,8 +215,8 @@ impl Call<'_> {
         self.broker.controller().push(submission);
     }
 
-    /// Submits a request to a group's coordinator. `respond` converts the result to the response. If it
-    /// returns `None`, the coordinator's reply was for another API, and the connection closes.
+    /// Submits a request to a group's coordinator. `respond` converts the result to the response. If `respond` returns
+    /// `None`, the coordinator's reply was for another API, and the connection closes.
     pub fn coordinate<M: Message>(
         &self,
         group: &str,
@@ -227,25 +229,26 @@ impl Call<'_> {
                 Some(response) => reply(&context, &response),
                 None => Reply::Close(format!("{} got the reply to another API", context.header.api_key)),
             };
-            replies.answer(ticket, response);
+            replies.fulfil_and_wake(ticket, response);
         });
+
         let client = self.client(&body);
         self.broker.groups().submit(&self.broker.coordinator_context(), group, client, body, on_reply);
     }
 
     /// Returns a function that downgrades error codes to those that the request's version knows.
-    pub fn told(&self) -> impl Fn(ErrorCode) -> ErrorCode + Copy + Send + use<> {
+    pub fn error_downgrader(&self) -> impl Fn(ErrorCode) -> ErrorCode + Copy + Send + use<> {
         let (api, version) = (self.context.header.api_key, self.context.header.api_version);
         move |code| downgrade(api, version, code)
     }
 
     /// Returns a callback that responds to this request. `respond` converts its argument to the response.
-    pub fn answer_later<T: 'static, M: Message>(
+    pub fn respond_later<T: 'static, M: Message>(
         &self,
         respond: impl FnOnce(T) -> M + Send + 'static,
     ) -> Box<dyn FnOnce(T) + Send> {
         let (context, ticket, replies) = (self.context.clone(), self.ticket, self.replies.clone());
-        Box::new(move |result| replies.answer(ticket, reply(&context, &respond(result))))
+        Box::new(move |result| replies.fulfil_and_wake(ticket, reply(&context, &respond(result))))
     }
 
     /// Returns the client's details for a group coordinator, with a new member id if `body` needs one.
@@ -310,11 +313,14 @@ pub fn frame_of(
     write: impl FnOnce(&mut Output) -> Result<(), EncodeError>,
 ) -> Result<Output, Close> {
     let header = &context.header;
+
+    // The size prefix is filled in once the body has been encoded.
     let mut output = Output::with_capacity(512);
     output.put_i32(0);
     encode_response_header(header.api_key, version, header.correlation_id, &mut output);
     write(&mut output)
         .map_err(|error| Close(format!("cannot encode the {} response: {error}", header.api_key)))?;
+
     let size = output.len() - 4;
     output.patch_i32(
         0,

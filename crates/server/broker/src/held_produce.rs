@@ -17,10 +17,10 @@ use crate::schema_check::{BatchCheck, Sender, WaitingBytes};
 use crate::shard::Effects;
 use crate::validated_batch::ValidatedBatch;
 
-/// The longest wait for the registry.
+/// The longest time that a request waits for the schema registry.
 pub(crate) const WAIT_MS_MAX: i64 = 5_000;
 
-/// A batch with its check.
+/// A batch that waits for its schema check.
 pub(crate) struct HeldBatch {
     pub(crate) validated: ValidatedBatch,
     pub(crate) part: ProducePart,
@@ -41,23 +41,28 @@ impl HeldProduce {
         Self { batches, deadline: now.plus_ms(wait_ms), request_bytes, reservation: None }
     }
 
-    /// Releases the batches if all checks have ended. Otherwise the connection keeps them.
+    /// Submits or refuses the batches if all their checks have ended. Otherwise the connection keeps them.
     pub(crate) fn advance(mut self, broker: &Broker, connection: &mut ConnectionState, now: Now) {
         let mut is_waiting = false;
         for held in &mut self.batches {
             is_waiting |= held.check.poll(&held.validated.batch, &connection.waker, now.mono).is_pending();
         }
+
         if is_waiting {
             let Some(cause) = self.cause_to_give_up(broker, now.mono) else {
                 assert!(connection.held.is_none(), "a connection holds one request at a time");
                 connection.held = Some(Box::new(self));
                 return;
             };
-            self.batches.iter_mut().for_each(|held| held.check.give_up(cause));
+            for held in &mut self.batches {
+                held.check.give_up(cause);
+            }
         }
         self.release(connection, now);
     }
 
+    /// Returns why the request may not wait any longer, if so. On its first wait, the request reserves its size from
+    /// the memory budget for waiting requests.
     fn cause_to_give_up(&mut self, broker: &Broker, now: MonoTime) -> Option<&'static str> {
         if self.deadline <= now {
             return Some("the schema registry did not respond in time");
@@ -82,8 +87,8 @@ impl HeldProduce {
     }
 }
 
-/// Returns whether a request writes records that are not checked: the dead letters of another broker, which that
-/// broker would append unchecked as the leader, or those of a restore.
+/// Returns whether a request's records are exempt from schema validation. That holds for the records of a restore, and
+/// for the dead letters of another broker, which that broker would append unchecked if it were the leader.
 pub(crate) fn is_exempt(context: &RequestContext, rights: &Rights, broker: &Broker, topic: &str) -> bool {
     let Some(client_id) = context.header.client_id.as_deref() else { return false };
     if client_id == RESTORE_CLIENT_ID {

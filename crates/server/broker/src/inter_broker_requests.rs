@@ -1,6 +1,6 @@
 //! Requests from this broker to other brokers, such as a partition's leader or a transaction's coordinator.
 //!
-//! The runtime (`node::metadata_loop`) drains the queue and sends them. It calls each callback once.
+//! The runtime (`node::metadata_loop`) drains the queue, sends the requests, and calls each callback once.
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, PartitionIndex, TopicId};
@@ -60,6 +60,7 @@ pub(crate) fn produce(
             Err(code) => on_written(code),
         };
     }
+
     let partition_data = vec![PartitionProduceData { index: partition.0, records: Some(batch.into()) }];
     let topic_data = vec![TopicProduceData { name, topic_id: id.0, partition_data }];
     let request = Request::Produce(ProduceRequest {
@@ -68,6 +69,7 @@ pub(crate) fn produce(
         timeout_ms: WRITE_TIMEOUT_MS,
         topic_data,
     });
+
     let on_response = Box::new(|response| {
         let Ok(Response::Produce(response)) = response else {
             return on_written(ErrorCode::LEADER_NOT_AVAILABLE);

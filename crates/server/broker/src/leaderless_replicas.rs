@@ -1,4 +1,5 @@
-//! Lists the logs of this broker's leaderless partitions for its heartbeats, so that the controller can elect the best.
+//! Lists the logs of this broker's leaderless partitions for its heartbeats, so that the controller can elect the
+//! replica with the best log.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +13,13 @@ use crate::broker::Broker;
 
 type PartitionId = (TopicId, PartitionIndex);
 
-/// What the reports remember.
+/// The partitions that the heartbeats report on.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderlessReplicas {
     /// The replicas that have not been in sync since an unclean start.
     unverified: BTreeSet<PartitionId>,
     leaderless: Vec<PartitionId>,
-    /// The offset of the metadata that both were derived from.
+    /// The offset of the metadata that `unverified` and `leaderless` were derived from.
     derived_at: Option<Offset>,
 }
 
@@ -33,6 +34,7 @@ impl LeaderlessReplicas {
         if self.derived_at.replace(image.offset()) != Some(image.offset()) {
             self.derive(broker.node(), image);
         }
+
         let describe = |&(topic, index): &PartitionId| {
             let shared = broker.hosted(topic, index).filter(|handle| !handle.shared.is_offline())?.shared;
             let log_end = shared.reader().ends().log_end;
@@ -52,19 +54,22 @@ impl LeaderlessReplicas {
     fn derive(&mut self, node: NodeId, image: &Image) {
         self.unverified.retain(|(topic, index)| {
             let partition = image.partition(*topic, *index);
-            partition.is_some_and(|one| one.leader == NodeId::NONE || !one.isr.contains(&node))
+            partition
+                .is_some_and(|partition| partition.leader == NodeId::NONE || !partition.isr.contains(&node))
         });
+
         self.leaderless.clear();
         for topic in image.topics() {
-            let leaderless = topic.partitions.iter().filter(|(_, one)| one.leader == NodeId::NONE);
-            let hosted = leaderless.filter(|(_, one)| one.replicas.contains(&node));
+            let leaderless =
+                topic.partitions.iter().filter(|(_, partition)| partition.leader == NodeId::NONE);
+            let hosted = leaderless.filter(|(_, partition)| partition.replicas.contains(&node));
             self.leaderless.extend(hosted.map(|(index, _)| (topic.id, *index)));
         }
     }
 }
 
-/// A leader starts its epoch before it has a batch in it, so the latest epoch counts only once retention has deleted the
-/// last batch.
+/// Returns the leader epoch of the log's last batch. A leader starts its epoch before it has a batch in that epoch, so
+/// the latest epoch counts only once retention has deleted the last batch.
 pub(crate) fn last_batch_epoch(log: &LogReader, log_end: Offset) -> Option<LeaderEpoch> {
     if log_end == Offset::ZERO {
         return None;

@@ -8,9 +8,25 @@
 //! ```
 //! The `ottla` binary supplies threads and time, and the simulator supplies its own.
 //!
-//! Terms that differ from Apache Kafka's:
+//! # Reading order
+//!
+//! 1. A request's way in: [`session`] orders the requests of a connection, [`dispatch`] routes each to its handler in
+//!    [`apis`], and [`handler_context`] is what a handler works with. [`response_queue`] carries the responses back.
+//! 2. The shared state: [`broker`] has what all connections share, and [`partition`] what any thread may read of a
+//!    hosted partition.
+//! 3. The data path: [`apis::produce`] and [`shard`] append, and `fetch` reads.
+//! 4. Metadata: [`lifecycle`] registers the broker, [`replica_manager`] applies metadata updates to the replicas, and
+//!    [`log_dirs`] owns the disks.
+//! 5. Coordinators: [`coordinator_runtime`] runs those of [`groups`], [`transactions`] and [`share`].
+//! 6. Features that can be read alone: [`access`], [`quotas`], [`remote`] (tiered storage), [`relay`],
+//!    [`schema_check`], [`scrubber`] and [`health`].
+//!
+//! # Terms that differ from Apache Kafka's
+//!
 //! - A *shard* is a set of partitions that one thread at a time appends to; see [`shard`].
 //! - A *ticket* is a request's position in its connection's response order; see [`response_queue`].
+//! - The *image* is an immutable snapshot of the cluster's metadata, and a *delta* lists what an update has changed.
+//! - The *store* is the object store. A *relayed* partition is replicated through it; see [`relay`].
 
 pub mod access;
 pub mod activity;

@@ -8,7 +8,7 @@
 //! The state machine does no I/O: the caller sends what [`Lifecycle::next_request`] returns and passes the
 //! response or failure to [`Lifecycle::on_response`].
 //!
-//! Invariant: after `next_request` returns a BrokerRegistration or BrokerHeartbeat, it returns nothing until
+//! Invariant: after `next_request` returns a BrokerRegistration or BrokerHeartbeat, it returns nothing more until
 //! `on_response` is called, so each response belongs to the last request. Checked by the test
 //! `broker_retries_registration_and_heartbeats_until_unfenced`.
 
@@ -52,7 +52,7 @@ pub struct Lifecycle {
     last_report: DirectoryReport,
     leaderless: LeaderlessReplicas,
     duplicate: Duplicate,
-    /// The registration deadline.
+    /// When the broker gives up if it has not registered.
     registration_deadline: Option<MonoTime>,
     wants_shutdown: bool,
     may_stop: bool,
@@ -154,6 +154,7 @@ impl Lifecycle {
             self.registration.previous_broker_epoch = own.epoch.0;
             self.predecessor = Some(own.epoch);
         }
+
         if !matches!(self.state, LifecycleState::Starting) {
             return;
         }
@@ -165,6 +166,7 @@ impl Lifecycle {
                  and its requests are rejected"
             );
         }
+
         self.registration.features = features::registered(&unbuilt);
         self.state = LifecycleState::Registering(MonoTime(0));
     }
@@ -195,6 +197,7 @@ impl Lifecycle {
         if self.is_in_flight {
             return None;
         }
+
         let body = match &self.state {
             LifecycleState::EndingPreviousSession(epoch) => exit_heartbeat(self.broker.node(), *epoch),
             LifecycleState::Registering(at) if *at <= now.mono => {
@@ -210,6 +213,7 @@ impl Lifecycle {
             }
             _ => return None,
         };
+
         self.is_in_flight = true;
         Some(body)
     }
@@ -230,22 +234,28 @@ impl Lifecycle {
             }
             other => {
                 tracing::warn!(reply = ?other, "a registration or heartbeat request failed");
-                // Without a controller, leaderships cannot be moved, so there is nothing to wait for.
-                self.may_stop |= self.wants_shutdown;
-                let heartbeat_ms = self.heartbeat_ms();
-                match &mut self.state {
-                    LifecycleState::Starting => {}
-                    LifecycleState::EndingPreviousSession(_) => {
-                        self.state = LifecycleState::Registering(now.mono.plus_ms(RETRY_MS))
-                    }
-                    LifecycleState::Registering(at) => *at = now.mono.plus_ms(RETRY_MS),
-                    LifecycleState::Registered { next_heartbeat, .. } => {
-                        *next_heartbeat = now.mono.plus_ms(heartbeat_ms)
-                    }
-                }
+                self.on_request_failed(now);
             }
         }
         Ok(())
+    }
+
+    /// Schedules the retry of a request that got no usable response.
+    fn on_request_failed(&mut self, now: Now) {
+        // Without a controller, leaderships cannot be moved, so a shutdown has nothing to wait for.
+        self.may_stop |= self.wants_shutdown;
+
+        let heartbeat_ms = self.heartbeat_ms();
+        match &mut self.state {
+            LifecycleState::Starting => {}
+            LifecycleState::EndingPreviousSession(_) => {
+                self.state = LifecycleState::Registering(now.mono.plus_ms(RETRY_MS))
+            }
+            LifecycleState::Registering(at) => *at = now.mono.plus_ms(RETRY_MS),
+            LifecycleState::Registered { next_heartbeat, .. } => {
+                *next_heartbeat = now.mono.plus_ms(heartbeat_ms)
+            }
+        }
     }
 
     /// Returns when the next request or deadline is due; `None` while a request is in flight.
@@ -277,6 +287,7 @@ impl Lifecycle {
             }
             code => return Err(format!("the controller refused to register this broker: {code}")),
         }
+
         let epoch = BrokerEpoch(response.broker_epoch);
         self.broker.producer_ids().set_epoch(epoch);
         if self.previous == Incarnation::default() {
@@ -292,11 +303,13 @@ impl Lifecycle {
             self.state = LifecycleState::EndingPreviousSession(epoch);
             return Ok(());
         }
+
         let node = self.broker.node();
         match self.duplicate {
             Duplicate::No => {
                 tracing::info!(%node, "waiting for the previous session of this node.id to end");
-                // A controller that is elected meanwhile starts the session again.
+                // The wait covers two sessions, because a controller that is elected meanwhile starts the session
+                // again.
                 let sessions_ms = 2 * i64::from(self.broker.config().broker_session_timeout_ms);
                 self.duplicate = Duplicate::MayBePredecessor(now.mono.plus_ms(sessions_ms));
                 self.registration_deadline = None;
@@ -307,6 +320,7 @@ impl Lifecycle {
             }
             Duplicate::MayBePredecessor(_) | Duplicate::Warned => {}
         }
+
         if self.is_past_deadline(now) {
             return Err(format!(
                 "another broker with node.id={node} is alive: each node of a cluster needs an id of its own"
@@ -318,15 +332,17 @@ impl Lifecycle {
 
     fn on_heartbeat(&mut self, response: &BrokerHeartbeatResponse, now: Now) {
         if let LifecycleState::EndingPreviousSession(_) = self.state {
-            // Once only: Kafka's controller fences the predecessor, but renews its session with each
-            // heartbeat.
+            // The previous session is ended only once. Kafka's controller fences the predecessor, but would renew its
+            // session with each further heartbeat.
             self.predecessor.take_if(|_| response.error_code != ErrorCode::NOT_CONTROLLER);
             self.state = LifecycleState::Registering(now.mono);
             return;
         }
+
         // A broker that was unregistered leads nothing.
         let is_unregistered = response.error_code == ErrorCode::STALE_BROKER_EPOCH;
         self.may_stop |= response.should_shut_down || (self.wants_shutdown && is_unregistered);
+
         let is_new_error =
             std::mem::replace(&mut self.heartbeat_error, response.error_code) != response.error_code;
         if response.error_code != ErrorCode::NONE {
@@ -341,6 +357,7 @@ impl Lifecycle {
             }
             return;
         }
+
         let wait_ms = match response.is_fenced {
             _ if self.wants_shutdown => SHUTDOWN_HEARTBEAT_MS,
             true if self.broker.log_dirs().iter().any(|dir| dir.is_stuck()) => RETRY_MS,
@@ -353,8 +370,8 @@ impl Lifecycle {
         }
     }
 
-    /// A controller detects a broker's exit by its heartbeat connection, so a new controller gets a heartbeat
-    /// immediately.
+    /// Returns whether the active controller has changed since the last heartbeat. A controller detects a broker's
+    /// exit by its heartbeat connection, so a new controller gets a heartbeat immediately.
     fn has_new_controller(&self) -> bool {
         ![self.controller, NodeId::NONE].contains(&self.broker.controller().active())
     }
@@ -371,16 +388,21 @@ impl Lifecycle {
         // it.
         let sends_cordoned =
             !report.cordoned.is_empty() || !before.cordoned.is_empty() || self.was_cordoned();
+
         let image = self.broker.image();
-        // Older metadata describe the previous process.
+        // Metadata from before this registration describes the previous process, so nothing is reported from it.
         let is_current = image.broker(self.broker.node()).is_some_and(|own| own.epoch == epoch);
         let leaderless = if is_current { self.leaderless.report(&self.broker, &image) } else { Vec::new() };
+
         let stalls = self.broker.log_dirs().into_iter().map(|dir| dir.stall_ms());
-        // The controller may overrule a request to be fenced that a stall explains. It must not overrule the other one.
+        // The controller may overrule a request to be fenced if a disk stall explains it. It must not overrule
+        // `stays_fenced`, so in that case the reported stall stays below the threshold.
         let limit = if self.stays_fenced { DISK_STUCK_MS - 1 } else { i32::MAX };
         let disk_stall_ms = stalls.max().unwrap_or(0).min(limit);
-        // Both flags together would say that the process has exited.
+        // A stuck broker that is shutting down does not ask to be fenced, because both flags together would say that
+        // the process has exited.
         let is_stuck = disk_stall_ms >= DISK_STUCK_MS && !self.wants_shutdown;
+
         BrokerHeartbeatRequest {
             leaderless_replicas: Some(leaderless),
             disk_stall_ms,

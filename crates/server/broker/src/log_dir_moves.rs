@@ -45,8 +45,9 @@ use crate::repair_state::Repair;
 use crate::replica_manager::dir_assignments;
 use crate::shard::Op;
 
-/// The maximum lag at which the shard takes over. It copies the remainder while produce requests wait.
+/// The maximum lag at which the shard takes over. The shard copies the remainder while produce requests wait.
 const SWAP_LAG_BYTES: u64 = 256 << 10;
+
 /// The moves in progress.
 #[derive(Default)]
 pub struct Moves {
@@ -72,7 +73,8 @@ pub struct ReplicaMove {
     /// The path that the old partition directory is renamed to.
     pub(crate) deleted_path: PathBuf,
     copying: Mutex<CopyState>,
-    /// Locked during the swap, so that a cancellation happens entirely before or after it.
+    /// How the move has ended. The lock is held during the swap, so that a cancellation happens entirely before or
+    /// after it.
     outcome: Mutex<Option<Outcome>>,
 }
 
@@ -85,10 +87,15 @@ struct CopyState {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
+    /// The mover copies the log into the future replica.
     Copying,
+    /// The controller has not accepted the target directory. Copying resumes after a backoff.
     Refused,
+    /// AssignReplicasToDirs is in flight.
     Assigning,
+    /// The controller has accepted the target directory.
     Accepted,
+    /// The shard has been asked to swap the future replica in.
     Swapping,
 }
 
@@ -197,6 +204,7 @@ impl ReplicaMove {
         if self.outcome().is_some() {
             return MoveStep::Waits(None);
         }
+
         if copying.phase == Phase::Refused {
             copying.phase = Phase::Copying;
             copying.next = now.mono.plus_ms(dir_assignments::RETRY_MS);
@@ -207,10 +215,11 @@ impl ReplicaMove {
         if matches!(copying.phase, Phase::Assigning | Phase::Swapping) {
             return MoveStep::Waits(None);
         }
-        // Reporting the new directory would make a replica under repair electable.
+        // A replica under repair is not moved, because reporting its new directory would make it electable.
         if !self.target.admits(max_bytes, false) || self.handle.shared.repair() != Repair::Intact {
             return MoveStep::Waits(Some(now.mono.plus_ms(dir_assignments::RETRY_MS)));
         }
+
         let Some(log) = copying.log.as_mut() else { return MoveStep::Waits(None) };
         let (bytes, remaining) = match self.copy(log, max_bytes, now) {
             Ok(copied) => copied,
@@ -221,9 +230,13 @@ impl ReplicaMove {
                 return MoveStep::Waits(None);
             }
         };
+
         if remaining > SWAP_LAG_BYTES {
             return MoveStep::Copied(bytes);
         }
+
+        // The copy has almost caught up. The controller learns of the target directory first, and then the shard
+        // swaps.
         if copying.phase == Phase::Copying {
             copying.phase = Phase::Assigning;
             drop(copying);
@@ -238,12 +251,13 @@ impl ReplicaMove {
         MoveStep::Copied(bytes)
     }
 
-    /// Returns the bytes copied and an estimate of the bytes left.
+    /// Copies up to `max_bytes` into the future replica. Returns the bytes copied and an estimate of the bytes left.
     fn copy(&self, log: &mut Log, max_bytes: usize, now: Now) -> Result<(usize, u64), MoveError> {
         let source = self.handle.shared.reader();
         let bytes = log.copy_from(source, max_bytes, now)?;
         let (end, ends) = (log.ends().log_end, source.ends());
         let remaining = if end < ends.log_end { source.bytes_between(end, ends.log_end) } else { 0 };
+
         // Fsync here, so that the shard has less to fsync while produce requests wait.
         let job = if remaining > SWAP_LAG_BYTES { log.background_sync_job() } else { log.sync_job() };
         if let Some(job) = job {
@@ -252,8 +266,8 @@ impl ReplicaMove {
         Ok((bytes, remaining))
     }
 
-    /// Sends AssignReplicasToDirs. Once it is accepted, a failure of the new directory takes the replica
-    /// offline.
+    /// Sends AssignReplicasToDirs. Once the controller has accepted it, a failure of the new directory takes the
+    /// replica offline.
     fn assign_target_dir(self: &Arc<Self>, broker: &Broker) {
         let target = self.target.id().unwrap_or(DirectoryId::UNASSIGNED);
         let request = dir_assignments::request(broker, &BTreeMap::from([(self.replica(), target)]));
@@ -280,7 +294,8 @@ impl ReplicaMove {
         self.handle.shard.submit_one(Op::WithLog(self.handle.slot, Box::new(operation)));
     }
 
-    /// Runs while the replica is parked. Returns only errors of the source directory.
+    /// Replaces the current replica by the future one. This runs while the replica is parked, so that nothing is
+    /// appended. Returns only errors of the source directory.
     fn swap_parked(&self, source: &mut Log, future: Log, now: Now) -> Result<(), Error> {
         let mut outcome = self.outcome_slot();
         if outcome.is_some() {
@@ -314,6 +329,7 @@ impl ReplicaMove {
         if *self.outcome_slot().get_or_insert(Outcome::Failed) == Outcome::Cancelled {
             return;
         }
+
         let shared = &self.handle.shared;
         tracing::error!(topic = %shared.topic, partition = %shared.index, %error, "a replica cannot be moved");
         match error {

@@ -36,8 +36,8 @@ pub(crate) use self::reservation::Reservation;
 pub use self::state::LogDirState;
 pub use self::watchdog::{Watchdog, WatchdogEvent};
 
-/// The number of logs that are created or closed concurrently. Each blocks on an fsync, and the disk can
-/// combine several.
+/// The number of logs that are created or closed concurrently. Each of them blocks on an fsync, and the disk can
+/// combine several fsyncs.
 pub const DISK_THREADS: usize = 8;
 
 /// The log directories that a node has locked.
@@ -88,6 +88,7 @@ impl LogDirs {
             .iter()
             .chain(has_separate_metadata_dir.then_some(&config.metadata_log_dir))
             .collect();
+
         for path in &paths {
             match LogDir::open(disk.clone(), path.as_str()) {
                 Ok(dir) => dirs.push(dir),
@@ -100,24 +101,17 @@ impl LogDirs {
                 Err(error) => _ = failed.insert((*path).clone(), error.to_string()),
             }
         }
+
         format(&mut dirs)?;
         let cluster_id = check_all(&dirs, config)?;
-        // The previous incarnation counts as clean only if every directory has all of its writes.
-        let brokers: Vec<_> = dirs
-            .iter()
-            .take(dirs.len() - usize::from(has_separate_metadata_dir))
-            .map(LogDir::previous_broker)
-            .collect();
-        let previous = match brokers.first() {
-            Some(Some(broker))
-                if failed.is_empty() && brokers.iter().all(|other| other.as_ref() == Some(broker)) =>
-            {
-                broker.clone()
-            }
-            _ => Incarnation::default(),
-        };
+
+        let log_dirs = &dirs[..dirs.len() - usize::from(has_separate_metadata_dir)];
+        let previous = previous_incarnation(log_dirs, !failed.is_empty());
+
+        // `dirs` has the directories that could be opened, in the order of `paths`.
         let mut dirs = dirs.into_iter();
-        let (mut locked, mut states) = (Vec::new(), Vec::new());
+        let mut locked = Vec::new();
+        let mut states = Vec::new();
         for path in paths {
             let reason = failed.get(path);
             let dir = if reason.is_none() { dirs.next() } else { None };
@@ -127,7 +121,9 @@ impl LogDirs {
             if config.log_dirs.contains(path) {
                 states.push(state.clone());
             }
-            reason.into_iter().for_each(|reason| state.fail(reason));
+            if let Some(reason) = reason {
+                state.fail(reason);
+            }
             locked.extend(dir.map(|dir| (dir, state)));
         }
         Ok(Self { locked, states, writing: Mutex::default(), cluster_id, previous, audit: None })
@@ -222,6 +218,7 @@ impl LogDirs {
                 Err((_, error)) => state.fail(&error.to_string()),
             }
         }
+
         check_online_dirs(&self.states)?;
         Ok(found)
     }
@@ -247,6 +244,7 @@ impl LogDirs {
                 Err(error) => state.observe(&error),
             }
         }
+
         let is_online = |partition: &Path| self.online().any(|dir| partition.parent() == Some(dir.path()));
         found.logs.retain(|log| is_online(&log.dir()));
         found.futures.retain(|future| is_online(&future.path));
@@ -290,6 +288,7 @@ impl LogDirs {
         epoch: BrokerEpoch,
         now: Now,
     ) -> Result<(), String> {
+        // Each directory gets the checkpoints of all its logs, or the error of a log that could not be closed.
         let mut closed: BTreeMap<PathBuf, Result<Vec<Checkpoint>, String>> = BTreeMap::new();
         let close = |log: Log| {
             let parent = log.dir().parent().map(Path::to_owned).unwrap_or_default();
@@ -303,11 +302,13 @@ impl LogDirs {
                 (Ok(_), Err(_)) => {}
             }
         }
+
         if let Some(audit) = &self.audit
             && let Err(error) = audit.inventory.sync()
         {
             audit.home.observe(&error);
         }
+
         let mut result = Ok(());
         for (dir, state) in self.locked {
             let path = dir.path().to_owned();
@@ -326,8 +327,21 @@ impl LogDirs {
     }
 }
 
-/// Checks that the node can keep running on its online directories. As in Apache Kafka, it cannot if all have
-/// failed, or if the one with the metadata log has.
+/// Returns the broker's previous incarnation if every one of `dirs` has all of its writes, and otherwise an unknown one.
+fn previous_incarnation(dirs: &[LogDir], has_failed_dirs: bool) -> Incarnation {
+    let brokers: Vec<_> = dirs.iter().map(LogDir::previous_broker).collect();
+    match brokers.first() {
+        Some(Some(broker))
+            if !has_failed_dirs && brokers.iter().all(|other| other.as_ref() == Some(broker)) =>
+        {
+            broker.clone()
+        }
+        _ => Incarnation::default(),
+    }
+}
+
+/// Checks that the node can keep running on its online directories. As in Apache Kafka, it cannot if all directories
+/// have failed, or if the directory of the metadata log has.
 ///
 /// # Errors
 /// A message that names the failed directories.
@@ -358,6 +372,7 @@ fn check_all(dirs: &[LogDir], config: &NodeConfig) -> Result<String, String> {
                 "{path} has the directory.id of another of log.dirs: it is a copy; remove one of the two from log.dirs"
             ));
         }
+
         match &cluster_id {
             Some((other, first)) if *other != dir_cluster_id => {
                 return Err(format!(
@@ -392,6 +407,7 @@ fn open_dir(
             DirKind::Stray => {}
         }
     }
+
     if !current.is_empty() {
         let (path, logs) = (dir.path().display(), current.len());
         match dir.clean_shutdown() {
@@ -399,14 +415,17 @@ fn open_dir(
             None => tracing::info!(dir = %path, logs, "recovering the logs after an unclean shutdown"),
         }
     }
+
     let locked = &*dir;
-    // The shards free these boxes. Allocated together, they leave whole pages to return to the kernel.
+    // The boxes are allocated here, before the logs are opened. The shards free them later, and boxes that were
+    // allocated together leave whole pages to return to the kernel.
     let boxed = current.into_iter().map(|partition| (partition, Box::new_uninit())).collect();
     let opened = workers.map(threads, boxed, |(partition, place)| {
         let log = locked.open_log(&partition, None, config.clone(), now);
         log.map(|log| Box::write(place, log))
             .map_err(|error| (format!("{}: ", partition.topic_partition), error))
     });
+
     for log in opened {
         found.logs.push(log?);
     }

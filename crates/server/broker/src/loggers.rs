@@ -100,7 +100,7 @@ const COMPONENTS: [(&str, &[&str]); 11] = [
     ),
 ];
 
-/// The other loggers of a running Apache Kafka 4.3 node, each after its component.
+/// The other loggers of a running Apache Kafka 4.3 node. Each line has a component and a logger's name.
 const OTHER_LOGGERS: &str = include_str!("loggers.txt");
 
 /// Every logger except [`ROOT`], with its component.
@@ -124,7 +124,7 @@ static LOGGERS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
 /// Kafka's levels, least verbose first. FATAL behaves like ERROR.
 const LEVELS: [&str; 6] = ["FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
-/// A listener for level changes. It gets `root` and every component with an explicit level.
+/// A listener for level changes. The listener gets `root` and every component with an explicit level.
 type OnChange = Box<dyn Fn(&BTreeMap<&'static str, &'static str>) + Send + Sync>;
 
 /// The levels of the loggers.
@@ -196,6 +196,7 @@ impl Loggers {
                 None => drop(state.levels.remove(logger)),
             }
         }
+
         if let Some(listener) = &state.on_change {
             listener(&state.component_levels());
         }
@@ -225,6 +226,7 @@ impl LoggerState {
                 components.insert(component, level);
             }
         }
+
         let of_requests = self.level(REQUEST_LOGGER);
         components.extend((of_requests != self.levels[ROOT]).then_some((REQUEST_LOGGER, of_requests)));
         components

@@ -12,12 +12,12 @@ use crate::partition::PartitionShared;
 
 /// A line is written at once when it has this many partitions.
 const PARTITIONS_PER_LINE: usize = 200;
-/// All are written at once when so many wait.
+/// All waiting lines are written at once when there are this many.
 const LINES_MAX: usize = 100;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Loss {
-    /// With its cause.
+    /// Records were deleted, for this cause.
     Deletion(String),
     UncleanElection,
 }

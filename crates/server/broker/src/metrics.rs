@@ -31,7 +31,7 @@ pub struct Metrics {
 struct ApiCounters {
     requests: AtomicU64,
     latency: Histogram,
-    /// By [`Phase`].
+    /// The total time that the requests have spent in each [`Phase`].
     phase_nanoseconds: [AtomicU64; PHASES.len()],
 }
 

@@ -10,12 +10,12 @@ use futures_util::task::AtomicWaker;
 use reports::findings::{Code, Finding, Kind, Subject};
 use reports::mirrors::{PartitionState, Report};
 
-/// The most problems of one mirror that the health lists.
+/// The maximum number of problems that the health checks list for one mirror.
 const PROBLEMS_MAX: usize = 10;
-/// Below the longest string of the protocol.
+/// The size of one value of the status config, which is below the longest string that the protocol can carry.
 const CHUNK_BYTES: usize = 32_000;
 
-/// See the module.
+/// The state that a broker shares with the task that runs its cluster mirrors.
 #[derive(Default)]
 pub struct Mirrors {
     is_notified: AtomicBool,
@@ -89,11 +89,12 @@ impl Mirrors {
     /// Returns a sentence with the lag of each mirror that has partitions on this broker.
     pub(crate) fn notices(&self) -> Vec<String> {
         let notice = |report: &Report| {
-            let open = || report.partitions.iter().filter(|one| one.state != PartitionState::Stopped);
-            let age = open().map(|one| one.fetch_age_ms).max()? / 1000;
-            let paused = open().filter(|one| one.state == PartitionState::Paused).count();
-            let seconds = open().filter_map(|one| one.lag_ms).max().unwrap_or(0) / 1000;
-            let lag = match open().map(|one| one.lag()).sum::<Option<i64>>() {
+            let open =
+                || report.partitions.iter().filter(|partition| partition.state != PartitionState::Stopped);
+            let age = open().map(|partition| partition.fetch_age_ms).max()? / 1000;
+            let paused = open().filter(|partition| partition.state == PartitionState::Paused).count();
+            let seconds = open().filter_map(|partition| partition.lag_ms).max().unwrap_or(0) / 1000;
+            let lag = match open().map(|partition| partition.lag()).sum::<Option<i64>>() {
                 Some(records) => format!("{records} records and {seconds} s"),
                 None => "unknown".to_owned(),
             };

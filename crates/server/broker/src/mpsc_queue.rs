@@ -1,7 +1,7 @@
 //! A multi-producer, single-consumer queue with a waker.
 //!
-//! Items are drained in submission order. The waker is called only if the queue was empty, so a busy worker
-//! is not woken again. It may run the worker inline, so callers must not hold a lock while they submit.
+//! Items are drained in submission order. The waker is called only if the queue was empty, so a busy worker is not
+//! woken again. The waker may run the worker inline, so callers must not hold a lock while they submit.
 
 use std::task::Waker;
 

@@ -82,6 +82,7 @@ impl OffsetQuery {
         if timestamp < 0 && special.is_none_or(|special| version < special.from_version) {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
+
         let id = broker.image().topic_by_name(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.id;
         let index = PartitionIndex(partition.partition_index);
         let handle = match broker.led(id, index) {
@@ -89,6 +90,7 @@ impl OffsetQuery {
             found => found,
         }?;
         handle.shared.check_leader_epoch(LeaderEpoch(partition.current_leader_epoch))?;
+
         let ends = handle.shared.reader().ends();
         let readable = match (request.replica_id, request.isolation_level) {
             (-1, 1) => ends.last_stable,
@@ -102,6 +104,7 @@ impl OffsetQuery {
         self.timestamp >= 0 || self.timestamp == MAX_TIMESTAMP
     }
 
+    /// Returns whether the lookup is a search that must include tiered storage.
     pub(crate) fn is_remote(&self) -> bool {
         self.is_search() && self.ends.log_start < self.ends.local_log_start
     }
@@ -113,6 +116,7 @@ impl OffsetQuery {
         self.is_consumer && self.ends.high_watermark < shared.epoch_start().unwrap_or(self.ends.log_end)
     }
 
+    /// Looks the offset up in the local log.
     pub(crate) fn local(&self) -> LookupResult {
         let (handle, ends, reader) = (&self.handle, self.ends, self.handle.shared.reader());
         let with_epoch = |offset: Offset| TimestampOffset {
@@ -136,6 +140,7 @@ impl OffsetQuery {
             MAX_TIMESTAMP => storage(handle, reader.offset_of_max_timestamp())?,
             timestamp => storage(handle, reader.offset_for_timestamp(timestamp))?,
         };
+
         // Local retention may have deleted the first match meanwhile.
         if self.is_search() && handle.shared.is_remote(ends.log_start) {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
@@ -153,6 +158,7 @@ impl OffsetQuery {
         }
     }
 
+    /// Hides a match of a search that the client may not read yet.
     pub(crate) fn visible(&self, found: Option<TimestampOffset>) -> LookupResult {
         let is_readable = |found: &TimestampOffset| !self.is_search() || found.offset < self.readable;
         match found {

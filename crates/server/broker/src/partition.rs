@@ -65,9 +65,9 @@ pub struct LeaderAndIsr {
     pub min_in_sync: usize,
     /// Whether this node leads or follows.
     pub role: Role,
-    /// Who appends to the leader's log. It changes only with the leader epoch.
+    /// Who appends to the leader's log. The writer changes only with the leader epoch.
     pub writer: Writer,
-    /// Whether its records travel to the followers through the store.
+    /// Whether the partition's records travel to the followers through the object store.
     pub is_relayed: bool,
 }
 
@@ -152,35 +152,36 @@ pub struct PartitionShared {
     reader: Arc<LogReader>,
     log_dir: Mutex<Arc<LogDirState>>,
     leader_epoch: AtomicI32,
-    /// This node is the leader.
+    /// Whether this node is the leader.
     leads: AtomicBool,
-    /// The last epoch in which the shard has made the log the leader's.
+    /// The last leader epoch in which the shard has taken over the log as its leader.
     led_epoch: AtomicI32,
     writer: Mutex<Writer>,
     store_check: Mutex<StoreCheck>,
-    /// The log end offset at which a mirror's leader was elected, which its leader epoch cache does not have.
+    /// The log end offset at which a mirror's leader was elected. A mirror's leader epoch cache has the source's
+    /// epochs, and so lacks this offset.
     pub(crate) elected_at: AtomicI64,
     /// [`Health`] as a number.
     health: AtomicU8,
     /// How far the log end offset was behind the leader's high watermark at the last fetch.
     lag: AtomicI64,
-    /// A reassignment is adding this replica, and its log directory had no space for the last fetch.
+    /// Whether a reassignment is adding this replica, and its log directory had no space for the last fetch.
     is_move_paused: AtomicBool,
-    /// Produce requests are acknowledged only after an fsync.
+    /// Whether produce requests are acknowledged only after an fsync.
     synced: AtomicBool,
-    /// The log is offline after a disk failure.
+    /// Whether the log is offline after a disk failure.
     offline: AtomicBool,
     watchers: Watchers,
     repair: Mutex<Repair>,
     /// An offset that the scrubber should verify ahead of its regular pass; negative if there is none.
     suspect: AtomicI64,
-    /// A closed segment's file was removed under the running broker.
+    /// Whether a closed segment's file was removed under the running broker.
     pub(crate) has_removed_segment: AtomicBool,
-    /// The replica had lost records, and was elected because no other replica had them.
+    /// Whether the replica had lost records, and was elected because no other replica had them.
     pub(crate) serves_incomplete_log: AtomicBool,
     /// When this leader last aborted a transaction without knowing its outcome.
     pub(crate) unknown_abort_at: Mutex<Option<MonoTime>>,
-    /// Set for the internal topics that transactions write to.
+    /// The topics that need an fsync. This is set only for the internal topics that transactions write to.
     pub(crate) durable_topics: OnceLock<Arc<DurableTopics>>,
     /// The leader epoch of the last unclean election that this broker knows of; negative if there is none.
     unclean_epoch: AtomicI32,
@@ -189,18 +190,19 @@ pub struct PartitionShared {
     /// Since when the leader's high watermark has been behind its log end without moving; `u64::MAX` if it is
     /// not.
     waiting_since: AtomicU64,
-    /// Its inventory entry, and its last known high watermark when it was adopted.
+    /// The replica's inventory entry, and its last known high watermark when the replica was adopted.
     pub(crate) inventory: OnceLock<(Arc<Entry>, Offset)>,
-    /// How many producer ids its log remembers.
+    /// How many producer ids the log remembers.
     pub(crate) producer_count: AtomicU64,
-    /// The counters of its topic.
+    /// The traffic counters of the partition's topic.
     pub(crate) traffic: OnceLock<Arc<crate::metrics::Traffic>>,
     /// The broker's tiered storage, if it has any.
     pub(crate) tiers: OnceLock<Arc<crate::remote::TieredStorage>>,
-    /// The broker's relay, if it has one.
+    /// The broker's replication through the object store, if it has a store.
     pub(crate) relay: OnceLock<Arc<Relay>>,
     is_relayed: AtomicBool,
-    /// Set by the shard, while it leads a relayed partition.
+    /// The state of the log's replication through the object store. The shard sets it while it leads a relayed
+    /// partition.
     relayed_log: Mutex<Option<Arc<RelayedLog>>>,
 }
 
@@ -261,9 +263,11 @@ impl PartitionShared {
         TopicPartition::new(self.topic.as_ref(), self.index.0)
     }
 
-    /// Returns what closes the partition according to the latest metadata, which its shard may not have applied yet.
+    /// Returns what may close the partition to writes, according to the latest metadata. The shard may not have
+    /// applied that metadata yet.
     pub(crate) fn write_state(&self) -> WriteState {
-        // The role is read first, because an election requires its check before it publishes the role.
+        // The role is read first, because an election marks the store check as required before it publishes the new
+        // role.
         let leads = self.leads();
         let writer = *self.writer.lock();
         let is_restoring = self.reader.tiering().is_some_and(|tiering| tiering.is_restoring);
@@ -274,7 +278,8 @@ impl PartitionShared {
         *self.store_check.lock()
     }
 
-    /// Applies `event` at once. It also affects the appends that are already in the shard's queue.
+    /// Applies `event` to the store check at once, so that it also affects the appends that are already in the shard's
+    /// queue.
     pub(crate) fn advance_store_check(&self, event: CheckEvent) {
         let mut check = self.store_check.lock();
         *check = check.after(event);
@@ -302,8 +307,8 @@ impl PartitionShared {
         self.log_dir().has_suspects.store(true, Ordering::Release);
     }
 
-    /// Returns the aborted transactions for a read of `bytes` bytes from `from`. Has the scrubber rebuild an index
-    /// that cannot be read.
+    /// Returns the aborted transactions for a read of `bytes` bytes from `from`. If a transaction index cannot be
+    /// read, the scrubber is asked to rebuild it.
     pub(crate) fn aborted_transactions(
         &self,
         from: Offset,
@@ -346,7 +351,7 @@ impl PartitionShared {
         *self.unknown_abort_at.lock() = Some(now);
     }
 
-    /// Returns how many producer ids its log remembers.
+    /// Returns how many producer ids the log remembers.
     pub fn producer_count(&self) -> u64 {
         self.producer_count.load(Ordering::Relaxed)
     }
@@ -460,8 +465,8 @@ impl PartitionShared {
         self.leads.load(Ordering::Acquire)
     }
 
-    /// Returns whether the shard has taken the lead in the current epoch. Until then it may still apply a response of
-    /// the former leader, and truncate what a follower has just been compared with.
+    /// Returns whether the shard has taken the lead in the current epoch. Until then the shard may still apply a fetch
+    /// response of the former leader, and so truncate records that a follower has just been compared with.
     #[inline]
     pub(crate) fn has_taken_lead(&self) -> bool {
         self.led_epoch.load(Ordering::Acquire) == self.leader_epoch().0
@@ -502,7 +507,7 @@ impl PartitionShared {
         self.set_leader_epoch(leader_and_isr.epoch);
     }
 
-    /// Returns whether its records travel through the store, according to the latest metadata.
+    /// Returns whether the partition's records travel through the object store, according to the latest metadata.
     pub(crate) fn is_relayed(&self) -> bool {
         self.is_relayed.load(Ordering::Relaxed)
     }
@@ -536,8 +541,8 @@ impl PartitionShared {
         self.lag.store(records.max(0), Ordering::Relaxed);
     }
 
-    /// Returns whether a replica that a reassignment is adding may append `bytes`. It must leave space for the live
-    /// traffic of its log directory.
+    /// Returns whether a replica that a reassignment is adding may append `bytes`. Such a replica must leave space for
+    /// the live traffic of its log directory.
     pub fn admits_move(&self, bytes: u64) -> bool {
         let has_headroom = self.log_dir().has_headroom(bytes);
         self.is_move_paused.store(!has_headroom, Ordering::Relaxed);

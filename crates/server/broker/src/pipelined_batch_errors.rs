@@ -1,8 +1,8 @@
 //! Gives a pipelined batch the same retriable error as the rejected batch before it.
 //!
-//! Otherwise a state change between the two gives the second OUT_OF_ORDER_SEQUENCE_NUMBER, on which
-//! librdkafka bumps its epoch and may write records twice; or, for a producer that the log does not know yet,
-//! lets it overtake the first.
+//! Otherwise a state change between the two batches gives the second one OUT_OF_ORDER_SEQUENCE_NUMBER, on which
+//! librdkafka bumps its epoch and may write records twice. For a producer that the log does not know yet, the second
+//! batch would even overtake the first.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,8 @@ use base::uuid::Uuid;
 
 /// How long a refusal applies to later batches.
 pub(crate) const RETENTION_MS: i64 = 5_000;
-/// The same on a broker with schema validation, where each of a producer's five requests in flight may be held.
+/// How long a refusal applies on a broker with schema validation, where each of a producer's five requests in flight
+/// may be held.
 pub(crate) const RETENTION_WITH_HOLDS_MS: i64 = RETENTION_MS + 5 * crate::held_produce::WAIT_MS_MAX;
 /// Refusals beyond this number are not remembered.
 const ENTRIES_MAX: usize = 100_000;
@@ -35,7 +36,7 @@ pub(crate) struct ProducerPartition {
     pub(crate) partition: i32,
 }
 
-/// The first refused batch of each stream.
+/// The first refused batch of each producer in each partition.
 #[derive(Default)]
 pub(crate) struct RefusedBatches {
     /// When the last entry expires. After that, the check costs an append only one atomic load.
@@ -61,11 +62,14 @@ impl RefusedBatches {
         if !RETRIABLE.contains(&code) {
             return;
         }
-        let (mut state, until) = (self.state(), now.plus_ms(retention_ms));
+
+        let mut state = self.state();
+        let until = now.plus_ms(retention_ms);
         if state.next_sweep <= now {
             state.entries.retain(|_, (.., until)| now < *until);
             state.next_sweep = until;
         }
+
         let has_earlier =
             state.entries.get(&key).is_some_and(|(first, _, until)| now < *until && first.0 < sequence.0);
         if !has_earlier && state.entries.len() < ENTRIES_MAX {
@@ -89,7 +93,8 @@ impl RefusedBatches {
     ) -> Option<ErrorCode> {
         let (first, code, until) = *self.state().entries.get(key)?;
         let expected = last.map_or(first, |last| last.advanced(1));
-        // The batches before `first` are missing for good, as after a power loss, and its producer must learn that.
+        // The refused batch itself, at `first`, never gets the stored error. If batches before it are missing, they
+        // are missing for good, as after a power loss, and the producer must learn that.
         (now < until && expected.0 < sequence.0 && first.0 < sequence.0).then_some(code)
     }
 

@@ -6,7 +6,7 @@
 //! checks that no pair of producer id and epoch is issued twice. If the metadata log was rolled back, the
 //! blocks are disjoint only if the controller's clock was not set back too.
 //!
-//! Calls that find no free id wait in FIFO order for the next block. If AllocateProducerIds fails, they all
+//! Calls that find no free id wait in FIFO order for the next block. If AllocateProducerIds fails, all waiting calls
 //! get its error.
 
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ use crate::controller_channel::{ControllerHandle, ProducerIdBlock};
 
 type IdCallback = Box<dyn FnOnce(Result<ProducerId, ErrorCode>) + Send>;
 
-/// A broker's producer id allocator. It also stores the broker epoch.
+/// A broker's producer id allocator, which also stores the broker epoch.
 #[derive(Clone)]
 pub struct ProducerIds {
     node: NodeId,
@@ -32,6 +32,7 @@ pub struct ProducerIds {
 struct Allocator {
     block: Option<ProducerIdBlock>,
     waiting: VecDeque<IdCallback>,
+    /// Whether a caller is already serving `waiting`, or has requested a block for it.
     is_serving: bool,
     /// The broker epoch, which the controller checks in AllocateProducerIds.
     epoch: BrokerEpoch,
@@ -84,6 +85,8 @@ impl ProducerIds {
             };
             callback(Ok(id));
         }
+
+        // `is_serving` stays set until the block arrives, so that only one request for a block is in flight.
         let this = self.clone();
         let epoch = self.allocator.lock().epoch;
         self.controller.allocate_producer_ids(

@@ -26,7 +26,7 @@ const SWEEP_INTERVAL_MS: i64 = 10_000;
 /// The usage of all quotas.
 #[derive(Default)]
 pub struct Quotas {
-    /// Changes with the configured quotas; 0 while there are none.
+    /// A number that changes with the configured quotas. It is 0 while there are none.
     generation: AtomicU64,
     state: Mutex<QuotaState>,
 }
@@ -64,6 +64,7 @@ impl Quotas {
             _ => None,
         });
         self.state.lock().connection_rates = rates.collect();
+
         self.generation.store(
             image.client_quotas().next().map_or(0, |_| image.offset().0.unsigned_abs() + 1),
             Ordering::Release,
@@ -106,6 +107,7 @@ impl Quotas {
             ),
             _ => Quota::new(limit, config.quota_window_num, config.quota_window_size_seconds),
         };
+
         let mut state = self.state.lock();
         if state.next_sweep <= now {
             state.next_sweep = now.plus_ms(SWEEP_INTERVAL_MS);
@@ -128,25 +130,24 @@ impl Meter {
         let choices = |kind: &str, name: &str| {
             [Some((kind.into(), Some(name.into()))), Some((kind.into(), None)), None]
         };
-        let (users, clients) = (
-            choices(USER, &caller.principal.name),
-            choices(CLIENT_ID, header.client_id.as_deref().unwrap_or_default()),
-        );
+        let users = choices(USER, &caller.principal.name);
+        let clients = choices(CLIENT_ID, header.client_id.as_deref().unwrap_or_default());
+
+        // Each of the two lists has the exact name, the default entity and no entity, in Kafka's order of precedence.
         let image = broker.image();
-        users.iter().flat_map(|user| clients.iter().map(move |client| (user, client))).find_map(
-            |(user, client)| {
-                let limit = image.client_quota(&client.iter().chain(user).cloned().collect(), kind.key())?;
+        for user in &users {
+            for client in &clients {
+                let entity = client.iter().chain(user).cloned().collect();
+                let Some(limit) = image.client_quota(&entity, kind.key()) else { continue };
+
+                // The usage is counted under the exact names, even if the quota is that of a default entity.
                 let shared_by =
                     [client.as_ref().and(clients[0].clone()), user.as_ref().and(users[0].clone())];
-                Some(broker.quotas().meter(
-                    kind,
-                    shared_by.into_iter().flatten().collect(),
-                    limit,
-                    &broker.config(),
-                    now,
-                ))
-            },
-        )
+                let shared_by = shared_by.into_iter().flatten().collect();
+                return Some(broker.quotas().meter(kind, shared_by, limit, &broker.config(), now));
+            }
+        }
+        None
     }
 
     /// Records usage and returns the throttle time in ms.
@@ -188,7 +189,7 @@ pub(crate) struct Throttle {
     produce: Option<Meter>,
     pub(crate) fetch: Option<Meter>,
     request: Option<Meter>,
-    /// The last request came from another node.
+    /// Whether the last request came from another node.
     is_exempt: bool,
     /// The throttle time for the response to the last request.
     pending_ms: i32,
@@ -213,20 +214,27 @@ impl Throttle {
             [self.produce, self.fetch, self.request] =
                 [QuotaType::Produce, QuotaType::Fetch, QuotaType::Request]
                     .map(|kind| Meter::of_client(broker, kind, caller, header, now));
-            (self.generation, self.client_id) = (generation, header.client_id.clone());
+            self.generation = generation;
+            self.client_id = header.client_id.clone();
         }
+
         let for_bytes = self
             .produce
             .as_ref()
             .filter(|_| header.api_key == ApiKey::PRODUCE)
             .map(|meter| meter.record(size as f64, now));
         let for_time = self.request.as_ref().map(|meter| meter.record_capped(0.0, now));
-        (self.now, self.is_exempt, self.pending_ms) = (now, false, for_bytes.max(for_time).unwrap_or(0));
+
+        self.now = now;
+        self.is_exempt = false;
+        self.pending_ms = for_bytes.max(for_time).unwrap_or(0);
         self.mute(self.pending_ms);
     }
 
     pub(crate) fn exempt(&mut self) {
-        (self.is_exempt, self.pending_ms, self.muted_until) = (true, 0, None);
+        self.is_exempt = true;
+        self.pending_ms = 0;
+        self.muted_until = None;
         self.muted_ms = 0;
     }
 
@@ -234,8 +242,8 @@ impl Throttle {
         std::mem::take(&mut self.muted_ms)
     }
 
-    /// Puts the throttle time into the response to the last request, and mutes the connection for any that
-    /// its handler has set.
+    /// Puts the throttle time into the response to the last request. If the handler has set a throttle time itself,
+    /// the connection is muted for that too.
     pub(crate) fn on_response(&mut self, response: &mut Output) {
         let set_by_handler = response.raise_throttle_time(std::mem::take(&mut self.pending_ms));
         self.mute(set_by_handler);
@@ -250,6 +258,7 @@ impl Throttle {
         self.request.is_some()
     }
 
+    /// Counts processing time against the request quota, which is in percent of one thread.
     pub(crate) fn charge(&self, time: Duration, now: MonoTime) {
         if let Some(meter) = self.request.as_ref().filter(|_| !self.is_exempt) {
             meter.record(time.as_secs_f64() * 100.0, now);

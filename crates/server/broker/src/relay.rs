@@ -1,4 +1,7 @@
-//! Replication through the object store, for topics with `ottla.replication.mode=store`.
+//! The *relay*: replication through the object store, for topics with `ottla.replication.mode=store`.
+//!
+//! The leader *holds* appends until it has uploaded them, and then *releases* them to the followers. An *extent* says
+//! where in an object a partition's batches are.
 //!
 //! ```text
 //!  leader:    append ─► held ─► one object for all partitions ─► released, as extents
@@ -68,7 +71,7 @@ pub struct Relay {
     jobs: Queue<Job>,
     held: Mutex<Held>,
     status: Mutex<Status>,
-    /// Why the last deletion failed, until one succeeds.
+    /// Why the last deletion has failed. The next successful deletion clears this.
     delete_failure: Mutex<Option<StoreError>>,
     counters: RelayCounters,
 }
@@ -100,7 +103,7 @@ impl Held {
     }
 }
 
-/// A failure leads to `Bypassed`, and only the probe that it starts leads back.
+/// Whether the store is in use. A failure leads to `Bypassed` and starts a probe, and only that probe leads back.
 enum Status {
     Relaying,
     Bypassed(Failure),
@@ -204,7 +207,8 @@ impl Relay {
         matches!(*self.status.lock(), Status::Bypassed(_))
     }
 
-    /// Returns whether `follower` should ask `leader` for extents. A broker without a rack is in none with another.
+    /// Returns whether `follower` should ask `leader` for extents: they are in different racks, and the store works. A
+    /// broker without a rack shares a rack with no other broker.
     pub fn is_used_between(&self, image: &Image, follower: NodeId, leader: NodeId) -> bool {
         let rack = |id| image.broker(id).and_then(|broker| broker.rack.as_deref());
         let shares_rack = rack(follower).is_some_and(|own| !own.is_empty() && rack(leader) == Some(own));
@@ -247,7 +251,8 @@ impl Relay {
         assert!(matches!(before, Status::Bypassed(_)), "each bypass has one probe");
     }
 
-    /// Returns whether an append goes to the followers at once, because it would wait for an upload that does not pay.
+    /// Returns whether an append goes to the followers at once, because the broker has too little traffic for an
+    /// upload to pay off.
     fn pass_if_quiet(&self, bytes: usize) -> bool {
         let mut held = self.held.lock();
         if !held.stays_quiet_with(bytes, self.settings.min_bytes) {
@@ -260,7 +265,7 @@ impl Relay {
         true
     }
 
-    /// Adds an append to the next upload. `log` is set for a partition's first one.
+    /// Adds an append to the next upload. `log` is set only for a partition's first append since the last upload.
     fn hold(&self, log: Option<Arc<RelayedLog>>, bytes: usize) {
         let mut held = self.held.lock();
         let is_first = !held.has_appends();

@@ -72,7 +72,8 @@ pub struct TieredStorage {
     cache: Mutex<Cache>,
     /// The limits on running downloads and on queued ones.
     downloads_max: Mutex<(usize, usize)>,
-    /// The last failure of each activity that cleans up after whole topics, until it succeeds.
+    /// The last failure of each activity that cleans up after whole topics. An entry stays until its activity
+    /// succeeds.
     cleanup_failures: Mutex<BTreeMap<Activity, String>>,
     /// The topics whose deletion is still to be recorded in the store.
     deleted_topics: Mutex<BTreeSet<TopicFolder>>,
@@ -81,7 +82,7 @@ pub struct TieredStorage {
     read_saved_end: OnceLock<ReadSavedEnd>,
     /// Signalled to start a round early.
     due: Signal,
-    /// A download or a read of the metadata topic has ended.
+    /// Signalled when a download or a read of the metadata topic has ended.
     loaded: Signal,
     counters: Counters,
     backup_problems: Mutex<Vec<String>>,
@@ -133,7 +134,7 @@ enum Kind {
     StartFollower,
 }
 
-/// Why a task failed. It is retried.
+/// Why a task failed. A failed task is retried.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error(transparent)]
@@ -170,7 +171,7 @@ struct Limits {
     uploads: Permits,
     downloads: Permits,
     housekeeping: Permits,
-    /// One reader at a time for each partition of the metadata topic.
+    /// A semaphore for each partition of the metadata topic, which allows one reader at a time.
     metadata_reads: Mutex<BTreeMap<PartitionIndex, Permits>>,
     upload_rate: Mutex<Throttle>,
     download_rate: Mutex<Throttle>,
@@ -178,7 +179,7 @@ struct Limits {
     led_count: AtomicUsize,
     /// The activities that found everything in order, and skip the rounds before this time.
     idle_until: Mutex<BTreeMap<Activity, MonoTime>>,
-    /// One check of the store's marker at a time.
+    /// Allows one check of the store's owner marker at a time.
     owner_checks: Permits,
     lease: Mutex<Option<Lease>>,
     owner: OwnerCache,
@@ -243,10 +244,9 @@ impl TieredStorage {
     /// Stores the problems of the last backup for `ottla status`, and logs the new ones.
     pub fn set_backup_problems(&self, problems: Vec<String>) {
         let mut known = self.backup_problems.lock();
-        problems
-            .iter()
-            .filter(|problem| !known.contains(problem))
-            .for_each(|problem| tracing::warn!("{problem}"));
+        for problem in problems.iter().filter(|problem| !known.contains(problem)) {
+            tracing::warn!("{problem}");
+        }
         *known = problems;
     }
 
@@ -270,7 +270,7 @@ impl TieredStorage {
         self.jobs.submit_one(Box::new(|context| Box::pin(task(context))));
     }
 
-    /// Returns false if the activity is running already.
+    /// Marks an activity as running. Returns false if it is running already.
     fn begin(&self, activity: Activity) -> bool {
         match activity {
             Activity::Of(partition, kind) => self.partitions.update(partition, |state| state.begin(kind)),
@@ -313,7 +313,7 @@ impl TieredStorage {
                 tracing::info!(%partition, "tiered storage can {} again", kind.verb())
             }
             Ok(_) | Err(Failure::Obsolete | Failure::NotOwner(NotOwner::Unclaimed)) => {}
-            // It is reported once, and not for each task.
+            // Lost ownership is reported once, by the tasks that check it, and not for each task that it stops.
             Err(Failure::NotOwner(_)) if !matches!(kind, Kind::CheckOwner | Kind::CheckLogEnd) => {}
             Err(failure) => {
                 if self.partitions.update(shared.replica(), |state| state.fail(kind, failure.to_string())) {
@@ -373,12 +373,13 @@ impl Context {
         loop {
             let rate = Some(rate(&self.broker)).filter(|rate| *rate < i64::MAX);
             let next_check = throttle.lock().next_check(rate, self.now());
-            match next_check {
-                Some(at) => self.clock.sleep_until(at).await,
-                None => {
-                    return rate.into_iter().for_each(|rate| throttle.lock().take(bytes, rate, self.now()));
+            let Some(at) = next_check else {
+                if let Some(rate) = rate {
+                    throttle.lock().take(bytes, rate, self.now());
                 }
-            }
+                return;
+            };
+            self.clock.sleep_until(at).await;
         }
     }
 

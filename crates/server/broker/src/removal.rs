@@ -1,5 +1,5 @@
-//! Unlinks the files of deleted segments and partitions. Freeing their blocks can keep the disk busy for seconds, so it has
-//! its own thread, which paces it.
+//! Unlinks the files of deleted segments and partitions. Freeing their blocks can keep the disk busy for seconds, so
+//! removal has its own thread, which paces the work.
 //!
 //! After a crash, the next startup finds the files by their suffix.
 
@@ -13,12 +13,13 @@ use storage::disk::{Disk, remove_empty_dir};
 
 use crate::log_dirs::LogDirState;
 
-/// A replica that was parked when its directory was renamed may still create files in it.
+/// How often a directory is emptied before its removal fails. A replica that was parked when its directory was renamed
+/// may still create files in it.
 const DIRECTORY_ATTEMPTS: usize = 10;
-/// A shorter step has not kept the disk busy.
+/// A step that is shorter than this has not kept the disk busy.
 const BUSY_MIN: Duration = Duration::from_millis(1);
 
-/// A file or a partition directory to remove. It may run on any thread.
+/// A file or a partition directory to remove. The removal may run on any thread.
 pub struct Removal {
     disk: Arc<dyn Disk>,
     dir: Arc<LogDirState>,
@@ -61,7 +62,7 @@ impl Removal {
             }
         };
         match self.disk.free_file(path, &after_step) {
-            // Its partition may have been deleted or moved since.
+            // The file may be gone, because its partition may have been deleted or moved since.
             Err(source) if source.kind() != ErrorKind::NotFound => {
                 Err(Error::Io { action: "remove", path: path.to_owned(), source })
             }

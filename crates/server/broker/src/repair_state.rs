@@ -11,7 +11,7 @@
 
 use base::ids::Offset;
 
-/// As the offset to re-fetch from, means that everything in the log is intact.
+/// The offset to re-fetch from if everything in the log is intact, and only records after its end are missing.
 pub(crate) const LOG_END: Offset = Offset(i64::MAX);
 
 /// The repair state of a replica. The offset is that of the first record that must be replaced.
@@ -25,7 +25,9 @@ pub(crate) enum Repair {
     Resigning(Offset),
     /// The broker stays fenced until the controller has marked the replica.
     Incomplete(Offset),
+    /// The metadata has marked the replica as lost. It truncates once a leader has responded to its fetch.
     Truncating(Offset),
+    /// The replica has truncated, and fetches until it has caught up.
     Refetching,
 }
 

@@ -63,7 +63,7 @@ pub struct HostedDir {
     shards: Vec<Arc<ShardQueue>>,
     /// The number of partitions in the directory.
     partitions: usize,
-    /// Whether its partitions have been taken offline after a failure.
+    /// Whether the directory's partitions have been taken offline after a failure.
     is_taken_offline: bool,
 }
 
@@ -88,11 +88,11 @@ pub struct ReplicaManager {
     futures: Vec<PartitionDir>,
     /// The directories that AlterReplicaLogDirs requested for replicas that did not exist yet.
     preferred: BTreeMap<TopicPartition, Arc<LogDirState>>,
-    /// The first metadata update was applied, so a partition that a later one adds cannot have a log yet.
+    /// Whether the first metadata update was applied. A partition that a later update adds cannot have a log yet.
     is_published: bool,
-    /// A log directory is in use for the first time, so it replaces any that is missing.
+    /// Whether a log directory is in use for the first time, and so replaces any directory that is missing.
     has_new_dir: bool,
-    /// Logs were renamed or moved, and the checkpoint files still list them.
+    /// Whether logs were renamed or moved, and the checkpoint files still list them.
     has_stale_checkpoints: bool,
     /// Directory assignments that remain to be sent in AssignReplicasToDirs.
     assignments: Assignments,
@@ -101,8 +101,8 @@ pub struct ReplicaManager {
     alter_partition_manager: Arc<AlterPartitionManager>,
     /// The incarnation id that this process registers with; `None` if it does not register.
     incarnation: Option<Uuid>,
-    /// The metadata has this incarnation's registration. Until then, leadership in the metadata belongs to
-    /// the previous incarnation, whose logs may have been longer, and is ignored.
+    /// Whether the metadata has this incarnation's registration. Until then, leadership in the metadata belongs to the
+    /// previous incarnation, whose logs may have been longer, and is ignored.
     is_registered: bool,
 }
 
@@ -164,7 +164,8 @@ impl ReplicaManager {
 
     /// Prevents this node from leading until the metadata has its registration as `incarnation`.
     pub fn lead_only_as(&mut self, incarnation: Uuid) {
-        (self.incarnation, self.is_registered) = (Some(incarnation), false);
+        self.incarnation = Some(incarnation);
+        self.is_registered = false;
     }
 
     /// Replaces the function that creates logs.
@@ -208,10 +209,14 @@ impl ReplicaManager {
         let is_registered =
             self.incarnation.is_none_or(|id| own.is_some_and(|broker| broker.incarnation_id == id));
         let is_newly_registered = !std::mem::replace(&mut self.is_registered, is_registered) && is_registered;
+
+        // Configs come first, because new logs are created with them and new topics must never be unchecked.
         self.alter_partition_manager.set_image(image.clone());
         self.apply_broker_configs(&image, delta);
         self.broker.durable_topics.on_metadata_update(&image, delta);
         self.broker.schema_checks().on_metadata_update(&image, delta, &self.broker.layers());
+
+        // A topic that is created again under its old name is removed now, because the new logs need its directories.
         let before = self.broker.image();
         assert!(before.offset() <= image.offset(), "older metadata would delete the logs of newer topics");
         let deleted = delta.topics_deleted.iter();
@@ -222,75 +227,16 @@ impl ReplicaManager {
             self.remove_topic(topic, now);
         }
         self.rewrite_stale_checkpoints(&write_checkpoints);
-        let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
-        let restore = |topic: &Topic| image.topic_config(&topic.name).get(RESTORE)?.parse::<Restore>().ok();
-        created
-            .clone()
-            .filter_map(restore)
-            .for_each(|restore| self.broker.producer_ids().discard_below(restore.producer_id));
-        let created = created.flat_map(|topic| topic.partitions.keys().map(move |index| (topic, *index)));
-        let changed = delta.partitions_changed.iter();
-        let changed = changed.filter_map(|(id, index)| Some((image.topic_by_id(*id)?, *index)));
-        let (mut new, mut configs, mut reassigned) = (Vec::new(), BTreeMap::new(), Vec::new());
-        let mut touched = Vec::new();
-        for (topic, index) in created.chain(changed) {
-            if topic.partition(index).is_some_and(|partition| self.is_assigned_here(partition)) {
-                touched.push((topic.id, index));
-                new.extend(self.host(&image, topic, index, &mut configs, now));
-            } else if self.broker.hosted(topic.id, index).is_some() {
-                reassigned.push((topic, index));
-            }
-        }
-        if !self.is_published {
-            self.drop_unassigned_repairs(&image);
-        }
-        self.repairs.persist();
-        self.rename_strays(now);
-        self.rewrite_stale_checkpoints(&write_checkpoints);
-        self.create(new, now);
-        for (id, index) in touched {
-            if let Some(handle) = self.broker.hosted(id, index) {
-                self.review(&image, &handle);
-            }
-        }
-        if is_newly_registered || delta.features_changed || !delta.configs_changed.is_empty() {
-            self.dirs.iter().for_each(|dir| dir.state.request_review());
-        }
-        if is_newly_registered {
-            image.topics().for_each(|topic| self.configure(&image, topic));
-        }
-        for resource in &delta.configs_changed {
-            if resource.kind == ResourceType::Topic
-                && let Some(topic) = image.topic_by_name(&resource.name)
-            {
-                self.configure(&image, topic);
-                if let Some(stop) = image.topic_mirror(&topic.name).and_then(|mirror| mirror.stop) {
-                    self.broker.producer_ids().discard_below(ProducerId(stop.skipped_producer_ids.end));
-                }
-            }
-        }
+
+        let reassigned = self.host_assigned_replicas(&image, delta, now, &write_checkpoints);
+        self.reconfigure_topics(&image, delta, is_newly_registered);
         assert!(!self.has_unclaimed(), "every startup log is hosted or renamed by the first update");
         self.is_published = true;
-        let held = self.broker.failover().record_crashes(&before, &image, delta, now);
-        self.broker.publish_image(&self.writer, image.clone());
-        // After the image is published: the deletion of a topic that it still has is not recorded.
-        for topic in delta.topics_deleted.keys().filter_map(|id| before.topic_by_id(*id)) {
-            self.record_remote_deletion(&before, topic);
-        }
-        held.iter().for_each(|response| response.expire());
-        self.broker.groups().on_metadata_update(&self.broker, delta);
-        TransactionCoordinators::on_metadata_update(&self.broker, delta);
-        if let Some(shares) = self.broker.shares() {
-            shares.on_metadata_update(&self.broker, delta);
-        }
-        // After the coordinators know their partitions, because these responses may send clients to them.
-        self.broker.auto_creation().release(&image);
-        self.notify_active_brokers(&image, delta);
-        if !delta.is_empty() {
-            self.broker.mirrors().notify();
-        }
-        self.count_isr_changes(&before, &image, delta);
+
+        self.publish_and_notify(&before, &image, delta, now);
         self.resume_moves(now);
+
+        // The other replicas are removed only now, when no request is routed to them any more.
         for (topic, _) in deleted_topics {
             self.remove_topic(topic, now);
         }
@@ -299,6 +245,105 @@ impl ReplicaManager {
             self.remove_replica(topic, index, now);
         }
         self.rewrite_stale_checkpoints(&write_checkpoints);
+    }
+
+    /// Updates, adopts or creates the log of each new or changed partition that is assigned to this broker. Returns the
+    /// hosted partitions that are no longer assigned to it.
+    fn host_assigned_replicas<'a>(
+        &mut self,
+        image: &'a Image,
+        delta: &Delta,
+        now: Now,
+        write_checkpoints: &impl Fn(&Broker),
+    ) -> Vec<(&'a Topic, PartitionIndex)> {
+        // The producer ids in a restored topic must not be given out again.
+        let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
+        let restore_of =
+            |topic: &Topic| image.topic_config(&topic.name).get(RESTORE)?.parse::<Restore>().ok();
+        for restore in created.clone().filter_map(restore_of) {
+            self.broker.producer_ids().discard_below(restore.producer_id);
+        }
+
+        let created = created.flat_map(|topic| topic.partitions.keys().map(move |index| (topic, *index)));
+        let changed = delta.partitions_changed.iter();
+        let changed = changed.filter_map(|(id, index)| Some((image.topic_by_id(*id)?, *index)));
+        let mut to_create = Vec::new();
+        let mut configs = BTreeMap::new();
+        let mut assigned = Vec::new();
+        let mut reassigned = Vec::new();
+        for (topic, index) in created.chain(changed) {
+            if topic.partition(index).is_some_and(|partition| self.is_assigned_here(partition)) {
+                assigned.push((topic.id, index));
+                to_create.extend(self.host(image, topic, index, &mut configs, now));
+            } else if self.broker.hosted(topic.id, index).is_some() {
+                reassigned.push((topic, index));
+            }
+        }
+
+        // Incomplete replicas are recorded, and the names of stray logs are freed, before any log is created.
+        if !self.is_published {
+            self.drop_unassigned_repairs(image);
+        }
+        self.repairs.persist();
+        self.rename_strays(now);
+        self.rewrite_stale_checkpoints(write_checkpoints);
+        self.create(to_create, now);
+
+        for (id, index) in assigned {
+            if let Some(handle) = self.broker.hosted(id, index) {
+                self.review(image, &handle);
+            }
+        }
+        reassigned
+    }
+
+    /// Applies changed topic configs. The registration of this incarnation affects all topics, because only then may
+    /// this broker lead.
+    fn reconfigure_topics(&self, image: &Image, delta: &Delta, is_newly_registered: bool) {
+        if is_newly_registered || delta.features_changed || !delta.configs_changed.is_empty() {
+            self.dirs.iter().for_each(|dir| dir.state.request_review());
+        }
+        if is_newly_registered {
+            image.topics().for_each(|topic| self.configure(image, topic));
+        }
+
+        for resource in &delta.configs_changed {
+            if resource.kind == ResourceType::Topic
+                && let Some(topic) = image.topic_by_name(&resource.name)
+            {
+                self.configure(image, topic);
+                if let Some(stop) = image.topic_mirror(&topic.name).and_then(|mirror| mirror.stop) {
+                    self.broker.producer_ids().discard_below(ProducerId(stop.skipped_producer_ids.end));
+                }
+            }
+        }
+    }
+
+    /// Makes `image` visible to request handlers, and then tells everything that follows the metadata.
+    fn publish_and_notify(&self, before: &Image, image: &Arc<Image>, delta: &Delta, now: Now) {
+        let delayed_responses = self.broker.failover().record_crashes(before, image, delta, now);
+        self.broker.publish_image(&self.writer, image.clone());
+
+        // Tiered storage ignores the deletion of a topic that the published image still has, so this comes second.
+        for topic in delta.topics_deleted.keys().filter_map(|id| before.topic_by_id(*id)) {
+            self.record_remote_deletion(before, topic);
+        }
+        delayed_responses.iter().for_each(|response| response.expire());
+
+        self.broker.groups().on_metadata_update(&self.broker, delta);
+        TransactionCoordinators::on_metadata_update(&self.broker, delta);
+        if let Some(shares) = self.broker.shares() {
+            shares.on_metadata_update(&self.broker, delta);
+        }
+
+        // These responses may send clients to the coordinators, so the coordinators learn their partitions first.
+        self.broker.auto_creation().release(image);
+
+        self.notify_active_brokers(image, delta);
+        if !delta.is_empty() {
+            self.broker.mirrors().notify();
+        }
+        self.count_isr_changes(before, image, delta);
     }
 
     /// Releases all partitions. Each log arrives at the receiver once its shard has run the operations
@@ -340,7 +385,10 @@ impl ReplicaManager {
         let node = self.broker.node();
         for (topic, index) in &delta.partitions_changed {
             let [before, after] = [before, image].map(|image| {
-                image.partition(*topic, *index).filter(|one| one.leader == node).map(|one| one.isr.len())
+                image
+                    .partition(*topic, *index)
+                    .filter(|partition| partition.leader == node)
+                    .map(|partition| partition.isr.len())
             });
             if let (Some(before), Some(after)) = (before, after) {
                 self.broker.metrics().count_isr(before, after);
@@ -401,12 +449,14 @@ impl ReplicaManager {
             handle.shard.submit_one(Op::LeaderAndIsr(handle.slot, leader_and_isr));
             return None;
         }
+
         let name = TopicPartition::new(topic.name.as_ref(), index.0);
         if let Some(log) = self.claim_startup_log(&name, topic, now) {
             let dir = self.dir_of(&log.dir()).expect("a startup log is in a log directory");
             self.adopt_existing(log, NewPartition { topic, index, dir, config });
             return None;
         }
+
         let assigned = partition.directory(self.broker.node()).unwrap_or(DirectoryId::UNASSIGNED);
         let Some(dir) = self.choose_dir(assigned, &name, self.is_new(topic.id, index)) else {
             tracing::warn!(partition = %name, directory = %assigned, "not creating the log: it may exist in an offline directory");
@@ -416,12 +466,14 @@ impl ReplicaManager {
             self.leave_offline(&name, assigned);
             return None;
         }
+
         self.check_replaced_disk(&name, assigned);
         if let Some(log) = self.promote(&name, topic.id, dir, now) {
             self.adopt_existing(log, NewPartition { topic, index, dir, config });
             return None;
         }
-        // Counted now, so that the next placement in this update sees it.
+
+        // The partition is counted before its log exists, so that the next placement in this update sees it.
         self.dirs[dir].partitions += 1;
         Some(NewPartition { topic, index, dir, config })
     }
@@ -438,6 +490,7 @@ impl ReplicaManager {
                 config: new.config.log.clone(),
             }
         };
+
         let created = (self.create_logs)(new.iter().map(spec).collect(), now);
         for (new, created) in new.into_iter().zip(created) {
             self.dirs[new.dir].partitions -= 1;
@@ -464,6 +517,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Hands a log to a shard of its directory, and adds the partition to the broker's table.
     fn adopt(&mut self, mut log: Log, new: NewPartition<'_>) {
         let NewPartition { topic, index, dir, config } = new;
         let partition = topic.partition(index).expect("the partition is of this topic");
@@ -473,14 +527,18 @@ impl ReplicaManager {
         let hash = topic.id.0.as_u128() as usize ^ index.0 as usize;
         let shard = dir.shards[hash % dir.shards.len()].clone();
         let slot = shard.reserve();
+
         log.open_tiered(config.tiering);
         let reader = log.reader();
         let (name, state) = (topic.name.clone(), dir.state.clone());
         let shared = Arc::new(PartitionShared::new(topic.id, name, index, &leader_and_isr, reader, state));
-        self.broker.tiered_storage().into_iter().for_each(|tiers| _ = shared.tiers.set(tiers.clone()));
+        if let Some(tiers) = self.broker.tiered_storage() {
+            _ = shared.tiers.set(tiers.clone());
+        }
         if let Some(relay) = self.broker.relay() {
             shared.relay.get_or_init(|| relay.clone());
         }
+
         let is_tiered = config.tiering.is_some();
         // The partitions of a topic that is created now have nothing in the store, unless a mirror creates a
         // deleted topic again, with the same id.
@@ -490,9 +548,11 @@ impl ReplicaManager {
         if is_tiered && !is_created && self.broker.tiered_storage().is_some() {
             shared.advance_store_check(CheckEvent::Required);
         }
+
         if DurableTopics::are_relevant_to(&topic.name) {
             shared.durable_topics.get_or_init(|| self.broker.durable_topics.clone());
         }
+
         self.repairs.adopt(&shared, !self.is_published);
         let (config, alter_partition_manager) = (config.log, self.alter_partition_manager.clone());
         let adopt =

@@ -59,7 +59,7 @@ fn is_listed(image: &Image, config: &str, (topic, index): TopicIdPartition, node
     let configs = image.topic_config(&topic.name);
     let own = format!("{index}:{node}");
     let listed = configs.get(config);
-    listed.is_some_and(|listed| listed.split(',').map(str::trim).any(|one| one == "*" || one == own))
+    listed.is_some_and(|listed| listed.split(',').map(str::trim).any(|entry| entry == "*" || entry == own))
 }
 
 #[cfg(test)]

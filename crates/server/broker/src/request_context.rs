@@ -11,9 +11,9 @@ use protocol::request::RequestHeader;
 pub struct ListenerContext {
     /// The listener name, such as `PLAINTEXT`.
     pub name: String,
-    /// Its advertised address.
+    /// The listener's advertised address.
     pub advertised: Advertised,
-    /// Whether it is in `controller.listener.names`, and so serves the controller APIs.
+    /// Whether the listener is in `controller.listener.names`, and so serves the controller APIs.
     pub is_controller: bool,
 }
 
@@ -40,10 +40,10 @@ impl Advertised {
 /// The addresses and listener of a connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionContext {
-    /// The listener that accepted it.
+    /// The listener that accepted the connection.
     pub listener: Arc<ListenerContext>,
     /// The local address that the client connected to.
-    pub dialled: SocketAddr,
+    pub local_address: SocketAddr,
     /// The client's address.
     pub peer: IpAddr,
     /// `peer` in Java's `InetAddress` format, which Kafka stores as a group member's client host.
@@ -60,17 +60,17 @@ pub struct RequestContext {
 }
 
 impl ConnectionContext {
-    /// Creates the context of a connection from `peer` to the local address `dialled`.
-    pub fn new(listener: Arc<ListenerContext>, dialled: SocketAddr, peer: IpAddr) -> Self {
-        Self { listener, dialled, peer, host: format!("/{}", security::acl::java_address(peer)).into() }
+    /// Creates the context of a connection from `peer` to the local address `local_address`.
+    pub fn new(listener: Arc<ListenerContext>, local_address: SocketAddr, peer: IpAddr) -> Self {
+        Self { listener, local_address, peer, host: format!("/{}", security::acl::java_address(peer)).into() }
     }
 
     /// Returns the host and port that are advertised to this client for this node.
     pub fn own_endpoint(&self) -> (String, i32) {
         let Advertised { host, port } = &self.listener.advertised;
         // An IPv4 client on a dual-stack socket gets an IPv4 address.
-        let host = host.clone().unwrap_or_else(|| self.dialled.ip().to_canonical().to_string());
-        (host, i32::from(port.unwrap_or(self.dialled.port())))
+        let host = host.clone().unwrap_or_else(|| self.local_address.ip().to_canonical().to_string());
+        (host, i32::from(port.unwrap_or(self.local_address.port())))
     }
 }
 
@@ -89,8 +89,9 @@ mod tests {
             let advertised = Advertised::of(&read(own)[0], advertised.as_deref());
             let listener =
                 Arc::new(ListenerContext { name: "L".to_owned(), advertised, is_controller: false });
-            let dialled = "[::ffff:10.0.0.7]:9092".parse().unwrap();
-            let (host, port) = ConnectionContext::new(listener, dialled, dialled.ip()).own_endpoint();
+            let local_address = "[::ffff:10.0.0.7]:9092".parse().unwrap();
+            let (host, port) =
+                ConnectionContext::new(listener, local_address, local_address.ip()).own_endpoint();
             assert_eq!(format!("{host}:{port}"), expect, "{own}");
         };
         check("L://localhost:9092", None, "localhost:9092");

@@ -18,7 +18,7 @@ use crate::handler_context::Call;
 
 /// The logger, which is also the target of its events.
 pub(crate) const REQUEST_LOGGER: &str = "kafka.request.logger";
-/// The names in a larger request are not looked for, unless it is a Produce.
+/// A request above this size is not decoded for its names, unless it is a Produce.
 const DECODED_BYTES_MAX: usize = 1 << 20;
 const NAMES_MAX: usize = 20;
 const NAME_BYTES_MAX: usize = 256;
@@ -45,7 +45,7 @@ pub(crate) struct LoggedRequest {
 }
 
 impl LoggedRequest {
-    /// Returns `None` while the logger is off.
+    /// Starts the log line of a request. Returns `None` while the logger is off.
     #[inline]
     pub(crate) fn of(call: &Call<'_>, request_bytes: usize) -> Option<Box<Self>> {
         tracing::enabled!(target: REQUEST_LOGGER, tracing::Level::DEBUG)
@@ -107,12 +107,16 @@ fn names_in(call: &Call<'_>) -> BTreeSet<String> {
     let header = &call.context.header;
     let image = call.broker.image();
     let name_of = |id: TopicId| image.topic_by_id(id).map(|topic| topic.name.to_string());
+
     let mut names = BTreeSet::new();
     if header.api_key == protocol::api::ApiKey::PRODUCE {
         if let Ok(Request::Produce(request)) = call.decode_any() {
             names.extend(request.transactional_id);
             names.extend(
-                request.topic_data.into_iter().map(|one| name_of(TopicId(one.topic_id)).unwrap_or(one.name)),
+                request
+                    .topic_data
+                    .into_iter()
+                    .map(|topic| name_of(TopicId(topic.topic_id)).unwrap_or(topic.name)),
             );
         }
     } else if call.body.remaining() <= DECODED_BYTES_MAX

@@ -19,9 +19,9 @@ use crate::request_log::{LoggedRequest, PhaseTimes};
 #[derive(Default)]
 pub(crate) struct RequestTiming {
     requests: VecDeque<TimedRequest>,
-    /// How many of the newest have started in the connection's current turn.
+    /// How many of the newest requests have started in the connection's current turn.
     unhandled: usize,
-    /// How many of the oldest have been responded to.
+    /// How many of the oldest requests have been responded to.
     responded: usize,
     /// The last response, and when the connection took it.
     last_response: Option<(ApiKey, MonoTime)>,
@@ -71,10 +71,12 @@ impl RequestTiming {
         if self.unhandled == 0 && self.responded == 0 {
             return;
         }
+
         let now = clock();
         for request in self.requests.iter_mut().rev().take(std::mem::take(&mut self.unhandled)) {
             request.handled = now;
         }
+
         for _ in 0..std::mem::take(&mut self.responded) {
             let request = self.requests.pop_front().expect("only a started request is responded to");
             let times = PhaseTimes {

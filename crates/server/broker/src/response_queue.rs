@@ -66,7 +66,7 @@ struct Ring {
     first: u64,
     /// One slot per ticket, up to the newest fulfilled one.
     slots: VecDeque<Option<Reply>>,
-    /// The connection has been woken or is running, and will poll before it sleeps.
+    /// Whether the connection has been woken or is running, and so will poll before it sleeps.
     awake: bool,
 }
 
@@ -87,14 +87,14 @@ impl Tickets {
         self.expiring.push_back((ticket, at, request));
     }
 
-    /// Returns the number of tickets whose replies [`Tickets::look`] has not collected.
+    /// Returns the number of tickets whose replies [`Tickets::collect_ready`] has not collected.
     pub fn outstanding(&self) -> usize {
         (self.next - self.first) as usize
     }
 
     /// Appends the replies that can be sent to `ready`. After this call, the connection is woken again when
     /// its oldest ticket is fulfilled.
-    pub fn look(&mut self, replies: &Replies, ready: &mut VecDeque<Reply>) {
+    pub fn collect_ready(&mut self, replies: &Replies, ready: &mut VecDeque<Reply>) {
         let mut ring = replies.ring();
         ring.awake = false;
         while let Some(reply) = ring.slots.front_mut().and_then(Option::take) {
@@ -104,6 +104,7 @@ impl Tickets {
         }
         self.first = ring.first;
         drop(ring);
+
         // An expiring request refers back to the replies, so it is dropped outside the lock.
         while self.expiring.front().is_some_and(|(ticket, ..)| ticket.0 < self.first) {
             self.expiring.pop_front();
@@ -150,6 +151,7 @@ impl Replies {
         if ring.slots.len() <= index {
             ring.slots.resize_with(index + 1, || None);
         }
+
         if ring.slots[index].is_some() {
             return false;
         }
@@ -163,13 +165,13 @@ impl Replies {
     }
 
     /// Stores a request's reply and wakes the connection if necessary.
-    pub fn answer(&self, ticket: Ticket, reply: Reply) {
+    pub fn fulfil_and_wake(&self, ticket: Ticket, reply: Reply) {
         if self.fulfil(ticket, reply) {
             self.wake();
         }
     }
 
-    /// Suppresses wake-ups until the next [`Tickets::look`], because the connection is running.
+    /// Suppresses wake-ups until the next [`Tickets::collect_ready`], because the connection is running.
     pub fn stay_awake(&self) {
         self.ring().awake = true;
     }
@@ -203,7 +205,7 @@ mod tests {
 
     fn poll(tickets: &mut Tickets, replies: &Replies) -> String {
         let mut ready = VecDeque::new();
-        tickets.look(replies, &mut ready);
+        tickets.collect_ready(replies, &mut ready);
         let text = |reply| match reply {
             Reply::Send(output) => String::from_utf8(output.to_bytes().unwrap().to_vec()).unwrap(),
             Reply::Silent => "-".to_owned(),
@@ -222,11 +224,11 @@ mod tests {
     fn replies_are_released_in_request_order() {
         let (count, mut tickets, replies) = connection();
         let [a, b, c, _d] = [tickets.issue(), tickets.issue(), tickets.issue(), tickets.issue()];
-        replies.answer(c, send("c"));
-        replies.answer(b, Reply::Silent);
+        replies.fulfil_and_wake(c, send("c"));
+        replies.fulfil_and_wake(b, Reply::Silent);
         assert_eq!(poll(&mut tickets, &replies), "");
         assert_eq!(count.0.load(Ordering::Relaxed), 0, "nothing could go out yet");
-        replies.answer(a, send("a"));
+        replies.fulfil_and_wake(a, send("a"));
         assert_eq!(poll(&mut tickets, &replies), "a-c");
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
         assert_eq!(tickets.outstanding(), 1);
@@ -237,7 +239,7 @@ mod tests {
         let (count, mut tickets, replies) = connection();
         for (polls, expect) in [(true, 1), (false, 2), (true, 2), (true, 3)] {
             let ticket = tickets.issue();
-            replies.answer(ticket, Reply::Silent);
+            replies.fulfil_and_wake(ticket, Reply::Silent);
             assert_eq!(count.0.load(Ordering::Relaxed), expect);
             if polls {
                 poll(&mut tickets, &replies);
@@ -250,10 +252,10 @@ mod tests {
         let (count, mut tickets, replies) = connection();
         let [a, b] = [tickets.issue(), tickets.issue()];
         replies.stay_awake();
-        replies.answer(a, send("a"));
+        replies.fulfil_and_wake(a, send("a"));
         assert_eq!(poll(&mut tickets, &replies), "a");
         assert_eq!(count.0.load(Ordering::Relaxed), 0);
-        replies.answer(b, send("b"));
+        replies.fulfil_and_wake(b, send("b"));
         assert_eq!(count.0.load(Ordering::Relaxed), 1, "it has polled since");
     }
 
@@ -261,10 +263,10 @@ mod tests {
     fn second_reply_is_dropped() {
         let (_, mut tickets, replies) = connection();
         let ticket = tickets.issue();
-        replies.answer(ticket, send("first"));
-        replies.answer(ticket, send("second"));
+        replies.fulfil_and_wake(ticket, send("first"));
+        replies.fulfil_and_wake(ticket, send("second"));
         assert_eq!(poll(&mut tickets, &replies), "first");
-        replies.answer(ticket, send("third"));
+        replies.fulfil_and_wake(ticket, send("third"));
         assert_eq!(poll(&mut tickets, &replies), "");
     }
 
@@ -272,7 +274,7 @@ mod tests {
 
     impl Expire for TimesOut {
         fn expire(&self) {
-            self.0.answer(self.1, send("timed out"));
+            self.0.fulfil_and_wake(self.1, send("timed out"));
         }
     }
 

@@ -42,7 +42,7 @@ pub(crate) use checked_topic::CheckedTopic;
 use registry::SchemaRegistry;
 pub(crate) use statistics::Sender;
 
-/// The most sentences for `ottla status`.
+/// The maximum number of sentences for `ottla status`.
 const NOTICES_MAX: usize = 10;
 const NO_REGISTRY: &str =
     "the broker has no schema registry: set confluent.schema.registry.url, or add registry to ottla.services";
@@ -51,14 +51,14 @@ const NO_REGISTRY: &str =
 #[derive(Default)]
 pub struct SchemaChecks {
     registry: Arc<OnceLock<Arc<dyn SchemaRegistry>>>,
-    /// Whether `topics` has any, so that a broker without them takes no lock.
+    /// Whether `topics` has any entry, so that a broker without schema validation takes no lock.
     has_topics: AtomicBool,
     topics: RwLock<BTreeMap<TopicId, Arc<CheckedTopic>>>,
     waiting_bytes: Arc<AtomicUsize>,
     waiting_bytes_max: OnceLock<usize>,
 }
 
-/// The share of one request in the bytes that wait for the registry. It is released on drop.
+/// One request's share of the bytes that wait for the registry. The share is released on drop.
 pub(crate) struct WaitingBytes {
     total: Arc<AtomicUsize>,
     bytes: usize,
@@ -128,7 +128,7 @@ impl SchemaChecks {
         Ok(())
     }
 
-    /// Follows the topics' configs. It must run before `image` is published, so that a new topic is never unchecked.
+    /// Follows the topics' configs. This must run before `image` is published, so that a new topic is never unchecked.
     pub(crate) fn on_metadata_update(&self, image: &Image, delta: &Delta, layers: &Layers) {
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
         let configured = delta.configs_changed.iter().filter(|resource| resource.kind == ResourceType::Topic);
@@ -193,10 +193,11 @@ fn rules_of(topic: &Topic, image: &Image, layers: &Layers) -> Option<ValidationR
     if !overrides.iter().any(|(name, value)| turns_on(name, value)) {
         return None;
     }
+
     let rules =
         layers.topic_config(&to_properties(&overrides)).and_then(|config| ValidationRules::of(&config));
     rules.unwrap_or_else(|error| {
-        // Another program's controller may have accepted them.
+        // The controller of another program, such as Apache Kafka, may have accepted these configs.
         tracing::error!(topic = %topic.name, %error, "the topic's configs are invalid; schemas are not validated");
         None
     })

@@ -31,7 +31,7 @@ const STEP_BYTES: usize = 1 << 20;
 const SUSPECT_BYTES: usize = 4 << 20;
 /// The minimum cost of a step, so that many small logs are rate-limited too.
 const STEP_COST_MIN: usize = 16 << 10;
-/// Passes after the first use this fraction of the rate.
+/// Passes after the first divide the configured rate by this.
 const LATER_PASS_DIVISOR: i64 = 16;
 const IDLE_MS: i64 = 1_000;
 /// The backoff between two attempts to repair the same batch.
@@ -54,6 +54,7 @@ pub struct Scrubber {
 impl Scrubber {
     /// Runs one step. Returns when to call it again.
     pub fn run(&mut self, broker: &Arc<Broker>, now: Now) -> MonoTime {
+        // `count` clears the flag of every directory, whereas `any` would stop at the first.
         let dirs = broker.log_dirs();
         if dirs.iter().filter(|dir| dir.has_suspects.swap(false, Ordering::AcqRel)).count() > 0 {
             for handle in sorted_partitions(broker) {
@@ -63,12 +64,15 @@ impl Scrubber {
                 }
             }
         }
+
         self.retry_repairs(broker, now);
         self.missing_segments.check(broker, now);
         enforce_quarantine_limit(broker);
         self.continue_pass(broker, now).unwrap_or(now.mono.plus_ms(IDLE_MS))
     }
 
+    /// Verifies the next step of the pass over all logs, and begins a new pass when one is due. Returns when to
+    /// continue, or `None` if no pass is in progress.
     fn continue_pass(&mut self, broker: &Arc<Broker>, now: Now) -> Option<MonoTime> {
         let config = broker.config();
         let rate = Some(config.ottla_scrub_bytes_per_second).filter(|rate| *rate > 0)?;
@@ -82,31 +86,39 @@ impl Scrubber {
                 .filter(|(_, ends)| ends.log_start < ends.log_end)
                 .map(|(id, ends)| (id, ends.log_start, ends.log_end))
                 .collect();
-            (self.passes, self.pass_ended) = (self.passes + 1, now.mono);
+            self.passes += 1;
+            self.pass_ended = now.mono;
             broker.log_dirs().iter().for_each(|dir| dir.has_quarantined.store(true, Ordering::Release));
         }
+
         let rate = if self.passes > 1 { rate / LATER_PASS_DIVISOR } else { rate };
         if let Some(at) = self.throttle.next_check(Some(rate), now) {
             return Some(at);
         }
+
         let mut cost = 0;
         while cost < STEP_BYTES
             && let Some((replica, from, end)) = self.pass.pop()
         {
             let Some(handle) = broker.hosted(replica.0, replica.1) else { continue };
             let (bytes, next) = self.verify(broker, &handle, from, STEP_BYTES, now);
+
+            // A segment's indexes are checked once its last batch has been verified.
             let segment_end = handle.shared.reader().segment_range(from).end.min(end);
             if next.is_none_or(|next| next >= segment_end) {
                 indexes::check(&handle, from, now);
             }
             self.pass.extend(next.filter(|next| *next < end).map(|next| (replica, next, end)));
-            (cost, self.pass_ended) = (cost + bytes.max(STEP_COST_MIN), now.mono);
+            cost += bytes.max(STEP_COST_MIN);
+            self.pass_ended = now.mono;
         }
+
         self.throttle.take(cost, rate, now);
         (!self.pass.is_empty()).then_some(now.mono)
     }
 
-    /// Returns the bytes read and where to continue.
+    /// Verifies batches from offset `from`, and starts the repair of a corrupt one. Returns the bytes read and where
+    /// to continue.
     fn verify(
         &mut self,
         broker: &Arc<Broker>,
@@ -138,7 +150,7 @@ impl Scrubber {
             let Ok(handle) = broker.partition(replica.0, replica.1) else { return false };
             match handle.shared.repair() {
                 Repair::Intact if *at < now.mono => {
-                    // The rest of the log is still unverified.
+                    // The batch is repaired, but the rest of the log is still unverified.
                     self.pass.push((*replica, *offset, handle.shared.reader().ends().log_end));
                     return false;
                 }
@@ -160,12 +172,14 @@ fn sorted_partitions(broker: &Broker) -> Vec<PartitionHandle> {
     handles
 }
 
+/// Deletes quarantined records: the oldest ones on a full disk, and those beyond `ottla.quarantine.max.bytes`.
 fn enforce_quarantine_limit(broker: &Broker) {
     for dir in broker.log_dirs().iter().filter(|dir| dir.is_online() && dir.is_full()) {
         if let Some(Err(error)) = dir.disk().map(|disk| quarantine::remove_oldest(disk, dir.path())) {
             tracing::warn!(%error, "cannot delete quarantined records");
         }
     }
+
     let max_bytes = broker.config().ottla_quarantine_max_bytes.unsigned_abs();
     for dir in broker
         .log_dirs()

@@ -1,4 +1,4 @@
-//! The value of [`base::config::SERVICE_URLS`].
+//! The addresses of the process's services, which are the value of the config [`base::config::SERVICE_URLS`].
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! A client connection above the framing layer: decides when each request may start, and returns the
 //! responses in order.
 //!
-//! Kafka processes one request per connection at a time, and clients rely on that. Here consecutive Produce
-//! requests are pipelined, because the shards preserve their order. Any other request is a barrier: it starts
-//! when all earlier requests have completed, and no later request starts before it completes. Nor does one start
-//! while a Produce request waits for the schema registry.
+//! Kafka processes one request per connection at a time, and clients rely on that. Here consecutive Produce requests
+//! are pipelined, because the shards preserve their order. Any other request is a barrier: it starts when all earlier
+//! requests have completed, and no later request starts before it completes. No request starts while a Produce request
+//! waits for the schema registry, either.
 //!
 //! ```text
 //!   P P P | M | F…………(parked)……… | P P
@@ -44,8 +44,8 @@ use crate::shard::ShardOps;
 
 /// The maximum number of Produce requests in flight per connection.
 const MAX_IN_FLIGHT_PRODUCES: usize = 256;
-/// The same once it has written to a relayed partition. librdkafka sends a request for each partition every 5 ms, and
-/// each waits half a second.
+/// The maximum once the connection has written to a partition that replicates through the object store. librdkafka
+/// sends a request for each partition every 5 ms, and each request waits half a second.
 const MAX_IN_FLIGHT_RELAYED_PRODUCES: usize = 4096;
 
 /// The state of one client connection.
@@ -56,12 +56,12 @@ pub struct BrokerSession {
     tickets: Tickets,
     /// Replies that are ready to send.
     ready: VecDeque<Reply>,
-    /// Replies may have arrived since the last poll.
+    /// Whether replies may have arrived since the last poll.
     must_poll: bool,
     connection_state: ConnectionState,
     /// A barrier request that waits for the earlier ones to complete.
     deferred: Option<Arrived>,
-    /// The request in flight is a barrier.
+    /// Whether the request in flight is a barrier.
     is_barrier: bool,
     /// The request in flight, if it is audited.
     audited: Option<Box<AuditedRequest>>,
@@ -94,7 +94,7 @@ impl BrokerSession {
             must_poll: false,
             connection_state: ConnectionState {
                 ops: ShardOps::default(),
-                heard: None,
+                heartbeat_sender: None,
                 parked: None,
                 fetch_table: None,
                 held: None,
@@ -125,8 +125,8 @@ impl BrokerSession {
         self.connection_state.login = Some(Box::new(LoginState::new(listener, now)));
     }
 
-    /// Asserts that its parked fetch, if it has one, has missed no change of its partitions. For the simulator: that
-    /// holds only while no shard is running.
+    /// Asserts that the connection's parked fetch, if it has one, has missed no change of its partitions. This is for
+    /// the simulator, because it holds only while no shard is running.
     pub fn assert_fetch_is_current(&self) {
         if let Some(parked) = &self.connection_state.parked {
             parked.assert_current();
@@ -142,6 +142,7 @@ impl BrokerSession {
                 .inspect_err(|cause| access.audit_login(caller, "SASL", Err(cause)))
                 .map_err(Close)?;
         }
+
         if caller.is_restricted && !access.is_loaded() && permission != Permission::BeforeLogin {
             let cause = format!(
                 "only super users are served until the ACLs are loaded; if {} is a node, add it to super.users",
@@ -187,6 +188,7 @@ impl BrokerSession {
                 state.software.as_deref(),
             );
         }
+
         state.activity.add(Measure::Requests, 1);
         state.activity.add(Measure::BytesIn, size as u64);
     }
@@ -197,6 +199,7 @@ impl BrokerSession {
         if throttle_ms > 0 {
             activity.add(Measure::ThrottleMs, throttle_ms.into());
         }
+
         let Some((api, response)) = self.timing.on_response(response, throttle_ms).zip(response) else {
             return;
         };
@@ -227,6 +230,7 @@ impl BrokerSession {
         }
     }
 
+    /// Routes a request, checks the connection's login and the API's permission, and calls the handler.
     fn start(&mut self, request: Arrived, now: Now) -> Result<(), Close> {
         let Arrived { header, body, frame, at: arrived_at } = request;
         let size = frame.bytes.len();
@@ -240,6 +244,7 @@ impl BrokerSession {
                 Close(format!("{reason}; client id '{}'", header.client_id.as_deref().unwrap_or_default()))
             })?
         };
+
         self.admit(&header, permission, now)?;
         if self.broker.is_withdrawn()
             && !self.connection.listener.is_controller
@@ -249,10 +254,12 @@ impl BrokerSession {
                 "a log directory does not respond, and other brokers have taken over".to_owned(),
             ));
         }
+
         self.count_against_quotas(&header, permission, size, now);
         self.is_barrier = header.api_key != ApiKey::PRODUCE;
         self.count_request(&header, size);
         self.stay_awake();
+
         let call = Call {
             broker: &self.broker,
             context: RequestContext { connection: self.connection.clone(), header },
@@ -273,6 +280,8 @@ impl BrokerSession {
         if self.is_barrier && permission.is_administrative() && self.broker.access().is_auditing() {
             self.audited = Some(AuditedRequest::of(&call));
         }
+
+        // These two kinds of permission are checked here. The handlers check the others, resource by resource.
         let allowed = match permission {
             Permission::OnCluster(operations) => call.rights().cluster_any(operations).inspect(|()| {
                 if operations.contains(&Operation::ClusterAction) {
@@ -299,7 +308,7 @@ impl BrokerSession {
 
     fn poll_replies(&mut self) {
         self.must_poll = false;
-        self.tickets.look(&self.replies, &mut self.ready);
+        self.tickets.collect_ready(&self.replies, &mut self.ready);
     }
 }
 
@@ -323,6 +332,8 @@ impl Session for BrokerSession {
         if let Some(limit) = self.broker.decoded_request_max.get() {
             body.spend(body.allowance().saturating_sub(*limit));
         }
+
+        // After SaslHandshake version 0, the messages of the SASL exchange have no Kafka header.
         if self.connection_state.login.as_ref().is_some_and(|login| login.is_raw()) {
             let header = RequestHeader {
                 api_key: ApiKey::SASL_AUTHENTICATE,
@@ -332,15 +343,17 @@ impl Session for BrokerSession {
             };
             return self.start(Arrived { header, body, frame, at: now.mono }, now);
         }
+
         let header = RequestHeader::decode(&mut body)
             .map_err(|error| Close(format!("unreadable request header: {error}")))?;
-        // Only Produce keeps its memory permit while it waits.
+        // Other requests are limited in size, because only Produce keeps its memory permit while it waits.
         if header.api_key != ApiKey::PRODUCE
             && let Some(limit) =
                 self.broker.decoded_request_max.get().filter(|limit| frame.bytes.len() > **limit)
         {
             return Err(Close(format!("a request other than Produce may have at most {limit} bytes")));
         }
+
         let request = Arrived { header, body, frame, at: now.mono };
         if request.header.api_key != ApiKey::PRODUCE && self.tickets.outstanding() > 0 {
             self.deferred = Some(request);
@@ -360,6 +373,7 @@ impl Session for BrokerSession {
         if let Some(throttle) = &mut self.connection_state.throttle {
             throttle.advance(now.mono);
         }
+
         if let Some(held) = self.connection_state.held.take() {
             self.stay_awake();
             held.advance(&self.broker, &mut self.connection_state, now);
@@ -372,6 +386,7 @@ impl Session for BrokerSession {
             self.stay_awake();
             parked.resume(&self.broker, &self.replies, &mut self.connection_state, now);
         }
+
         self.poll_replies();
         if self.tickets.outstanding() == 0
             && let Some(request) = self.deferred.take()
@@ -400,8 +415,9 @@ impl Session for BrokerSession {
                 None => break,
             }
         }
-        // The last earlier reply has just been sent, so nothing else would wake the connection to start the
-        // held request.
+
+        // If the last earlier reply has just been sent, nothing else would wake the connection to start the deferred
+        // request.
         if self.deferred.is_some() && self.tickets.outstanding() == 0 {
             self.connection_state.waker.wake_by_ref();
         }
@@ -417,7 +433,7 @@ impl Session for BrokerSession {
     }
 
     fn next_timeout(&self) -> Option<MonoTime> {
-        // Neither lets a later request start, so at most one of them waits.
+        // Neither a held Produce nor a parked Fetch lets a later request start, so at most one of them waits.
         let waiting = match &self.connection_state.held {
             Some(held) => Some(held.deadline),
             None => self.connection_state.parked.as_ref().map(|parked| parked.deadline),
@@ -455,13 +471,14 @@ impl Drop for BrokerSession {
         if let Some((shares, connection)) = self.broker.shares().zip(self.connection_state.share_connection) {
             shares.disconnected(connection);
         }
-        if let Some((broker, epoch)) = self.connection_state.heard {
+        if let Some((broker, epoch)) = self.connection_state.heartbeat_sender {
             self.broker.controller().push(Submission::Silent(broker, epoch));
         }
     }
 }
 
-/// Returns whether a withdrawn broker still serves this API. Without the connection, a client asks another broker.
+/// Returns whether a withdrawn broker, whose disk is stuck, still serves this API. Any other request closes the
+/// connection, so that the client asks another broker.
 fn only_describes(api: ApiKey) -> bool {
     matches!(
         api,

@@ -5,8 +5,11 @@
 //!  connections ──► ShardQueue ──► Shard::run: stage all ─► one write per partition ─► replies ─► wake-ups
 //!  other pools ──►    (ops)                                        └─► fsync jobs, file jobs and removals
 //! ```
-//! It has no thread or clock: the caller supplies the operations and the time, and executes the [`Effects`].
-//! Wake-ups are among them, so a connection is woken only after all replies of a run are stored.
+//! A shard has no thread or clock: the caller supplies the operations and the time, and executes the [`Effects`].
+//! Wake-ups are among those, so a connection is woken only after all replies of a run are stored.
+//!
+//! A replica is *parked* while another thread works on its files. To *settle* a replica is to write its staged batches
+//! and do all that follows from that.
 //!
 //! Invariant: a hosted replica has at most one job queued or running in the sync pool, so appends that arrive
 //! meanwhile share a later fsync. `HostedReplica::settle` starts a job only while its `syncing` flag is
@@ -118,11 +121,11 @@ pub enum Op {
     ExpireProducers,
 }
 
-// Each is moved several times, and a larger one would be by calls of `memcpy`.
+// An operation is moved several times, and a larger one would be moved by calls of `memcpy`.
 const _: () = assert!(size_of::<Op>() <= 128);
 
 impl Op {
-    /// Returns the partition that the operation waits for if that is parked.
+    /// Returns the partition that the operation is for. The operation waits while that partition is parked.
     fn slot(&self) -> Option<Slot> {
         match self {
             Self::Append(append) | Self::AppendInTransaction(append, _) => Some(append.slot),
@@ -195,7 +198,7 @@ pub struct Adopt {
     pub alter_partition_manager: Arc<AlterPartitionManager>,
 }
 
-/// The fsyncs that make room in a log directory's journal. It may run on any thread.
+/// The fsyncs that make room in a log directory's journal. They may run on any thread.
 pub struct JournalTrim {
     job: TrimJob,
     dir: Arc<LogDirState>,
@@ -231,7 +234,7 @@ pub struct Effects {
     pub write_backs: Vec<WriteBack>,
     /// The logs that went offline, each as its name and the reason.
     pub failures: Vec<String>,
-    /// A log whose `cleanup.policy` includes `compact` was adopted or reconfigured.
+    /// Whether a log whose `cleanup.policy` includes `compact` was adopted or reconfigured.
     pub has_compacted: bool,
 }
 
@@ -270,7 +273,7 @@ impl Effects {
 /// A set of partitions that one thread at a time works on.
 pub struct Shard {
     slots: Vec<Option<HostedReplica>>,
-    /// The replicas that a [`FileJob`] has, and what waits for each.
+    /// The replicas that are parked, each with the operations that wait for its return.
     parked: HashMap<Slot, Vec<Deferred>>,
     /// The slots to settle at the end of this run.
     touched: Vec<Slot>,
@@ -278,7 +281,7 @@ pub struct Shard {
     codec_budget: CodecBudget,
     /// The earliest [`HostedReplica::next_timeout`] of any partition.
     next_timeout: Option<MonoTime>,
-    /// The latest writes of all its logs.
+    /// The latest writes of all the shard's logs.
     cache: Arc<BatchCache>,
     /// When the cache next drops its older writes; `None` while it is empty.
     cache_expiry: Option<MonoTime>,
@@ -308,6 +311,8 @@ impl Shard {
         if self.next_timeout.is_some_and(|at| at <= now.mono) {
             self.on_timeout(now, effects);
         }
+
+        // Each replica is settled once, after all operations, so that its appends share one write.
         let mut touched = std::mem::take(&mut self.touched);
         for slot in touched.drain(..) {
             let Some(replica) = self.get(slot) else { continue };
@@ -320,6 +325,7 @@ impl Shard {
             }
         }
         self.touched = touched;
+
         self.expire_cache(now);
     }
 
@@ -442,6 +448,8 @@ impl Shard {
         }
     }
 
+    /// Stages an append. The replica is parked first if the append needs new files, or if its connection has used up
+    /// its codec budget.
     fn stage(&mut self, append: Append, now: Now, effects: &mut Effects) {
         let slot = append.slot;
         let sender = Sender::of(&append);
@@ -450,6 +458,7 @@ impl Shard {
         if let Some(sender) = spent {
             return self.await_budget(sender, append, now, effects);
         }
+
         let staging = replica.stage_in_place(append, now, effects);
         self.codec_budget.charge(sender);
         match staging {
@@ -496,6 +505,7 @@ impl Shard {
                 .wakes
                 .push(Woken::Then(Box::new(move || on_mirrored(Err(MirrorError::NotLeader)))));
         };
+
         let is_in_place = replica.mirrors_in_place(&op, now);
         let work = move |replica: &mut HostedReplica, effects: &mut Effects| {
             let result = replica.mirror(epoch, op, now, effects);
@@ -509,6 +519,7 @@ impl Shard {
         }
     }
 
+    /// Applies an operation to all replicas. A parked replica gets it when it returns.
     fn sweep(&mut self, sweep: Sweep, now: Now, effects: &mut Effects) {
         for deferred in self.parked.values_mut() {
             deferred.push(Deferred::Sweep(sweep));
@@ -522,12 +533,13 @@ impl Shard {
 
     fn sweep_one(&mut self, slot: Slot, sweep: Sweep, now: Now, effects: &mut Effects) {
         let Some(replica) = self.get(slot) else {
-            // A deferred operation has parked or released it.
+            // A deferred operation has parked or released the replica.
             if let Some(deferred) = self.parked.get_mut(&slot) {
                 deferred.push(Deferred::Sweep(sweep));
             }
             return;
         };
+
         match sweep {
             Sweep::IsAlive(node, epoch) => replica.on_broker_active(node, epoch),
             Sweep::CheckInSync(lag_ms) => replica.maybe_shrink_isr(lag_ms, now),
@@ -580,6 +592,7 @@ impl Shard {
         self.slots.get_mut(slot.index as usize)?.take_if(|replica| replica.slot() == slot)
     }
 
+    /// Adds a replica to those that are settled at the end of this run.
     fn touch(&mut self, slot: Slot) {
         if let Some(replica) = self.get(slot)
             && !std::mem::replace(&mut replica.is_touched, true)
@@ -594,9 +607,9 @@ impl Shard {
 }
 
 #[inline]
-fn earliest(one: Option<MonoTime>, other: Option<MonoTime>) -> Option<MonoTime> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one.min(other)),
-        _ => one.or(other),
+fn earliest(first: Option<MonoTime>, second: Option<MonoTime>) -> Option<MonoTime> {
+    match (first, second) {
+        (Some(first), Some(second)) => Some(first.min(second)),
+        _ => first.or(second),
     }
 }

@@ -70,7 +70,7 @@ pub struct Shares {
 }
 
 impl Shares {
-    /// Takes the queues of running coordinators and of a running worker.
+    /// Creates the handle from the queues of running coordinators and of a running worker.
     pub fn new(coordinators: Arc<CoordinatorQueue<ShareCoordinator>>, worker: Arc<ShareQueue>) -> Self {
         Self { coordinators: Leading::new(coordinators), worker, next_connection: AtomicU64::new(0) }
     }
@@ -137,7 +137,9 @@ impl Shares {
     pub(crate) fn on_metadata_update(&self, broker: &Arc<Broker>, delta: &Delta) {
         let (image, config, owner) = (broker.image(), broker.config(), Arc::downgrade(broker));
         let on_effect: OnEffect<ShareCoordinator> = Arc::new(move |partition, offset, _| {
-            owner.upgrade().iter().for_each(|broker| prune(broker, partition, offset))
+            if let Some(broker) = owner.upgrade() {
+                prune(&broker, partition, offset);
+            }
         });
         let mut events = self.coordinators.lead(
             broker,
@@ -145,18 +147,20 @@ impl Shares {
             || ShareCoordinator::new(image.clone(), config.clone()),
             &on_effect,
         );
-        // The last `Broadcast` is repeated to coordinators that load later, so it must never be older than
-        // their own image.
+
+        // Every update is broadcast, because the last `Broadcast` is repeated to coordinators that load later, and
+        // must never be older than their own image.
         events.push(coordinator_runtime::Event::Broadcast(Arc::new(move || {
             ShareCoordinatorRequest::Configure(image.clone(), config.clone())
         })));
         self.coordinators.queue.submit(&mut events);
+
         self.worker
             .submit_one(Event(Message::Metadata(Arc::downgrade(broker), !delta.configs_changed.is_empty())));
     }
 }
 
-/// Returns whether share state is persisted. If not, it lasts only as long as a partition's leadership.
+/// Returns whether share state is persisted. If not, the state lasts only as long as a partition's leadership.
 pub fn is_state_stored(config: &BrokerConfig) -> bool {
     let class = &config.group_share_persister_class_name;
     !(class.is_empty() || class.ends_with(".NoOpStatePersister"))

@@ -35,7 +35,8 @@ impl Clock {
         self.0.lock().now
     }
 
-    /// Always completes in a later run, so that a task can yield to others.
+    /// Sleeps until `at`. This always completes in a later run of the worker, so that a task can use it to yield to
+    /// others.
     pub(crate) async fn sleep_until(&self, at: MonoTime) {
         let (sender, receiver) = oneshot::channel();
         let _timer = {
@@ -70,6 +71,9 @@ impl Clock {
         let later = state.timers.split_off(&(now.mono, u64::MAX));
         let due = std::mem::replace(&mut state.timers, later);
         drop(state);
-        due.into_values().for_each(|sender| _ = sender.send(()));
+
+        for sender in due.into_values() {
+            _ = sender.send(());
+        }
     }
 }

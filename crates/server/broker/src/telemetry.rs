@@ -36,7 +36,8 @@ struct TelemetryState {
 }
 
 struct Subscription {
-    /// A pattern that RE2 cannot compile matches nothing.
+    /// The client attributes to match, each with its pattern. A pattern that RE2 cannot compile is `None`, and matches
+    /// nothing.
     selectors: Vec<(String, Option<NameExpression>)>,
     prefixes: Vec<String>,
     interval_ms: i32,
@@ -100,7 +101,8 @@ impl Telemetry {
             image.configs_of(ResourceType::ClientMetrics).map(|(_, configs)| configs.clone()).collect();
         let mut state = self.state();
         if state.configs != configs {
-            (state.subscriptions, state.configs) = (configs.iter().map(Subscription::new).collect(), configs);
+            state.subscriptions = configs.iter().map(Subscription::new).collect();
+            state.configs = configs;
         }
     }
 
@@ -122,11 +124,13 @@ impl Telemetry {
         if effective.id != subscription {
             return Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
         }
+
         let previous = state.instances.get(&client.instance);
         if previous.is_some_and(|instance| instance.is_terminating || instance.principal != client.principal)
         {
             return Err(ErrorCode::INVALID_REQUEST);
         }
+
         let is_early = previous.is_some_and(|instance| now < instance.next_push) && !is_terminating;
         let payload_bytes = state.payload_bytes + payload.len() - previous.map_or(0, Instance::payload_bytes);
         if is_early
@@ -135,17 +139,19 @@ impl Telemetry {
         {
             return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         }
+
         let client_id = client.id[..client.id.floor_char_boundary(256)].into();
         let pushed =
             Pushed { instance: client.instance, client_id, payload: Bytes::copy_from_slice(payload) };
         let instance = Instance {
             principal: client.principal.to_owned(),
             expires: now.plus_ms(EXPIRY_MIN_MS.max(3 * i64::from(effective.interval_ms))),
-            // Clients add jitter to the interval.
+            // Half the interval is enough, because clients add jitter to it.
             next_push: now.plus_ms(i64::from(effective.interval_ms) / 2),
             is_terminating,
             pushed: (!is_terminating && !effective.prefixes.is_empty()).then_some(pushed),
         };
+
         state.payload_bytes = payload_bytes - payload.len() + instance.payload_bytes();
         state.instances.insert(client.instance, instance);
         assert!(state.instances.len() <= INSTANCES_MAX, "the number of client instances is bounded");
@@ -168,6 +174,7 @@ impl TelemetryState {
             if prefixes.contains("*") { vec!["*".to_owned()] } else { prefixes.into_iter().collect() };
         let interval_ms =
             matching.iter().map(|subscription| subscription.interval_ms).min().unwrap_or(DEFAULT_INTERVAL_MS);
+
         // Every broker computes the same subscription id, so a client can push to any of them.
         let text = format!("{}{interval_ms}{prefixes:?}", client.instance);
         EffectiveSubscription {

@@ -72,6 +72,7 @@ impl TransactionCoordinators {
             if reply != Ok(Reply::WantsProducerId) {
                 return on_reply(reply);
             }
+
             let retry_broker = shared_broker.clone();
             shared_broker.producer_ids().take(Box::new(move |producer_id| match producer_id {
                 Ok(producer_id) => {
@@ -85,6 +86,7 @@ impl TransactionCoordinators {
                 Err(code) => on_reply(Err(code)),
             }));
         });
+
         broker.transactions().submit(&broker.image(), id, first, on_first_reply);
     }
 

@@ -14,9 +14,9 @@ pub(crate) struct ValidatedBatch {
     /// For a transactional batch, the check with the coordinator that must precede the append.
     pub(crate) verification: Option<Verification>,
     pub(crate) records: i32,
-    /// What its response waits for, which can be more than the request asked for.
+    /// What the batch's response waits for, which can be more than the request asked for.
     pub(crate) acks: Acks,
-    /// Its records travel to the followers through the store.
+    /// Whether the batch's records travel to the followers through the object store.
     pub(crate) is_relayed: bool,
 }
 

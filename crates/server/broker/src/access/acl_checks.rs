@@ -22,7 +22,7 @@ use crate::quotas::Meter;
 /// The maximum number of denials that are audited per request.
 const DENIALS_MAX: u32 = 100;
 
-/// Authorizes one request against the current ACLs. Costs nothing for a caller that is not subject to ACLs.
+/// Authorizes one request against the current ACLs. The checks cost nothing for a caller that is not subject to ACLs.
 #[derive(Clone)]
 pub struct Rights(Option<RestrictedCaller>);
 
@@ -49,8 +49,8 @@ impl Rights {
         self.0.is_some()
     }
 
-    /// Returns whether the operation is allowed, without auditing a denial. For filtering results and for
-    /// alternative permissions.
+    /// Returns whether the operation is allowed, without auditing a denial. This suits filtering results, and trying a
+    /// permission that has an alternative.
     pub fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         let Some(RestrictedCaller { broker, caller, .. }) = &self.0 else { return true };
         let policy = broker.access().policy().filter(|_| broker.access().is_loaded());
@@ -61,11 +61,11 @@ impl Rights {
 
     /// Checks that the operation is allowed, and audits a denial.
     pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), ErrorCode> {
-        let Some(RestrictedCaller { broker, caller, api }) =
-            self.0.as_ref().filter(|_| !self.allows(operation, kind, name))
-        else {
+        let Some(RestrictedCaller { broker, caller, api }) = &self.0 else { return Ok(()) };
+        if self.allows(operation, kind, name) {
             return Ok(());
-        };
+        }
+
         if caller.denials.fetch_add(1, Ordering::Relaxed) < DENIALS_MAX {
             let name = &name[..name.floor_char_boundary(512)];
             let details = json!({"api": api, "operation": operation.name(), "resource_type": kind.name(), "resource": name});
@@ -99,9 +99,9 @@ impl Rights {
         self.allows(operation, ResourceType::Cluster, CLUSTER)
     }
 
-    /// Checks that one of the operations is allowed on the cluster.
+    /// Checks that any of the operations is allowed on the cluster. A denial is audited for the first of them.
     pub(crate) fn cluster_any(&self, operations: &[Operation]) -> Result<(), ErrorCode> {
-        if operations[1..].iter().any(|one| self.allows_on_cluster(*one)) {
+        if operations[1..].iter().any(|operation| self.allows_on_cluster(*operation)) {
             Ok(())
         } else {
             self.cluster(operations[0])
@@ -174,7 +174,7 @@ impl groups::request::TopicFilter for Rights {
 pub(crate) struct ControllerAccess {
     rights: Rights,
     meter: Option<Meter>,
-    /// The request version supports THROTTLING_QUOTA_EXCEEDED; older clients are only throttled.
+    /// Whether the request's version supports THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
     is_strict: bool,
     now: MonoTime,
     throttle_ms: AtomicI32,
@@ -188,6 +188,7 @@ impl ControllerAccess {
         body: &ControllerRequestBody,
         now: MonoTime,
     ) -> Self {
+        // Only these requests count against the mutation quota. The number is the first version that can be refused.
         let strict_from = match body {
             ControllerRequestBody::CreateTopics(request) if !request.validate_only => Some(6),
             ControllerRequestBody::CreatePartitions(request) if !request.validate_only => Some(3),
@@ -218,7 +219,7 @@ impl Access for ControllerAccess {
         self.rights.cluster_or_topic(Operation::Delete, topic).is_ok()
     }
 
-    /// Only topic deletion calls this, and Delete on the cluster is sufficient for it.
+    /// Only topic deletion calls this method, and Delete on the cluster is sufficient for deleting a topic.
     fn may_describe(&self, topic: &str) -> bool {
         self.rights.allows_on_cluster(Operation::Delete)
             || self.rights.topic(Operation::Describe, topic).is_ok()
@@ -238,11 +239,14 @@ impl Access for ControllerAccess {
 
     fn admit_mutations(&self, partitions: usize) -> Result<(), Refusal> {
         let Some(meter) = &self.meter else { return Ok(()) };
+
+        // Taking no tokens tells whether earlier requests have exhausted the quota.
         let overdrawn_ms = meter.take_tokens(0, self.now);
         if self.is_strict && overdrawn_ms > 0 {
             self.throttle_ms.store(overdrawn_ms, Ordering::Relaxed);
             return Err(Refusal::of(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
         }
+
         let overdrawn_ms = meter.take_tokens(partitions, self.now);
         if !self.is_strict {
             self.throttle_ms.store(overdrawn_ms, Ordering::Relaxed);

@@ -23,7 +23,7 @@ use super::{AccessControl, Caller};
 use crate::broker::Broker;
 use crate::handler_context::Call;
 
-/// For a larger request, only the size is recorded.
+/// The size in bytes above which the audit event has only a request's size, and not its content.
 const REQUEST_MAX: usize = 1 << 20;
 
 impl AccessControl {
@@ -46,7 +46,8 @@ impl AccessControl {
         );
     }
 
-    /// Records that a mirror has created or deleted an ACL. The `change` event of its request hides which.
+    /// Records that a mirror has created or deleted an ACL. The `change` event of the mirror's request does not show
+    /// which ACL.
     pub fn audit_mirrored_acl(&self, event: &str, mirror: &str, acl: &Acl, error: Option<&str>) {
         if let Some(host) = self.host.get().filter(|host| host.is_auditing()) {
             host.audit(json!({"event": event, "mirror": mirror, "acl": acl.to_string(), "error": error}));
@@ -84,6 +85,7 @@ impl AuditedRequest {
             to_json(&header, MessageKind::Request, call.body.clone())
         };
         visit(&mut request, &mut redact);
+
         Box::new(Self {
             broker: call.broker.clone(),
             caller: call.caller().clone(),
@@ -93,12 +95,14 @@ impl AuditedRequest {
         })
     }
 
+    /// Adds the error codes of the response to the event, which is recorded when `self` is dropped here.
     pub(crate) fn finish(mut self, response: &Output) {
         let mut body =
             Reader::new(response.clone().to_bytes().map_or_else(|_| Bytes::new(), |frame| frame.slice(4..)));
         if decode_response_header(self.header.api_key, self.header.api_version, &mut body).is_err() {
             return;
         }
+
         let errors = self.errors.insert(Vec::new());
         visit(&mut to_json(&self.header, MessageKind::Response, body), &mut |object| {
             errors.extend(
@@ -147,6 +151,7 @@ fn redact(object: &mut Value) {
     };
     let is_secret_config = object.get("name").and_then(Value::as_str).is_some_and(|name| !is_public(name));
     let is_acl = object.get("permissionType").is_some();
+
     for (name, value) in object.as_object_mut().into_iter().flatten() {
         let code = value.as_i64().unwrap_or(0) as i8;
         *value = Value::from(match name.as_str() {

@@ -29,15 +29,19 @@ const REAUTHENTICATION_INTERVAL_MS: i64 = 1000;
 /// Returns the current SASL settings of a listener.
 pub type SaslListener = Arc<dyn Fn() -> Arc<Server> + Send + Sync>;
 
+/// How far a connection on a SASL listener has come with its authentication.
 pub(crate) struct LoginState {
     listener: SaslListener,
-    has_versions: bool,
+    /// Whether the one supported ApiVersions request that may precede the login has been received.
+    has_sent_api_versions: bool,
     exchange: Option<ServerExchange>,
     /// After SaslHandshake version 0, the messages of the exchange have no Kafka header.
     is_raw: bool,
     /// The connection closes at this time if authentication is still in progress.
     pub(crate) deadline: Option<MonoTime>,
+    /// The mechanism and the result of the last successful authentication.
     established: Option<(Mechanism, Login)>,
+    /// When the session ends unless the client re-authenticates, or `None` if it has no lifetime.
     expires: Option<MonoTime>,
     reauthenticate_from: MonoTime,
 }
@@ -53,7 +57,7 @@ impl LoginState {
     pub(crate) fn new(listener: SaslListener, now: Now) -> Self {
         Self {
             listener,
-            has_versions: false,
+            has_sent_api_versions: false,
             exchange: None,
             is_raw: false,
             deadline: Some(now.mono.plus_ms(LOGIN_TIMEOUT_MS)),
@@ -90,8 +94,8 @@ impl LoginState {
                 Err("the login has expired and the client did not re-authenticate".to_owned())
             }
             (_, _, true) => Ok(()),
-            (key @ ApiKey::API_VERSIONS, ..) if !self.has_versions => {
-                self.has_versions = key.api().is_some_and(|api| api.serves(header.api_version));
+            (key @ ApiKey::API_VERSIONS, ..) if !self.has_sent_api_versions => {
+                self.has_sent_api_versions = key.api().is_some_and(|api| api.serves(header.api_version));
                 Ok(())
             }
             (key, ..) => Err(format!(
@@ -107,7 +111,8 @@ impl LoginState {
     }
 
     pub(crate) fn begin(&mut self, exchange: ServerExchange, is_raw: bool, now: Now) {
-        (self.exchange, self.is_raw) = (Some(exchange), is_raw);
+        self.exchange = Some(exchange);
+        self.is_raw = is_raw;
         if self.is_established() {
             self.deadline = Some(now.mono.plus_ms(LOGIN_TIMEOUT_MS));
             self.reauthenticate_from = now.mono.plus_ms(REAUTHENTICATION_INTERVAL_MS);
@@ -121,6 +126,7 @@ impl LoginState {
         let (response, login) =
             exchange.step(&server, message, broker, now.wall).map_err(|error| error.to_string())?;
         let Some(login) = login else { return Ok(SaslStep { response, login: None, lifetime_ms: 0 }) };
+
         let mechanism = exchange.mechanism();
         if self
             .established
@@ -129,12 +135,21 @@ impl LoginState {
         {
             return Err("re-authentication cannot change the principal or the mechanism".to_owned());
         }
-        let configured_ms =
-            server.mechanisms.iter().filter(|(one, ms)| *one == mechanism && *ms > 0).map(|(_, ms)| *ms);
+
+        // The session ends after the mechanism's configured lifetime or when the credential expires, whichever is
+        // first.
+        let configured_ms = server
+            .mechanisms
+            .iter()
+            .filter(|(configured, ms)| *configured == mechanism && *ms > 0)
+            .map(|(_, ms)| *ms);
         let lifetime_ms =
             configured_ms.chain(login.expires.map(|at| at.0.saturating_sub(now.wall.0).max(1))).min();
         self.expires = lifetime_ms.map(|ms| now.mono.plus_ms(ms));
-        (self.exchange, self.deadline, self.established) = (None, None, Some((mechanism, login.clone())));
+
+        self.exchange = None;
+        self.deadline = None;
+        self.established = Some((mechanism, login.clone()));
         Ok(SaslStep { response, login: Some(login), lifetime_ms: lifetime_ms.unwrap_or(0) })
     }
 }
@@ -142,10 +157,13 @@ impl LoginState {
 impl CredentialStore for Broker {
     fn scram(&self, user: &str, hash: Hash) -> Option<Credential> {
         let image = self.image();
-        let (record, mut credential) = (image.scram_credential(user, hash as i8)?, Credential::default());
-        (credential.salt, credential.iterations) = (record.salt.to_vec(), record.iterations);
-        (credential.stored_key, credential.server_key) =
-            (record.stored_key.to_vec(), record.server_key.to_vec());
+        let record = image.scram_credential(user, hash as i8)?;
+
+        let mut credential = Credential::default();
+        credential.salt = record.salt.to_vec();
+        credential.iterations = record.iterations;
+        credential.stored_key = record.stored_key.to_vec();
+        credential.server_key = record.server_key.to_vec();
         Some(credential)
     }
 

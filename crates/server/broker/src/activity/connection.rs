@@ -7,10 +7,10 @@ use crate::access::Caller;
 
 /// The counters that one connection adds to.
 pub(crate) struct ConnectionActivity {
-    /// `None` if another node is at the other end.
+    /// The client's counters, or `None` if the peer is another node of the cluster.
     counters: Option<Arc<Counters>>,
     client_id: Option<String>,
-    /// Its user or its library has changed since the last request.
+    /// Whether the connection's user or client library has changed since the last request.
     is_stale: bool,
 }
 

@@ -12,7 +12,11 @@ fn second(count: i64) -> MonoTime {
 }
 
 fn bytes_in(activity: &Activity, now: MonoTime) -> Vec<(String, f64, i32)> {
-    activity.clients(now).into_iter().map(|one| (one.client_id, one.bytes_in, one.connections)).collect()
+    activity
+        .clients(now)
+        .into_iter()
+        .map(|client| (client.client_id, client.bytes_in, client.connections))
+        .collect()
 }
 
 #[test]

@@ -17,16 +17,18 @@ use crate::handler_context::Call;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AddOffsetsToTxnRequest = call.decode()?;
     let respond = |error_code| AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() };
+
     let rights = call.rights();
     if let Err(code) = rights
         .transactional_id(Operation::Write, &request.transactional_id)
         .and_then(|()| rights.group(Operation::Read, &request.group_id))
     {
-        return call.answer(&respond(code));
+        return call.send_response(&respond(code));
     }
     if request.transactional_id.is_empty() {
-        return call.answer(&respond(ErrorCode::INVALID_REQUEST));
+        return call.send_response(&respond(ErrorCode::INVALID_REQUEST));
     }
+
     let image = call.broker.image();
     let index = match image.topic_by_name(OFFSETS_TOPIC) {
         Some(_) => GroupCoordinators::partition_of(&image, &request.group_id).0,
@@ -43,8 +45,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         version: 0,
         may_wait: true,
     };
-    let downgrade = call.told();
-    let on_reply = call.answer_later(move |reply| respond(downgrade(error_code_of(reply))));
+
+    let downgrade = call.error_downgrader();
+    let on_reply = call.respond_later(move |reply| respond(downgrade(error_code_of(reply))));
     call.broker.transactions().submit(&image, &request.transactional_id, operation, on_reply);
     Ok(())
 }

@@ -29,10 +29,12 @@ const BATCHES_FROM: i16 = 4;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AddPartitionsToTxnRequest = call.decode()?;
     let is_batch = call.context.header.api_version >= BATCHES_FROM;
+
+    // A broker that sends a batch needs ClusterAction. It has already checked the producer's ACLs.
     let mut rights = call.rights();
     if is_batch {
         if let Err(error_code) = rights.cluster(Operation::ClusterAction) {
-            return call.answer(&AddPartitionsToTxnResponse { error_code, ..Default::default() });
+            return call.send_response(&AddPartitionsToTxnResponse { error_code, ..Default::default() });
         }
         rights = Rights::UNRESTRICTED;
         call.connection_state.exempt_from_quotas();
@@ -41,12 +43,14 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         true => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
         false => rights.topic(Operation::Write, topic),
     };
+
     let transactions = if is_batch { request.transactions } else { vec![only_transaction(request)] };
-    let (image, downgrade) = (call.broker.image(), call.told());
-    let finish = call.answer_later(move |results| respond(is_batch, results));
+    let (image, downgrade) = (call.broker.image(), call.error_downgrader());
+    let finish = call.respond_later(move |results| respond(is_batch, results));
     let fallback =
         |transaction: &AddPartitionsToTxnTransaction| result(transaction, |_| ErrorCode::NOT_COORDINATOR);
     let parts = gather(transactions.iter().map(fallback).collect(), finish);
+
     for (transaction, part) in transactions.into_iter().zip(parts) {
         if let Err(code) = rights.transactional_id(Operation::Write, &transaction.transactional_id) {
             part.complete(result(&transaction, |_| code));
@@ -61,6 +65,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             part.complete(result(&transaction, |_| ErrorCode::INVALID_REQUEST));
             continue;
         }
+
         let (id, version) =
             (transaction.transactional_id.clone(), if is_batch { EPOCH_A_TRANSACTION } else { 0 });
         let operation = operation_of(&transaction, partitions, version);
@@ -79,6 +84,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
+/// Returns the single transaction of a request before version 4, in the form that later versions use.
 fn only_transaction(request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnTransaction {
     AddPartitionsToTxnTransaction {
         transactional_id: request.v3_and_below_transactional_id,

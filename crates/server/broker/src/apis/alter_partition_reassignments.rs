@@ -11,15 +11,17 @@ use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AlterPartitionReassignmentsRequest = call.decode()?;
-    // In Kafka, such a deadline has already passed when the controller dequeues the request.
+    // In Kafka, a request with a timeout of zero or less has expired by the time that the controller dequeues it.
     if request.timeout_ms <= 0 && !request.topics.is_empty() {
         let late = Refusal { code: ErrorCode::REQUEST_TIMED_OUT, message: None };
-        return call.answer(&refusal(&request, &late));
+        return call.send_response(&refusal(&request, &late));
     }
-    call.decide(ControllerRequestBody::AlterReassignments(request.clone()), move |result| match result {
-        Ok(ControllerReply::AlterReassignments(response)) => Ok(response),
-        Ok(other) => Err(other),
-        Err(code) => Ok(refusal(&request, &Refusal { code, message: None })),
+    call.forward_to_controller(ControllerRequestBody::AlterReassignments(request.clone()), move |result| {
+        match result {
+            Ok(ControllerReply::AlterReassignments(response)) => Ok(response),
+            Ok(other) => Err(other),
+            Err(code) => Ok(refusal(&request, &Refusal { code, message: None })),
+        }
     });
     Ok(())
 }

@@ -17,10 +17,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let replicas = requested_moves(&request);
     let partitions_requested: Vec<(String, i32)> =
         replicas.iter().map(|(topic, index, _)| (topic.clone(), *index)).collect();
+
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let on_done = move |codes: Vec<ErrorCode>| {
-        replies.answer(ticket, handler_context::reply(&context, &response(partitions_requested, codes)));
+        replies.fulfil_and_wake(
+            ticket,
+            handler_context::reply(&context, &response(partitions_requested, codes)),
+        );
     };
+
     call.broker.moves().submit(MoveRequest { replicas, on_done: Box::new(on_done) });
     call.broker.controller().waker().wake_by_ref();
     Ok(())

@@ -22,23 +22,24 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AlterShareGroupOffsetsRequest = call.decode()?;
     let group = match ShareGroup::authorize(&call, &request.group_id, Operation::Read) {
         Ok(group) => group,
-        Err(refusal) => return call.answer(&error_response(refusal)),
+        Err(refusal) => return call.send_response(&error_response(refusal)),
     };
-    let (rights, image, mut start_offsets) = (call.rights(), call.broker.image(), BTreeMap::new());
+
+    // The rows of the response are built first. Only the partitions that exist and may be read get a new start offset.
+    let rights = call.rights();
+    let image = call.broker.image();
+    let mut start_offsets = BTreeMap::new();
     let topics = request.topics.into_iter().map(|topic| {
-        let (id, allowed) = (
-            image.topic_by_name(&topic.topic_name).map_or(TopicId::ZERO, |topic| topic.id),
-            rights.topic(Operation::Read, &topic.topic_name),
-        );
+        let id = image.topic_by_name(&topic.topic_name).map_or(TopicId::ZERO, |topic| topic.id);
+        let allowed = rights.topic(Operation::Read, &topic.topic_name);
         let partitions = topic.partitions.iter().map(|partition| {
             let index = PartitionIndex(partition.partition_index);
             let exists = allowed
                 .and_then(|()| image.partition(id, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-            let (error_code, error_message) = told(
-                exists
-                    .map(|_| _ = start_offsets.insert((id, index), partition.start_offset.max(-1)))
-                    .map_err(Refusal::of),
-            );
+            if exists.is_ok() {
+                start_offsets.insert((id, index), partition.start_offset.max(-1));
+            }
+            let (error_code, error_message) = told(exists.map(|_| ()).map_err(Refusal::of));
             AlterShareGroupOffsetsResponsePartition { partition_index: index.0, error_code, error_message }
         });
         AlterShareGroupOffsetsResponseTopic {
@@ -48,7 +49,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
     });
     let topics: Vec<_> = topics.collect();
-    let respond = call.answer_later(|outcomes: Result<Outcomes, Refusal>| {
+
+    let respond = call.respond_later(|outcomes: Result<Outcomes, Refusal>| {
         outcomes.map_or_else(error_response, |outcomes| response(topics, &outcomes))
     });
     group.clone().submit(
@@ -73,7 +75,8 @@ fn response(
             if let Some(Err(refusal)) =
                 outcomes.get(&(TopicId(topic.topic_id), PartitionIndex(partition.partition_index)))
             {
-                (partition.error_code, partition.error_message) = (refusal.code, refusal.message.clone());
+                partition.error_code = refusal.code;
+                partition.error_message = refusal.message.clone();
             }
         }
     }

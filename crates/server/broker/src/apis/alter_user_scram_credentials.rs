@@ -17,8 +17,8 @@ pub(super) fn error_response(
     let users: std::collections::BTreeSet<_> = request
         .deletions
         .into_iter()
-        .map(|one| one.name)
-        .chain(request.upsertions.into_iter().map(|one| one.name))
+        .map(|deletion| deletion.name)
+        .chain(request.upsertions.into_iter().map(|upsertion| upsertion.name))
         .collect();
     let results = users
         .into_iter()

@@ -3,8 +3,8 @@
 //! Invariant: an ApiVersions request of an unsupported version gets a version 0 response with
 //! UNSUPPORTED_VERSION and the supported range of ApiVersions, so that a newer client can parse it and retry
 //! (KIP-511). The connection's SASL state is checked first: during an exchange, for example, any ApiVersions
-//! request closes it. For any other API, `dispatch::route` closes the connection on an unsupported version.
-//! Its test `other_keys_and_versions_close_the_connection` checks only the routing.
+//! request closes the connection. For any other API, `dispatch::route` closes the connection on an unsupported
+//! version. The test `other_keys_and_versions_close_the_connection` checks only that routing.
 //!
 //! The response header is version 0 for every version of the request.
 
@@ -30,6 +30,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         super::sasl::reject(call, "SASL", "unexpected ApiVersions request during the SASL exchange", output);
         return Ok(());
     }
+
     let version = call.context.header.api_version;
     let is_supported = ApiKey::API_VERSIONS.api().is_some_and(|api| api.serves(version));
     if !is_supported {
@@ -43,9 +44,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             ..ApiVersionsResponse::default()
         };
         let output = handler_context::frame_as(&call.context, 0, &response)?;
-        call.replies.answer(call.ticket, Reply::Send(output));
+        call.replies.fulfil_and_wake(call.ticket, Reply::Send(output));
         return Ok(());
     }
+
     let request: ApiVersionsRequest = call.decode()?;
     let has_invalid_software = version >= 3
         && !(is_valid(&request.client_software_name) && is_valid(&request.client_software_version));
@@ -54,25 +56,29 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let is_misrouted = |cluster: &String| {
         cluster != call.broker.image().cluster_id() || request.node_id != call.broker.node().0
     };
-    let error = if has_invalid_software || request.cluster_id.is_some() != (request.node_id != -1) {
+    let has_partial_identity = request.cluster_id.is_some() != (request.node_id != -1);
+    let error = if has_invalid_software || has_partial_identity {
         Some(ErrorCode::INVALID_REQUEST)
+    } else if !is_controller && request.cluster_id.as_ref().is_some_and(is_misrouted) {
+        Some(ErrorCode::REBOOTSTRAP_REQUIRED)
     } else {
-        (!is_controller && request.cluster_id.as_ref().is_some_and(is_misrouted))
-            .then_some(ErrorCode::REBOOTSTRAP_REQUIRED)
+        None
     };
     if let Some(error_code) = error {
-        return call.answer(&ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() });
+        return call.send_response(&ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() });
     }
+
     let mut response = response(call.broker, is_controller, version);
     if request.client_software_name == NODE_SOFTWARE && call.connection_state.is_logged_in() {
         let broker = call.broker;
         Identity::new(broker.image().cluster_id(), broker.node(), broker.producer_ids().epoch())
             .write(&mut response);
     }
+
     let software = (request.client_software_name, request.client_software_version);
     call.connection_state.software = (software.0.len() + software.1.len() <= 256).then(|| Box::new(software));
     call.connection_state.activity.invalidate();
-    call.answer(&response)
+    call.send_response(&response)
 }
 
 fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsResponse {
@@ -86,6 +92,7 @@ fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsRe
         ![ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, ApiKey::PUSH_TELEMETRY].contains(&api.key)
             || broker.telemetry().is_enabled()
     };
+
     ApiVersionsResponse {
         api_keys: dispatch::built(is_controller)
             .filter(is_offered)

@@ -13,7 +13,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     match InboundRequest::from_begin(&request, call.broker.image().cluster_id()) {
         Ok(raft_request) => submit_raft_request(&call, raft_request, RaftResponse::to_begin),
         Err(error_code) => {
-            return call.answer(&BeginQuorumEpochResponse { error_code, ..Default::default() });
+            return call.send_response(&BeginQuorumEpochResponse { error_code, ..Default::default() });
         }
     }
     Ok(())

@@ -12,7 +12,7 @@ pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {
     let request = call.decode_any()?;
     if let Request::BrokerHeartbeat(heartbeat) = &request {
         // The controller is notified when this connection closes, which may mean that the broker has died.
-        call.connection_state.heard =
+        call.connection_state.heartbeat_sender =
             Some((NodeId(heartbeat.broker_id), BrokerEpoch(heartbeat.broker_epoch)));
     }
     forward::submit(&call, request, |code| code)

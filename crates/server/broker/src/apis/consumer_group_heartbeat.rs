@@ -13,13 +13,16 @@ use crate::handler_context::Call;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ConsumerGroupHeartbeatRequest = call.decode()?;
     let group = request.group_id.clone();
-    let (rights, mut topics) = (call.rights(), request.subscribed_topic_names.iter().flatten());
+
+    let rights = call.rights();
+    let mut topics = request.subscribed_topic_names.iter().flatten();
     if let Err(code) = rights
         .group(Operation::Read, &group)
         .and_then(|()| topics.try_for_each(|topic| rights.topic(Operation::Describe, topic)))
     {
-        return call.answer(&error_response(code));
+        return call.send_response(&error_response(code));
     }
+
     let body = match rights.is_restricted() {
         true => GroupRequest::RestrictedHeartbeat(request, std::sync::Arc::new(rights)),
         false => GroupRequest::ConsumerGroupHeartbeat(request),

@@ -11,14 +11,16 @@ use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: CreatePartitionsRequest = call.decode()?;
-    // In Kafka, such a deadline has already passed when the controller dequeues the request.
+    // In Kafka, a request with a timeout of zero or less has expired by the time that the controller dequeues it.
     if request.timeout_ms <= 0 && !request.topics.is_empty() {
-        return call.answer(&error_response(request, ErrorCode::REQUEST_TIMED_OUT));
+        return call.send_response(&error_response(request, ErrorCode::REQUEST_TIMED_OUT));
     }
-    call.decide(ControllerRequestBody::CreatePartitions(request.clone()), move |result| match result {
-        Ok(ControllerReply::CreatePartitions(response)) => Ok(response),
-        Ok(other) => Err(other),
-        Err(code) => Ok(error_response(request, code)),
+    call.forward_to_controller(ControllerRequestBody::CreatePartitions(request.clone()), move |result| {
+        match result {
+            Ok(ControllerReply::CreatePartitions(response)) => Ok(response),
+            Ok(other) => Err(other),
+            Err(code) => Ok(error_response(request, code)),
+        }
     });
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::handler_context::Call;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: CreateTopicsRequest = call.decode()?;
     let refused = take_refused_topics(&call, &mut request);
-    call.decide(ControllerRequestBody::CreateTopics(request.clone()), move |result| {
+    call.forward_to_controller(ControllerRequestBody::CreateTopics(request.clone()), move |result| {
         let mut response = match result {
             Ok(ControllerReply::CreateTopics(response)) => response,
             Ok(other) => return Err(other),

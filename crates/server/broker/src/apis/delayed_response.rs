@@ -23,7 +23,7 @@ impl<F: FnOnce(()) + Send> Expire for DelayedResponse<F> {
     }
 }
 
-/// Responds at `until`, or when the result is expired before that.
+/// Calls `respond` at `until`, or earlier if `expire` is called on the returned handle.
 pub(super) fn delay(
     call: &mut Call<'_>,
     until: MonoTime,
@@ -43,6 +43,6 @@ pub(super) fn delay_until_created(
     let until = call.now.mono.plus_ms(CREATION_WAIT_MS);
     let delayed = delay(call, until, respond);
     call.broker.auto_creation().hold(&delayed, topics);
-    // They may exist by now.
+    // The topics may have been created before the response was registered, in which case nothing else releases it.
     call.broker.auto_creation().release(&call.broker.image());
 }

@@ -38,14 +38,19 @@ pub(crate) fn authorize(caller: &Caller, rights: &Rights, request: &Request) -> 
 
 pub(crate) fn describe(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeDelegationTokenRequest = call.decode()?;
-    let (config, image, caller, rights) =
-        (call.broker.config(), call.broker.image(), call.caller(), call.rights());
-    let refuse =
-        |error_code| call.answer(&DescribeDelegationTokenResponse { error_code, ..Default::default() });
+    let config = call.broker.config();
+    let image = call.broker.image();
+    let caller = call.caller();
+    let rights = call.rights();
+
+    let refuse = |error_code| {
+        call.send_response(&DescribeDelegationTokenResponse { error_code, ..Default::default() })
+    };
     if !caller.may_hold_tokens {
         return refuse(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     }
     let Some(key) = secret_key(&config) else { return refuse(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED) };
+
     let owners: Option<BTreeSet<_>> = request.owners.map(|owners| {
         owners.iter().map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name)).collect()
     });
@@ -63,12 +68,13 @@ pub(crate) fn describe(mut call: Call<'_>) -> Result<(), Close> {
             || rights.may_describe(ResourceType::DelegationToken, &token.token_id)
             || rights.allows(Operation::DescribeTokens, ResourceType::User, &token.owner)
     };
+
     let tokens = image
         .delegation_tokens()
         .filter(is_requested)
         .filter(is_visible)
         .map(|token| described(token, key, call.context.header.api_version));
-    call.answer(&DescribeDelegationTokenResponse { tokens: tokens.collect(), ..Default::default() })
+    call.send_response(&DescribeDelegationTokenResponse { tokens: tokens.collect(), ..Default::default() })
 }
 
 fn described(token: &DelegationTokenRecord, key: &str, version: i16) -> DescribedDelegationToken {
@@ -81,6 +87,7 @@ fn described(token: &DelegationTokenRecord, key: &str, version: i16) -> Describe
     let renewers = token.renewers.iter().map(|text| split(text)).map(|(principal_type, principal_name)| {
         DescribedDelegationTokenRenewer { principal_type, principal_name }
     });
+
     DescribedDelegationToken {
         principal_type,
         principal_name,

@@ -15,21 +15,25 @@ use crate::share::group_state::ShareGroup;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteGroupsRequest = call.decode()?;
-    let (rights, mut groups, mut seen) =
-        (call.rights(), request.groups_names, std::collections::BTreeSet::new());
+    let rights = call.rights();
+    let mut groups = request.groups_names;
+    let mut seen = std::collections::BTreeSet::new();
     groups.retain(|group| seen.insert(group.clone()));
+
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let fallback = groups.iter().map(|group| error_result(group, ErrorCode::NOT_COORDINATOR)).collect();
     let parts = gather(fallback, move |results: Vec<DeletableGroupResult>| {
         let response = DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() };
-        replies.answer(ticket, handler_context::reply(&context, &response));
+        replies.fulfil_and_wake(ticket, handler_context::reply(&context, &response));
     });
+
     for (id, part) in groups.into_iter().zip(parts) {
         if let Err(code) = rights.group(Operation::Delete, &id) {
             part.complete(error_result(&id, code));
             continue;
         }
-        // A share group's state goes first, so that a failure leaves the group in place for a retry.
+
+        // A share group's state is deleted first, so that a failure leaves the group in place for a retry.
         let group = ShareGroup::new(call.broker, &id);
         let sender = call.sender();
         group.clone().delete_state(None, move |deleted| {
@@ -50,7 +54,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 fn delete(broker: &Broker, id: String, sender: String, part: Part<DeletableGroupResult>) {
     let (body, group_id) = (GroupRequest::DeleteGroups(vec![id.clone()]), id.clone());
     let on_reply = Box::new(move |result| {
-        if matches!(&result, Ok(Reply::DeleteGroups(results)) if results.iter().all(|one| one.error_code.is_none()))
+        if matches!(&result, Ok(Reply::DeleteGroups(results)) if results.iter().all(|deleted| deleted.error_code.is_none()))
         {
             tracing::info!(group = group_id, sender, "deleted a group and its committed offsets");
         }

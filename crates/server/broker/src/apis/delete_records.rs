@@ -33,13 +33,15 @@ type LowWatermark = Result<Offset, ErrorCode>;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteRecordsRequest = call.decode()?;
     let (requested, rights) = (requested_offsets(&request), call.rights());
+
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let keys: Vec<_> = requested.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
     let finish = move |results: Vec<LowWatermark>| {
         let response = response(keys, results);
-        replies.answer(ticket, handler_context::reply(&context, &response));
+        replies.fulfil_and_wake(ticket, handler_context::reply(&context, &response));
     };
     let parts = gather(requested.iter().map(|_| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).collect(), finish);
+
     let cause = format!("DeleteRecords from {}", call.sender());
     for ((topic, index, offset), part) in requested.iter().zip(parts) {
         match rights.topic(Operation::Delete, topic).and_then(|()| find(call.broker, topic, *index)) {
@@ -109,11 +111,13 @@ fn advance_log_start(
         part.complete(Err(ErrorCode::POLICY_VIOLATION));
         return Ok(());
     }
+
     let requested = if offset.0 == HIGH_WATERMARK { log.ends().high_watermark } else { offset };
     if requested < Offset::ZERO {
         part.complete(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
         return Ok(());
     }
+
     match log.advance_log_start(requested) {
         Ok(()) => {
             // Parked fetches below the new log start offset must get OFFSET_OUT_OF_RANGE.

@@ -17,10 +17,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteShareGroupOffsetsRequest = call.decode()?;
     let group = match ShareGroup::authorize(&call, &request.group_id, Operation::Delete) {
         Ok(group) => group,
-        Err(refusal) => return call.answer(&error_response(refusal)),
+        Err(refusal) => return call.send_response(&error_response(refusal)),
     };
-    let (rights, image, respond) =
-        (call.rights(), call.broker.image(), call.answer_later(|response| response));
+
+    let rights = call.rights();
+    let image = call.broker.image();
+    let respond = call.respond_later(|response| response);
     let find = |name: &str| {
         rights.topic(Operation::Read, name).and_then(|()| {
             image.topic_by_name(name).map(|topic| topic.id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
@@ -28,6 +30,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     };
     let topics: Vec<_> =
         request.topics.into_iter().map(|topic| (find(&topic.topic_name), topic.topic_name)).collect();
+
     group.delete_state(Some(topics.iter().filter_map(|(id, _)| id.ok()).collect()), move |deleted| {
         respond(deleted.map_or_else(error_response, |deleted| {
             let responses = topics.into_iter().map(|(id, topic_name)| {

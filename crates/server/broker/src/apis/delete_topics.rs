@@ -11,10 +11,12 @@ use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteTopicsRequest = call.decode()?;
-    call.decide(ControllerRequestBody::DeleteTopics(request.clone()), move |result| match result {
-        Ok(ControllerReply::DeleteTopics(response)) => Ok(response),
-        Ok(other) => Err(other),
-        Err(code) => Ok(error_response(request, code)),
+    call.forward_to_controller(ControllerRequestBody::DeleteTopics(request.clone()), move |result| {
+        match result {
+            Ok(ControllerReply::DeleteTopics(response)) => Ok(response),
+            Ok(other) => Err(other),
+            Err(code) => Ok(error_response(request, code)),
+        }
     });
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::handler_context::Call;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeAclsRequest = call.decode()?;
     let refuse = |error_code, message: &str| {
-        call.answer(&DescribeAclsResponse {
+        call.send_response(&DescribeAclsResponse {
             error_code,
             error_message: Some(message.to_owned()),
             ..Default::default()
@@ -22,6 +22,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if call.broker.access().policy().is_none() {
         return refuse(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured on the broker");
     }
+
     let filter = AclFilter::from_codes(
         (request.resource_type_filter, request.resource_name_filter, request.pattern_type_filter),
         (request.principal_filter, request.host_filter, request.operation, request.permission_type),
@@ -29,6 +30,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if filter.has_unknown() {
         return refuse(ErrorCode::INVALID_REQUEST, "The filter has an unknown element.");
     }
+
     let image = call.broker.image();
     let acls: Vec<&Acl> = image.acl_index().iter().filter(|acl| filter.matches(acl)).collect();
     let entry = |acl: &&Acl| AclDescription {
@@ -38,11 +40,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         permission_type: acl.permission as i8,
     };
     let resources =
-        acls.chunk_by(|one, next| one.resource() == next.resource()).map(|acls| DescribeAclsResource {
+        acls.chunk_by(|acl, next| acl.resource() == next.resource()).map(|acls| DescribeAclsResource {
             resource_type: acls[0].resource_type as i8,
             resource_name: acls[0].name.clone(),
             pattern_type: acls[0].pattern as i8,
             acls: acls.iter().map(entry).collect(),
         });
-    call.answer(&DescribeAclsResponse { resources: resources.collect(), ..Default::default() })
+    call.send_response(&DescribeAclsResponse { resources: resources.collect(), ..Default::default() })
 }

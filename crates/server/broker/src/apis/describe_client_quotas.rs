@@ -21,16 +21,17 @@ const MATCH_ANY: i8 = 2;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeClientQuotasRequest = call.decode()?;
     if let Err(refusal) = validate(&request.components) {
-        return call.answer(&DescribeClientQuotasResponse {
+        return call.send_response(&DescribeClientQuotasResponse {
             error_code: refusal.code,
             error_message: refusal.message,
             entries: None,
             ..Default::default()
         });
     }
+
     let image = call.broker.image();
     let quotas: Vec<_> = image.client_quotas().filter(|(entity, ..)| selects(&request, entity)).collect();
-    let entries = quotas.chunk_by(|one, next| one.0 == next.0).map(|quotas| EntryData {
+    let entries = quotas.chunk_by(|quota, next| quota.0 == next.0).map(|quotas| EntryData {
         entity: quotas[0]
             .0
             .iter()
@@ -41,7 +42,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             .collect(),
         values: quotas.iter().map(|&(_, key, value)| ValueData { key: key.to_owned(), value }).collect(),
     });
-    call.answer(&DescribeClientQuotasResponse { entries: Some(entries.collect()), ..Default::default() })
+    call.send_response(&DescribeClientQuotasResponse {
+        entries: Some(entries.collect()),
+        ..Default::default()
+    })
 }
 
 fn validate(components: &[ComponentData]) -> Result<(), Refusal> {
@@ -62,6 +66,7 @@ fn validate(components: &[ComponentData]) -> Result<(), Refusal> {
             )));
         }
     }
+
     if kinds.contains(IP) && kinds.len() > 1 {
         return Err(Refusal::invalid_request(
             "Invalid entity filter component combination: ip cannot be combined with user or client-id.",

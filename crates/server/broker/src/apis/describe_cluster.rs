@@ -35,7 +35,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             &format!("Unsupported endpoint type {other}"),
         ),
     };
-    call.answer(&response)
+    call.send_response(&response)
 }
 
 fn activity(broker: &Broker, call: &Call<'_>) -> DescribeClusterResponse {
@@ -43,6 +43,7 @@ fn activity(broker: &Broker, call: &Call<'_>) -> DescribeClusterResponse {
     if let Err(code) = rights.cluster(Operation::Describe) {
         return error_response(code, "The activity of clients needs Describe on the cluster.");
     }
+
     let image = broker.image();
     let visible_name = |id| {
         let name = &image.topic_by_id(id)?.name;
@@ -66,6 +67,7 @@ fn brokers(broker: &Broker, call: &Call<'_>, request: &DescribeClusterRequest) -
         rack: endpoint.rack,
         is_fenced: endpoint.is_fenced,
     });
+
     let mut response = DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: image.cluster_id().to_owned(),
@@ -88,6 +90,7 @@ fn controllers(broker: &Broker, call: &Call<'_>) -> DescribeClusterResponse {
             "Direct-to-controller communication is not supported with the current MetadataVersion.",
         );
     }
+
     let listener = &call.context.connection.listener.name;
     let brokers = image.controllers().filter_map(|controller| {
         let endpoint = controller.endpoints.iter().find(|endpoint| *endpoint.name == **listener)?;

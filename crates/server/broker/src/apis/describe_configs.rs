@@ -31,6 +31,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     };
     // As in Kafka, one unknown resource type fails every resource of the request.
     let all_are_known = request.resources.iter().all(is_known);
+
     let rights = call.rights();
     let results = request.resources.iter().map(|resource| {
         if !all_are_known {
@@ -48,7 +49,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
     });
     let response = DescribeConfigsResponse { results: results.collect(), ..Default::default() };
-    call.answer(&response)
+    call.send_response(&response)
 }
 
 fn asks_only_for(resource: &DescribeConfigsResource, name: &str) -> bool {
@@ -56,7 +57,8 @@ fn asks_only_for(resource: &DescribeConfigsResource, name: &str) -> bool {
         && resource.configuration_keys.as_ref().is_some_and(|keys| *keys == [name])
 }
 
-/// Like the addresses of brokers, these need no permission: every producer must find the registry.
+/// Returns the addresses of the services. Like those of brokers, they need no permission: every producer must find the
+/// registry.
 fn service_urls(
     resource: &DescribeConfigsResource,
     name: &str,
@@ -120,6 +122,7 @@ fn configs(broker: &Broker, resource: &DescribeConfigsResource) -> Result<Vec<De
         check_own_broker_id(broker, name, false)?;
         return Ok(loggers(broker));
     }
+
     match ResourceType::from_number(resource.resource_type) {
         Some(ResourceType::Topic) => {
             topic_names::validate(name)
@@ -170,6 +173,7 @@ fn mirror_configs(broker: &Broker, resource: &DescribeConfigsResource) -> Vec<De
         }
         _ => return Vec::new(),
     };
+
     let row = |value| DescribeConfigsResourceResult {
         name: name.to_owned(),
         value: Some(value),
@@ -190,6 +194,7 @@ fn validation_report(
     if !is_requested || resource.resource_type != ResourceType::Topic.number() {
         return None;
     }
+
     let id = broker.image().topic_by_name(&resource.resource_name)?.id;
     let report = broker.schema_checks().topic(id)?.report(now.mono);
     Some(DescribedConfig {
@@ -198,11 +203,14 @@ fn validation_report(
     })
 }
 
+/// Returns the read-only broker configs that report on the broker's health. Each is returned only if the request names
+/// it.
 fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now) -> Vec<DescribedConfig> {
     let keys = resource
         .configuration_keys
         .as_deref()
         .filter(|_| resource.resource_type == ResourceType::Broker.number());
+
     let all = [
         health_keys::BROKER,
         health_keys::SUPER_USERS,
@@ -213,11 +221,13 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
         health_keys::BACKUP,
     ];
     let requested = all.into_iter().filter(|name| keys.unwrap_or_default().iter().any(|key| key == name));
-    let found = std::cell::LazyCell::new(|| health::problems(broker, now));
+
+    // The checks run at most once, and only if a requested config needs them.
+    let problems = std::cell::LazyCell::new(|| health::problems(broker, now));
     let config = |name: &str| {
         let findings = match name {
-            health_keys::BROKER => health::texts(&found, &[Scope::Node, Scope::Replica]),
-            health_keys::CLUSTER => health::texts(&found, &[Scope::Cluster]),
+            health_keys::BROKER => health::texts(&problems, &[Scope::Node, Scope::Replica]),
+            health_keys::CLUSTER => health::texts(&problems, &[Scope::Cluster]),
             health_keys::BACKUP => {
                 broker.health().backup_time().iter().map(|time| time.0.to_string()).collect()
             }
@@ -232,6 +242,7 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
         };
         DescribedConfig { read_only: true, ..untyped(name, findings.join("\n"), ConfigSource::Default) }
     };
+
     let tiers = keys.unwrap_or_default().iter().filter_map(|key| {
         let (topic, index) = key.strip_prefix(health_keys::TIERS)?.rsplit_once('-')?;
         let handle = broker.hosted(
@@ -243,6 +254,7 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
             ..untyped(key, handle.shared.tier_status(now)?.to_json(), ConfigSource::Default)
         })
     });
+
     let wants_findings = keys.unwrap_or_default().iter().any(|key| key == reports::findings::BROKER_CONFIG);
     let rows = if wants_findings { health::report_rows(broker, now) } else { Vec::new() };
     // An empty row tells a client that this broker knows the config.
@@ -250,6 +262,7 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
         read_only: true,
         ..untyped(reports::findings::BROKER_CONFIG, row, ConfigSource::Default)
     });
+
     requested.map(config).chain(tiers).chain(rows).collect()
 }
 
@@ -306,6 +319,7 @@ fn row(config: DescribedConfig, request: &DescribeConfigsRequest) -> DescribeCon
         false => Vec::new(),
     };
     let documentation = config.documentation.filter(|_| request.include_documentation);
+
     DescribeConfigsResourceResult {
         name: config.name,
         value: config.value,

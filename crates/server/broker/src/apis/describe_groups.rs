@@ -15,6 +15,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeGroupsRequest = call.decode()?;
     let with_operations = request.include_authorized_operations;
     let version = call.context.header.api_version;
+
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let fallback = request.groups.iter().map(|id| error_result(id, ErrorCode::NOT_COORDINATOR)).collect();
     let rights = call.rights();
@@ -23,8 +24,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             group.authorized_operations = rights.operations(ResourceType::Group, &group.group_id);
         }
         let response = DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() };
-        replies.answer(ticket, handler_context::reply(&context, &response));
+        replies.fulfil_and_wake(ticket, handler_context::reply(&context, &response));
     });
+
     let (image, rights) = (call.broker.image(), call.rights());
     for (id, part) in request.groups.into_iter().zip(parts) {
         if let Err(code) = rights.group(Operation::Describe, &id) {

@@ -22,7 +22,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let dirs = call.broker.log_dirs();
     let results = dirs.iter().map(|dir| describe(call.broker, dir, &partitions, requested.as_ref()));
     let response = DescribeLogDirsResponse { results: results.collect(), ..Default::default() };
-    call.answer(&response)
+    call.send_response(&response)
 }
 
 /// Returns the requested partitions, or `None` for all.
@@ -51,6 +51,7 @@ fn describe(
             ..DescribeLogDirsResult::default()
         };
     }
+
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for handle in partitions {
         let shared = &handle.shared;
@@ -66,6 +67,8 @@ fn describe(
             });
         }
     }
+
+    // A replica that is being moved into this directory is listed as a future replica.
     for replica_move in broker.moves().all() {
         let shared = &replica_move.handle.shared;
         let is_requested =
@@ -79,6 +82,7 @@ fn describe(
             });
         }
     }
+
     let topic = |(name, mut partitions): (String, Vec<DescribeLogDirsPartition>)| {
         partitions.sort_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name, partitions }
@@ -93,8 +97,8 @@ fn describe(
     }
 }
 
-/// Returns whether the metadata lists the directory as cordoned. Until then the controller still places new
-/// replicas in it.
+/// Returns whether the metadata lists the directory as cordoned. Until it does, the controller still places new
+/// replicas in the directory.
 fn is_cordoned_in_metadata(broker: &Broker, dir: &LogDirState) -> bool {
     let image = broker.image();
     let cordoned = image.broker(broker.node()).and_then(|own| own.cordoned_directories.as_ref());

@@ -19,8 +19,10 @@ use crate::shard::Op;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeProducersRequest = call.decode()?;
+
+    // The results arrive as one flat list in request order, and are split into topics by these sizes.
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
-    let sizes: Vec<_> =
+    let partition_counts: Vec<_> =
         request.topics.iter().map(|topic| (topic.name.clone(), topic.partition_indexes.len())).collect();
     let finish = move |described: Vec<PartitionResponse>| {
         let mut described = described.into_iter();
@@ -28,10 +30,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             let partitions = described.by_ref().take(size).collect();
             TopicResponse { name, partitions }
         };
-        let topics = sizes.into_iter().map(topic).collect();
+        let topics = partition_counts.into_iter().map(topic).collect();
         let response = DescribeProducersResponse { topics, ..DescribeProducersResponse::default() };
-        replies.answer(ticket, handler_context::reply(&context, &response));
+        replies.fulfil_and_wake(ticket, handler_context::reply(&context, &response));
     };
+
     let requested: Vec<(&str, i32)> = request
         .topics
         .iter()
@@ -39,6 +42,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .collect();
     let fallback = |(_, index): &(&str, i32)| error_result(*index, ErrorCode::NOT_LEADER_OR_FOLLOWER, None);
     let parts = gather(requested.iter().map(fallback).collect(), finish);
+
     let rights = call.rights();
     for ((topic, index), part) in requested.into_iter().zip(parts) {
         match rights
@@ -75,7 +79,7 @@ fn error_result(
     PartitionResponse { partition_index, error_code, error_message, ..PartitionResponse::default() }
 }
 
-/// Runs on the shard's thread.
+/// Describes the producers of a log. This runs on the shard's thread, which owns the producer state.
 fn describe(log: &Log, partition_index: i32) -> PartitionResponse {
     let state = |(id, entry): (base::ids::ProducerId, &ProducerEntry)| ProducerState {
         producer_id: id.0,

@@ -26,7 +26,7 @@ use crate::gather::{Part, gather};
 use crate::handler_context::Call;
 use crate::inter_broker_requests::InterBrokerRequest;
 use crate::partition::TopicIdPartition;
-use crate::share::group_state::{ADMIN_TIMEOUT_MS, ShareGroup};
+use crate::share::group_state::{ADMIN_TIMEOUT_MS, Outcomes, ShareGroup};
 use crate::share::request::by_topic;
 
 /// The ListOffsets timestamp of the high watermark.
@@ -37,15 +37,11 @@ type HighWatermarks = BTreeMap<TopicIdPartition, Result<i64, ErrorCode>>;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeShareGroupOffsetsRequest = call.decode()?;
     let respond =
-        call.answer_later(|groups| DescribeShareGroupOffsetsResponse { groups, throttle_time_ms: 0 });
-    let parts = gather(
-        request
-            .groups
-            .iter()
-            .map(|group| error(&group.group_id, Refusal::of(ErrorCode::NOT_COORDINATOR)))
-            .collect(),
-        respond,
-    );
+        call.respond_later(|groups| DescribeShareGroupOffsetsResponse { groups, throttle_time_ms: 0 });
+    let not_coordinator = |group_id: &str| error(group_id, Refusal::of(ErrorCode::NOT_COORDINATOR));
+    let parts =
+        gather(request.groups.iter().map(|group| not_coordinator(&group.group_id)).collect(), respond);
+
     for (requested, part) in request.groups.into_iter().zip(parts) {
         let (group, rights) = match ShareGroup::authorize(&call, &requested.group_id, Operation::Describe) {
             Ok(group) => (group, call.rights()),
@@ -54,6 +50,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 continue;
             }
         };
+
+        // If the request names no topics, the group coordinator supplies the group's initialized partitions.
         match requested.topics {
             Some(topics) => describe(group.clone(), named_topics(&group.broker, &rights, topics), part),
             None => call.broker.groups().read(&call.broker.image(), &requested.group_id, move |shard| {
@@ -89,7 +87,7 @@ fn row(partition_index: i32, result: Result<(), ErrorCode>) -> Partition {
     Partition { partition_index, start_offset: -1, leader_epoch: 0, lag: -1, error_code, error_message }
 }
 
-/// Unknown and denied topics get no id.
+/// Returns the result rows, still without offsets, of the requested topics. Unknown and denied topics get no id.
 fn named_topics(
     broker: &Broker,
     rights: &Rights,
@@ -111,12 +109,15 @@ fn named_topics(
     topics.collect()
 }
 
+/// Completes `part` with the offsets of these topics. The start offsets are read from the share coordinators first,
+/// because only partitions that have one need their high watermark for the lag.
 fn describe(group: ShareGroup, mut topics: Vec<Topic>, part: Part<Group>) {
     let image = group.broker.image();
     let partitions = topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|row| (TopicId(topic.topic_id), PartitionIndex(row.partition_index)))
     });
     let partitions = partitions.filter(|(topic, index)| image.partition(*topic, *index).is_some()).collect();
+
     group.clone().run(
         partitions,
         |_| ReadSummary,
@@ -125,38 +126,39 @@ fn describe(group: ShareGroup, mut topics: Vec<Topic>, part: Part<Group>) {
             let started = summaries.iter().filter(|(_, summary)| {
                 summary.as_ref().is_ok_and(|state| state.start_offset >= 0 && state.complete_count >= 0)
             });
-            high_watermarks(
-                &group.broker.clone(),
-                started.map(|(partition, _)| *partition).collect(),
-                move |ends| {
-                    for topic in &mut topics {
-                        for partition in &mut topic.partitions {
-                            let key = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
-                            match (summaries.get(&key), ends.get(&key).copied().transpose()) {
-                                (Some(Ok(state)), Ok(end)) => {
-                                    (partition.start_offset, partition.leader_epoch) =
-                                        (state.start_offset, state.leader_epoch);
-                                    partition.lag = end.map_or(-1, |end| {
-                                        (end - state.start_offset)
-                                            .saturating_sub(state.complete_count.into())
-                                            .max(0)
-                                    });
-                                }
-                                (Some(Err(Refusal { code, .. })), _) => *partition = row(key.1.0, Err(*code)),
-                                (_, end) => partition.error_code = end.err().unwrap_or(partition.error_code),
-                            }
-                        }
-                    }
-                    part.complete(Group {
-                        group_id: group.id.to_string(),
-                        topics,
-                        error_code: ErrorCode::NONE,
-                        error_message: None,
-                    });
-                },
-            );
+            let started = started.map(|(partition, _)| *partition).collect();
+
+            high_watermarks(&group.broker.clone(), started, move |ends| {
+                fill_in_offsets(&mut topics, &summaries, &ends);
+                part.complete(Group {
+                    group_id: group.id.to_string(),
+                    topics,
+                    error_code: ErrorCode::NONE,
+                    error_message: None,
+                });
+            });
         },
     );
+}
+
+/// Sets each partition's start offset and lag, or the error with which reading either has failed.
+fn fill_in_offsets(topics: &mut [Topic], summaries: &Outcomes, ends: &HighWatermarks) {
+    for topic in topics {
+        for partition in &mut topic.partitions {
+            let key = (TopicId(topic.topic_id), PartitionIndex(partition.partition_index));
+            match (summaries.get(&key), ends.get(&key).copied().transpose()) {
+                (Some(Ok(state)), Ok(end)) => {
+                    partition.start_offset = state.start_offset;
+                    partition.leader_epoch = state.leader_epoch;
+                    partition.lag = end.map_or(-1, |end| {
+                        (end - state.start_offset).saturating_sub(state.complete_count.into()).max(0)
+                    });
+                }
+                (Some(Err(Refusal { code, .. })), _) => *partition = row(key.1.0, Err(*code)),
+                (_, end) => partition.error_code = end.err().unwrap_or(partition.error_code),
+            }
+        }
+    }
 }
 
 /// Reads the high watermarks locally, or with one ListOffsets per remote leader. `partitions` must be sorted.
@@ -173,6 +175,7 @@ fn high_watermarks(
             .or_default()
             .push(partition);
     }
+
     let unavailable = |partitions: &Vec<TopicIdPartition>| {
         partitions
             .iter()
@@ -182,6 +185,7 @@ fn high_watermarks(
     let parts = gather(by_leader.values().map(unavailable).collect(), |ends| {
         then(ends.into_iter().flatten().collect())
     });
+
     for ((node, partitions), part) in by_leader.into_iter().zip(parts) {
         if node == broker.node() {
             let end = |(topic, index): TopicIdPartition| {
@@ -190,6 +194,7 @@ fn high_watermarks(
             part.complete(partitions.into_iter().map(|partition| (partition, end(partition))).collect());
             continue;
         }
+
         let wanted = partitions.iter().map(|(topic, index)| {
             (
                 topic.0,
@@ -205,6 +210,7 @@ fn high_watermarks(
             timeout_ms: ADMIN_TIMEOUT_MS,
             ..Default::default()
         });
+
         let image = image.clone();
         let on_response = Box::new(move |response| {
             let Ok(Response::ListOffsets(response)) = response else { return };
@@ -213,10 +219,14 @@ fn high_watermarks(
                 .iter()
                 .filter_map(|topic| Some((image.topic_by_name(&topic.name)?.id, &topic.partitions)));
             let ends = topics.flat_map(|(id, partitions)| {
-                partitions.iter().map(move |one| {
+                partitions.iter().map(move |partition| {
                     (
-                        (id, PartitionIndex(one.partition_index)),
-                        if one.error_code.is_none() { Ok(one.offset) } else { Err(one.error_code) },
+                        (id, PartitionIndex(partition.partition_index)),
+                        if partition.error_code.is_none() {
+                            Ok(partition.offset)
+                        } else {
+                            Err(partition.error_code)
+                        },
                     )
                 })
             });

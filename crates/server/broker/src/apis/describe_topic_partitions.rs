@@ -28,7 +28,7 @@ const EQUIVALENT_METADATA_VERSION: i16 = 12;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeTopicPartitionsRequest = call.decode()?;
     let broker_limit = call.broker.config().max_request_partition_size_limit;
-    call.answer(&page(&call.broker.image(), &request, broker_limit, &call.rights()))
+    call.send_response(&page(&call.broker.image(), &request, broker_limit, &call.rights()))
 }
 
 /// Returns one page of the requested topics (all, if none is named), from the cursor on. `broker_limit` is
@@ -40,10 +40,11 @@ fn page(
     rights: &Rights,
 ) -> DescribeTopicPartitionsResponse {
     let mut response = DescribeTopicPartitionsResponse::default();
-    let (first, begin) = match &request.cursor {
+    let (first_topic, begin) = match &request.cursor {
         Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
         None => ("", 0),
     };
+
     let wants_all = request.topics.is_empty();
     let mut names: BTreeSet<&str> = match wants_all {
         true => image
@@ -53,17 +54,20 @@ fn page(
             .collect(),
         false => request.topics.iter().map(|topic| topic.name.as_str()).collect(),
     };
-    if begin < 0 || !(wants_all || first.is_empty() || names.contains(first)) {
+    let is_cursor_valid = begin >= 0 && (wants_all || first_topic.is_empty() || names.contains(first_topic));
+    if !is_cursor_valid {
         response.topics.extend(request.topics.iter().map(|topic| error_result(&topic.name)));
         return response;
     }
+
     let mut remaining = request.response_partition_limit.min(broker_limit).max(1) as usize;
-    for name in names.split_off(first) {
+    for name in names.split_off(first_topic) {
         let cursor = |partition_index| Cursor { topic_name: name.to_owned(), partition_index };
         if remaining == 0 {
             response.next_cursor = Some(cursor(0));
             break;
         }
+
         if let Err(error_code) = rights.topic(Operation::Describe, name) {
             response.topics.push(DescribeTopicPartitionsResponseTopic { error_code, ..error_result(name) });
             continue;
@@ -72,7 +76,8 @@ fn page(
             response.topics.push(missing_topic(name, rights));
             continue;
         };
-        let begin = PartitionIndex(if name == first { begin } else { 0 });
+
+        let begin = PartitionIndex(if name == first_topic { begin } else { 0 });
         let mut rest = topic.partitions.range(begin..);
         let partitions: Vec<_> = rest
             .by_ref()
@@ -81,6 +86,7 @@ fn page(
             .collect();
         remaining -= partitions.len();
         response.next_cursor = rest.next().map(|(index, _)| cursor(index.0));
+
         response.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(name.to_owned()),
             topic_id: topic.id.0,
@@ -165,7 +171,8 @@ mod tests {
         let response = page(&image(&[("a", 3), ("b", 2)]), &request, 2000, &Rights::UNRESTRICTED);
         let mut actual: Vec<String> = Vec::new();
         for topic in &response.topics {
-            let indexes: Vec<_> = topic.partitions.iter().map(|one| one.partition_index).collect();
+            let indexes: Vec<_> =
+                topic.partitions.iter().map(|partition| partition.partition_index).collect();
             let name = topic.name.as_deref().unwrap();
             actual.push(match topic.error_code {
                 ErrorCode::NONE => format!("{name} {indexes:?}"),

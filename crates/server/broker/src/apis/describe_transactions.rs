@@ -14,12 +14,13 @@ use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeTransactionsRequest = call.decode()?;
-    let finish = call.answer_later(|transaction_states| DescribeTransactionsResponse {
+    let finish = call.respond_later(|transaction_states| DescribeTransactionsResponse {
         transaction_states,
         ..DescribeTransactionsResponse::default()
     });
     let fallback = |id: &String| error_result(id, ErrorCode::NOT_COORDINATOR);
     let parts = gather(request.transactional_ids.iter().map(fallback).collect(), finish);
+
     let (image, rights) = (call.broker.image(), call.rights());
     for (id, part) in request.transactional_ids.into_iter().zip(parts) {
         if let Err(code) = rights.transactional_id(Operation::Describe, &id) {
@@ -30,6 +31,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             part.complete(error_result(&id, ErrorCode::INVALID_REQUEST));
             continue;
         }
+
         let (key, rights) = (id.clone(), rights.clone());
         call.broker.transactions().read(&image, &key, move |shard| {
             part.complete(match shard.map(|shard| shard.committed().get(&id)) {

@@ -15,20 +15,30 @@ use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeUserScramCredentialsRequest = call.decode()?;
-    let (image, mut mentions) = (call.broker.image(), BTreeMap::<&str, usize>::new());
-    request.users.iter().flatten().for_each(|user| *mentions.entry(&user.name).or_default() += 1);
+    let image = call.broker.image();
+
+    // A request that names no user asks for all of them.
+    let mut mentions = BTreeMap::<&str, usize>::new();
+    for user in request.users.iter().flatten() {
+        *mentions.entry(&user.name).or_default() += 1;
+    }
     if mentions.is_empty() {
         mentions.extend(image.scram_credentials().map(|credential| (credential.name.as_str(), 1)));
     }
+
     let results = mentions.into_iter().map(|(user, mentions)| describe(&image, user, mentions)).collect();
-    call.answer(&DescribeUserScramCredentialsResponse { results, ..Default::default() })
+    call.send_response(&DescribeUserScramCredentialsResponse { results, ..Default::default() })
 }
 
 fn describe(image: &Image, user: &str, mentions: usize) -> DescribeUserScramCredentialsResult {
     let credentials = Hash::ALL.into_iter().filter_map(|hash| image.scram_credential(user, hash as i8));
     let credential_infos: Vec<_> = credentials
-        .map(|one| CredentialInfo { mechanism: one.mechanism, iterations: one.iterations })
+        .map(|credential| CredentialInfo {
+            mechanism: credential.mechanism,
+            iterations: credential.iterations,
+        })
         .collect();
+
     let result = DescribeUserScramCredentialsResult { user: user.to_owned(), ..Default::default() };
     let (error_code, message) = match mentions {
         2.. => (

@@ -12,14 +12,16 @@ use crate::handler_context::Call;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ElectLeadersRequest = call.decode()?;
     let refused = |code| refusal(&request, &Refusal { code, message: None });
-    // In Kafka, such a deadline has already passed when the controller dequeues the request.
+    // In Kafka, a request with a timeout of zero or less has expired by the time that the controller dequeues it.
     if request.timeout_ms <= 0 && request.topic_partitions.as_ref().is_none_or(|topics| !topics.is_empty()) {
-        return call.answer(&refused(ErrorCode::REQUEST_TIMED_OUT));
+        return call.send_response(&refused(ErrorCode::REQUEST_TIMED_OUT));
     }
-    call.decide(ControllerRequestBody::ElectLeaders(request.clone()), move |result| match result {
-        Ok(ControllerReply::ElectLeaders(response)) => Ok(response),
-        Ok(other) => Err(other),
-        Err(code) => Ok(refusal(&request, &Refusal { code, message: None })),
+    call.forward_to_controller(ControllerRequestBody::ElectLeaders(request.clone()), move |result| {
+        match result {
+            Ok(ControllerReply::ElectLeaders(response)) => Ok(response),
+            Ok(other) => Err(other),
+            Err(code) => Ok(refusal(&request, &Refusal { code, message: None })),
+        }
     });
     Ok(())
 }

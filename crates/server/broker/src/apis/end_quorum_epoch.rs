@@ -12,7 +12,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EndQuorumEpochRequest = call.decode()?;
     match InboundRequest::from_end(&request, call.broker.image().cluster_id()) {
         Ok(raft_request) => submit_raft_request(&call, raft_request, RaftResponse::to_end),
-        Err(error_code) => return call.answer(&EndQuorumEpochResponse { error_code, ..Default::default() }),
+        Err(error_code) => {
+            return call.send_response(&EndQuorumEpochResponse { error_code, ..Default::default() });
+        }
     }
     Ok(())
 }

@@ -22,11 +22,12 @@ const EPOCHS_FROM: i16 = 5;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EndTxnRequest = call.decode()?;
     if let Err(code) = call.rights().transactional_id(Operation::Write, &request.transactional_id) {
-        return call.answer(&respond(Err(code)));
+        return call.send_response(&respond(Err(code)));
     }
     if request.transactional_id.is_empty() {
-        return call.answer(&respond(Err(ErrorCode::INVALID_REQUEST)));
+        return call.send_response(&respond(Err(ErrorCode::INVALID_REQUEST)));
     }
+
     let id = TransactionalId::from(request.transactional_id.as_str());
     let producer =
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
@@ -34,8 +35,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let committed = request.committed;
     let operation =
         move |fresh| TransactionRequest::EndTxn { id: id.clone(), producer, committed, version, fresh };
-    let downgrade = call.told();
-    let on_reply = call.answer_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));
+
+    let downgrade = call.error_downgrader();
+    let on_reply = call.respond_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));
     TransactionCoordinators::submit_with_producer_id(
         call.broker,
         &request.transactional_id,

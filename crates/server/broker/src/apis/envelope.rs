@@ -26,6 +26,8 @@ use crate::handler_context::{self, Call};
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EnvelopeRequest = call.decode()?;
+
+    // The enclosed request runs as the principal of the original client.
     let Some(data) = read_principal(request.request_principal) else {
         return refuse(&call, ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE);
     };
@@ -42,16 +44,18 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if caller.is_restricted && !call.broker.access().is_loaded() {
         return refuse(&call, ErrorCode::NOT_CONTROLLER);
     }
+
     let mut inner = Reader::new(request.request_data);
     let Ok(header) = RequestHeader::decode(&mut inner) else {
         return refuse(&call, ErrorCode::INVALID_REQUEST);
     };
-    let read = Request::decode(header.api_key, header.api_version, &mut inner).ok();
-    let Some((body, request)) =
-        read.and_then(|request| Some((ControllerRequestBody::from_request(request.clone()).ok()?, request)))
-    else {
+    let Ok(request) = Request::decode(header.api_key, header.api_version, &mut inner) else {
         return refuse(&call, ErrorCode::INVALID_REQUEST);
     };
+    let Ok(body) = ControllerRequestBody::from_request(request.clone()) else {
+        return refuse(&call, ErrorCode::INVALID_REQUEST);
+    };
+
     let rights = Rights::new(call.broker, &caller, || header.api_key.name().unwrap_or_default());
     let allowed = match dispatch::permission(true, header.api_key) {
         Some(Permission::OnCluster(operations)) => rights.cluster_any(operations),
@@ -61,8 +65,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         _ => return refuse(&call, ErrorCode::INVALID_REQUEST),
     };
     if let Err(code) = allowed {
-        return call.answer(&enclose(&header, Ok(error_response::to(request, code)?)));
+        return call.send_response(&enclose(&header, Ok(error_response::to(request, code)?)));
     }
+
     call.submit_to_controller_as(&caller, &header.clone(), body, move |context, result| {
         handler_context::reply(context, &enclose(&header, result.map(Response::from)))
     });
@@ -77,7 +82,7 @@ fn enclose(header: &RequestHeader, response: Result<Response, ErrorCode>) -> Env
 }
 
 fn refuse(call: &Call<'_>, error_code: ErrorCode) -> Result<(), Close> {
-    call.answer(&EnvelopeResponse { response_data: None, error_code })
+    call.send_response(&EnvelopeResponse { response_data: None, error_code })
 }
 
 /// Decodes a version number followed by a `DefaultPrincipalData` of that version.

@@ -12,7 +12,7 @@ use crate::share::state_rpc;
 
 /// Responds to the call with `code`.
 pub(crate) fn send(call: &Call<'_>, code: ErrorCode) -> Result<(), Close> {
-    call.replies.answer(call.ticket, reply_any(&call.context, &to(call.decode_any()?, code)?));
+    call.replies.fulfil_and_wake(call.ticket, reply_any(&call.context, &to(call.decode_any()?, code)?));
     Ok(())
 }
 
@@ -49,13 +49,14 @@ pub(crate) fn to(request: Request, error_code: ErrorCode) -> Result<Response, Cl
             operations.iter().map(|(key, _)| (key.topic_partition(), Err(refusal.clone()))),
         ),
         other => {
-            return with_own_error(&other, error_code)
+            return with_top_level_error(&other, error_code)
                 .ok_or_else(|| Close(format!("{} failed: {error_code}", other.api_key())));
         }
     })
 }
 
-fn with_own_error(request: &Request, error_code: ErrorCode) -> Option<Response> {
+/// Returns an empty response with this top-level error code, or `None` if the API is not in the list below.
+fn with_top_level_error(request: &Request, error_code: ErrorCode) -> Option<Response> {
     macro_rules! respond {
         ($($api:ident)*) => {{
             let mut response = match request {

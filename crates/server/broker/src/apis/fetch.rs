@@ -29,20 +29,26 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let fetcher = fetcher_of(&call, &request);
     let mut rights = call.rights();
     let mut quota = call.connection_state.throttle.as_ref().and_then(|throttle| throttle.fetch.clone());
+
+    // A follower needs ClusterAction, and is then subject to neither topic ACLs nor client quotas.
     if fetcher.is_follower() {
         if rights.cluster(Operation::ClusterAction).is_err() {
-            return call.answer(&denied_follower(&request));
+            return call.send_response(&denied_follower(&request));
         }
         rights = Rights::UNRESTRICTED;
         quota = None;
         call.connection_state.exempt_from_quotas();
     }
+
     let by_id = call.context.header.api_version >= TOPIC_IDS_FROM;
-    let kept = &mut call.connection_state.fetch_table;
-    let open = match OpenTable::of(call.broker, &request, by_id, &fetcher, kept, call.now) {
+    let cached_table = &mut call.connection_state.fetch_table;
+    let open = match OpenTable::of(call.broker, &request, by_id, &fetcher, cached_table, call.now) {
         Ok(open) => open,
-        Err(code) => return call.answer(&FetchResponse { error_code: code, ..FetchResponse::default() }),
+        Err(code) => {
+            return call.send_response(&FetchResponse { error_code: code, ..FetchResponse::default() });
+        }
     };
+
     let max_bytes = request
         .max_bytes
         .clamp(0, call.broker.config().fetch_max_bytes)

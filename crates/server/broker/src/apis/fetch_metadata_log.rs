@@ -15,7 +15,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let image = call.broker.image();
     match InboundRequest::from_fetch(&request, image.cluster_id()) {
         Ok(raft_request) => submit_raft_request(&call, raft_request, RaftResponse::to_fetch),
-        Err(error_code) => return call.answer(&FetchResponse { error_code, ..Default::default() }),
+        Err(error_code) => return call.send_response(&FetchResponse { error_code, ..Default::default() }),
     }
     Ok(())
 }
@@ -28,7 +28,7 @@ pub(super) fn submit_raft_request<M: Message + 'static>(
 ) {
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let on_response = Box::new(move |response| {
-        replies.answer(ticket, handler_context::reply(&context, &respond(response)))
+        replies.fulfil_and_wake(ticket, handler_context::reply(&context, &respond(response)))
     });
     call.broker.controller().push(Submission::Replica(raft_request, on_response));
 }

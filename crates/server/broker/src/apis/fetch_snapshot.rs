@@ -16,9 +16,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Ok(raft_request) => submit_raft_request(&call, raft_request, RaftResponse::to_snapshot),
         Err(ErrorCode::INCONSISTENT_CLUSTER_ID) => {
             let error_code = ErrorCode::INCONSISTENT_CLUSTER_ID;
-            return call.answer(&FetchSnapshotResponse { error_code, ..Default::default() });
+            return call.send_response(&FetchSnapshotResponse { error_code, ..Default::default() });
         }
-        Err(code) => return call.answer(&RaftResponse::refusal(code).to_snapshot()),
+        Err(code) => return call.send_response(&RaftResponse::refusal(code).to_snapshot()),
     }
     Ok(())
 }

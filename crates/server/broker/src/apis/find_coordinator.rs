@@ -1,8 +1,8 @@
 //! FindCoordinator: returns the leader of the internal topic partition that owns a group, transactional id or
 //! share partition.
 //!
-//! The first request triggers creation of the internal topic and gets COORDINATOR_NOT_AVAILABLE, which
-//! clients retry after up to a second. A node for development or tests waits for the topic instead.
+//! The first request triggers creation of the internal topic and gets COORDINATOR_NOT_AVAILABLE. Clients retry that
+//! after up to a second, so a node for development or tests waits for the topic instead.
 
 use std::collections::BTreeSet;
 
@@ -42,22 +42,24 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let rights = call.rights();
     let mut missing = BTreeSet::new();
     let response = describe(call.broker, &call.context, &rights, &request, &mut missing);
+
     let awaits_topic = call.broker.auto_creation().is_awaited(&missing);
     if !missing.is_empty() {
         call.broker.create_missing_topics(missing.clone());
     }
     if !awaits_topic {
-        return call.answer(&response);
+        return call.send_response(&response);
     }
+
     let broker = call.broker.clone();
     let context = call.context.clone();
     let respond =
-        call.answer_later(move |()| describe(&broker, &context, &rights, &request, &mut BTreeSet::new()));
+        call.respond_later(move |()| describe(&broker, &context, &rights, &request, &mut BTreeSet::new()));
     delay_until_created(&mut call, missing, respond);
     Ok(())
 }
 
-/// Adds the internal topic to `missing` if it has to be created.
+/// Looks up the coordinator of each requested key. Adds the internal topic to `missing` if it has to be created.
 fn describe(
     broker: &Broker,
     context: &RequestContext,
@@ -72,6 +74,7 @@ fn describe(
             _ => rights.cluster(Operation::ClusterAction),
         };
         allowed.map_err(|code| (code, code.message().to_owned()))?;
+
         let invalid = ErrorCode::INVALID_REQUEST;
         match request.key_type {
             GROUP => find(broker, context, missing, OFFSETS_TOPIC, |image| {
@@ -96,11 +99,13 @@ fn describe(
             _ => Err((invalid, invalid.message().to_owned())),
         }
     };
+
     if context.header.api_version >= KEYS_FROM {
         let row = |key: &String| row(key, find(key));
         let coordinators = request.coordinator_keys.iter().map(row).collect();
         return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
     }
+
     let Coordinator { node_id, host, port, error_code, error_message, .. } =
         row(&request.key, find(&request.key));
     // Kafka sends this message even on success.
@@ -115,6 +120,7 @@ fn describe(
     }
 }
 
+/// Returns the unfenced leader of the partition of `topic_name` that `partition_of` selects.
 fn find(
     broker: &Broker,
     context: &RequestContext,

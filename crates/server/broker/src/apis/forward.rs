@@ -25,7 +25,7 @@ pub(super) fn submit(
     let key = call.context.header.api_key;
     let body = ControllerRequestBody::from_request(request.clone())
         .map_err(|_| Close(format!("{key} is not for the controller")))?;
-    call.ask_controller(body, move |context, result| {
+    call.submit_to_controller(body, move |context, result| {
         match result.map(Response::from).or_else(|code| error_response::to(request, map_error(code))) {
             Ok(response) => reply_any(context, &response),
             Err(Close(reason)) => Reply::Close(reason),

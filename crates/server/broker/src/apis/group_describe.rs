@@ -71,9 +71,9 @@ described!(share, ShareGroupDescribeResponse, HAS_DENIED_TOPICS, group => {
     group.members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name)
 });
 described!(streams, StreamsGroupDescribeResponse, "The described group uses topics that the client is not authorized to describe.", group => {
-    group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten()).flat_map(|one| {
-        let internal = one.repartition_source_topics.iter().chain(&one.state_changelog_topics).map(|topic| &topic.name);
-        one.source_topics.iter().chain(&one.repartition_sink_topics).chain(internal)
+    group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten()).flat_map(|subtopology| {
+        let internal = subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics).map(|topic| &topic.name);
+        subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics).chain(internal)
     })
 });
 
@@ -118,7 +118,7 @@ fn describe_with_topology(
     groups: &Groups,
     id: &str,
 ) -> streams::DescribedGroup {
-    /// Only a plugin stores descriptions (KIP-1331).
+    /// The status that says that no description is stored. In Kafka, only a plugin stores descriptions (KIP-1331).
     const NOT_STORED: i8 = 1;
     let mut group = groups::streams::describe(coordinator, groups, id);
     if group.error_code.is_none() {
@@ -136,10 +136,12 @@ fn describe<G: GroupDescription>(
 ) -> Result<(), Close> {
     let errors = |code| ids.iter().map(|id| G::error(id, code, None)).collect::<Vec<_>>();
     if !is_enabled {
-        return call.answer(&G::response(errors(ErrorCode::UNSUPPORTED_VERSION)));
+        return call.send_response(&G::response(errors(ErrorCode::UNSUPPORTED_VERSION)));
     }
+
+    // A group's topics are known only once it has been read, so they are authorized when the response is built.
     let (rights, requested_ids) = (call.rights(), ids.clone());
-    let respond = call.answer_later(move |mut groups: Vec<G>| {
+    let respond = call.respond_later(move |mut groups: Vec<G>| {
         for (group, id) in groups.iter_mut().zip(&requested_ids) {
             let allowed = group.topics().try_for_each(|topic| rights.topic(Operation::Describe, topic));
             if let Err(code) = allowed {
@@ -152,6 +154,7 @@ fn describe<G: GroupDescription>(
         G::response(groups)
     });
     let parts = gather(errors(ErrorCode::NOT_COORDINATOR), respond);
+
     let (image, rights) = (call.broker.image(), call.rights());
     for (id, part) in ids.into_iter().zip(parts) {
         match rights.group(Operation::Describe, &id) {

@@ -26,32 +26,38 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         None => rights.cluster(Operation::IdempotentWrite),
     };
     if let Err(code) = allowed {
-        return call.answer(&respond(Err(code)));
+        return call.send_response(&respond(Err(code)));
     }
+
     let had = Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
     let has_id = had.id != ProducerId::NONE;
     if has_id != (had.epoch != ProducerEpoch::NONE) {
-        return call.answer(&respond(Err(ErrorCode::INVALID_REQUEST)));
+        return call.send_response(&respond(Err(ErrorCode::INVALID_REQUEST)));
     }
+
+    // A producer without a transactional id needs no coordinator.
     let Some(id) = request.transactional_id.as_deref() else {
         let first = |id| Producer { id, epoch: ProducerEpoch(0) };
-        call.broker.producer_ids().take(call.answer_later(move |id: Result<_, _>| respond(id.map(first))));
+        call.broker.producer_ids().take(call.respond_later(move |id: Result<_, _>| respond(id.map(first))));
         return Ok(());
     };
+
     if id.is_empty() {
-        return call.answer(&respond(Err(ErrorCode::INVALID_REQUEST)));
+        return call.send_response(&respond(Err(ErrorCode::INVALID_REQUEST)));
     }
+
     // Two-phase commit (KIP-939) gets the errors that Kafka returns when the feature is disabled.
     if request.enable2_pc {
-        return call.answer(&respond(Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)));
+        return call.send_response(&respond(Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)));
     }
     if request.keep_prepared_txn {
-        return call.answer(&respond(Err(ErrorCode::UNSUPPORTED_VERSION)));
+        return call.send_response(&respond(Err(ErrorCode::UNSUPPORTED_VERSION)));
     }
     let (had, timeout_ms) = (has_id.then_some(had), request.transaction_timeout_ms);
     if !(1..=call.broker.config().transaction_max_timeout_ms).contains(&timeout_ms) {
-        return call.answer(&respond(Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)));
+        return call.send_response(&respond(Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)));
     }
+
     let transactional_id = TransactionalId::from(id);
     let operation = move |fresh| TransactionRequest::InitProducerId {
         id: transactional_id.clone(),
@@ -59,8 +65,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         had,
         fresh,
     };
-    let downgrade = call.told();
-    let on_reply = call.answer_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));
+    let downgrade = call.error_downgrader();
+    let on_reply = call.respond_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));
     TransactionCoordinators::submit_with_producer_id(call.broker, id, operation, on_reply);
     Ok(())
 }

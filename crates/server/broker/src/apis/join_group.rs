@@ -17,7 +17,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let group = request.group_id.clone();
     let version = call.context.header.api_version;
     if let Err(code) = call.rights().group(Operation::Read, &group) {
-        return call.answer(&error_response(code, version));
+        return call.send_response(&error_response(code, version));
     }
     call.coordinate(&group, GroupRequest::JoinGroup(request), move |result| match result {
         Ok(Reply::JoinGroup(response)) => Some(response),

@@ -27,6 +27,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
         _ => request.resource_types,
     };
+
     let response = match list(&call.broker.image(), kinds) {
         Some(config_resources) => {
             ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() }
@@ -36,7 +37,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             ..ListConfigResourcesResponse::default()
         },
     };
-    call.answer(&response)
+    call.send_response(&response)
 }
 
 /// Returns the resources of these types, by descending type id as in Kafka; `None` if a type is unknown.
@@ -69,8 +70,9 @@ mod tests {
         let image = image(&[("b", 1), ("a", 1)]);
         let check = |kinds: &[i8], expect: Option<&str>| {
             let listed = list(&image, kinds.to_vec()).map(|resources| {
-                let lines =
-                    resources.iter().map(|one| format!("{} {}", one.resource_type, one.resource_name));
+                let lines = resources
+                    .iter()
+                    .map(|resource| format!("{} {}", resource.resource_type, resource.resource_name));
                 lines.collect::<Vec<_>>().join("; ")
             });
             assert_eq!(listed.as_deref(), expect, "{kinds:?}");

@@ -13,6 +13,7 @@ use crate::handler_context::{self, Call};
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListGroupsRequest = call.decode()?;
     let partitions = call.broker.groups().partitions();
+
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     // A partition that this broker has resigned meanwhile contributes no groups.
     let fallback = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
@@ -26,14 +27,16 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 Err(code) => response.error_code = code,
             }
         }
+
         if !rights.allows_on_cluster(Operation::Describe) {
             response.groups.retain(|group| rights.may_describe(ResourceType::Group, &group.group_id));
         }
         if !response.error_code.is_none() {
             response.groups.clear();
         }
-        replies.answer(ticket, handler_context::reply(&context, &response));
+        replies.fulfil_and_wake(ticket, handler_context::reply(&context, &response));
     });
+
     for (partition, part) in partitions.into_iter().zip(parts) {
         let request = request.clone();
         call.broker.groups().read_partition(partition, move |shard| {

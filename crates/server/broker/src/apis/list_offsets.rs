@@ -25,6 +25,8 @@ const LEADER_EPOCH_FROM: i16 = 4;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListOffsetsRequest = call.decode()?;
     let version = call.context.header.api_version;
+
+    // As in Kafka, every occurrence of a repeated partition gets INVALID_REQUEST.
     let mut seen = HashSet::new();
     let mut duplicates = HashSet::new();
     for topic in &request.topics {
@@ -35,8 +37,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             }
         }
     }
+
+    // Local lookups are done at once. A search in tiered storage gets an empty row, which is filled in later.
     let rights = call.rights();
-    let (mut topics, mut searches) = (Vec::with_capacity(request.topics.len()), Vec::new());
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut searches = Vec::new();
     for topic in &request.topics {
         let allowed = rights.topic(Operation::Describe, &topic.name);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -57,25 +62,27 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
         topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
     }
+
     let mut full_response = ListOffsetsResponse { topics, ..ListOffsetsResponse::default() };
     if searches.is_empty() {
-        return call.answer(&full_response);
+        return call.send_response(&full_response);
     }
+
     let (positions, queries): (Vec<(usize, usize)>, Vec<OffsetQuery>) = searches.into_iter().unzip();
-    let finish = call.answer_later(move |found: Vec<LookupResult>| {
+    let finish = call.respond_later(move |found: Vec<LookupResult>| {
         for ((topic, partition), found) in positions.into_iter().zip(found) {
             let row = &mut full_response.topics[topic].partitions[partition];
             *row = response(version, row.partition_index, found);
         }
         full_response
     });
+
     let timeout_ms = Some(request.timeout_ms.into())
         .filter(|ms| *ms > 0)
         .unwrap_or(call.broker.config().remote_list_offsets_request_timeout_ms);
     let parts = gather(vec![Err(ErrorCode::KAFKA_STORAGE_ERROR); queries.len()], finish);
-    for (tiers, (query, part)) in
-        queries.into_iter().zip(parts).filter_map(|one| Some((call.broker.tiered_storage()?, one)))
-    {
+    for (query, part) in queries.into_iter().zip(parts) {
+        let Some(tiers) = call.broker.tiered_storage() else { continue };
         let search = RemoteSearch::new(Some(query.timestamp).filter(|timestamp| *timestamp >= 0));
         tiers.search_later(
             query.handle.shared.clone(),

@@ -10,7 +10,7 @@ use crate::handler_context::Call;
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListPartitionReassignmentsRequest = call.decode()?;
-    call.decide(ControllerRequestBody::ListReassignments(request), |result| match result {
+    call.forward_to_controller(ControllerRequestBody::ListReassignments(request), |result| match result {
         Ok(ControllerReply::ListReassignments(response)) => Ok(response),
         Ok(other) => Err(other),
         Err(error_code) => Ok(ListPartitionReassignmentsResponse { error_code, ..Default::default() }),

@@ -29,17 +29,20 @@ struct Filter {
 
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListTransactionsRequest = call.decode()?;
+
+    // Another broker asks for the verdicts on transactions that are open in its partitions.
     if !request.open_transactions.is_empty() {
         if let Err(error_code) = call.rights().cluster_any(&[Operation::ClusterAction]) {
-            return call.answer(&ListTransactionsResponse { error_code, ..Default::default() });
+            return call.send_response(&ListTransactionsResponse { error_code, ..Default::default() });
         }
-        let respond = call.answer_later(|response: ListTransactionsResponse| response);
+        let respond = call.respond_later(|response: ListTransactionsResponse| response);
         verdicts::collect(call.broker, request.open_transactions, respond);
         return Ok(());
     }
+
     let text = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
     let Ok(pattern) = text.map(NameExpression::new).transpose() else {
-        return call.answer(&ListTransactionsResponse {
+        return call.send_response(&ListTransactionsResponse {
             error_code: ErrorCode::INVALID_REGULAR_EXPRESSION,
             ..ListTransactionsResponse::default()
         });
@@ -49,11 +52,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let unknown_state_filters: Vec<String> =
         request.state_filters.iter().filter(|name| !is_known(name)).cloned().collect();
     let filter = Filter { request, pattern, now: call.now.wall };
+
     let partitions = call.broker.transactions().partitions();
     // A partition that this broker has resigned meanwhile contributes no transactions.
     let fallback = partitions.iter().map(|_| Err(ErrorCode::NOT_COORDINATOR)).collect();
     let rights = call.rights();
-    let finish = call.answer_later(move |lists: Vec<Result<Vec<TransactionState>, ErrorCode>>| {
+    let finish = call.respond_later(move |lists: Vec<Result<Vec<TransactionState>, ErrorCode>>| {
         let mut response = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
         for list in lists {
             match list {
@@ -62,6 +66,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 Err(code) => response.error_code = code,
             }
         }
+
         response
             .transaction_states
             .retain(|state| rights.may_describe(ResourceType::TransactionalId, &state.transactional_id));
@@ -70,6 +75,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
         response
     });
+
     for (partition, part) in partitions.into_iter().zip(gather(fallback, finish)) {
         let filter = filter.clone();
         call.broker.transactions().read_partition(partition, move |shard| {

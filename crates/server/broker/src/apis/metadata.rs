@@ -40,16 +40,20 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: MetadataRequest = call.decode()?;
     let version = call.context.header.api_version;
     if (10..12).contains(&version) && request.topics.iter().flatten().any(uses_id) {
-        return call.answer(&topic_ids_unsupported(&request));
+        return call.send_response(&topic_ids_unsupported(&request));
     }
+
     let rights = call.rights();
     let is_librdkafka = call.connection_state.software.as_deref().is_some_and(is_librdkafka);
     let (response, missing) =
         describe(call.broker, &call.context, &rights, &request, is_librdkafka, call.now);
+
     let awaits_topics = call.broker.auto_creation().is_awaited(&missing);
     if !missing.is_empty() {
         call.broker.create_missing_topics(missing.clone());
     }
+
+    // The response is delayed while a leader that it names is suspected to have died, and is then built anew.
     let leaders = response
         .topics
         .iter()
@@ -57,11 +61,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .map(|partition| NodeId(partition.leader_id));
     let suspected_until = call.broker.failover().suspected_until(leaders, call.now);
     if !awaits_topics && suspected_until.is_none() {
-        return call.answer(&response);
+        return call.send_response(&response);
     }
+
     let (broker, context, now) = (call.broker.clone(), call.context.clone(), call.now);
     let respond =
-        call.answer_later(move |()| describe(&broker, &context, &rights, &request, is_librdkafka, now).0);
+        call.respond_later(move |()| describe(&broker, &context, &rights, &request, is_librdkafka, now).0);
     if awaits_topics {
         delay_until_created(&mut call, missing, respond);
     } else if let Some(until) = suspected_until {
@@ -71,7 +76,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// Also returns the topics to create.
+/// Returns the response, and the names of the missing topics that should be created.
 fn describe(
     broker: &Broker,
     context: &RequestContext,
@@ -84,6 +89,7 @@ fn describe(
     let mut missing = BTreeSet::new();
     let topics = topics(broker, &image, rights, request, version, &mut missing);
 
+    // A fenced broker may stay in the list for a while; [`crate::delayed_metadata_response`] explains why.
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let may_hang = is_librdkafka && image.topic_by_name("__transaction_state").is_some();
     let is_still_listed = |id: NodeId| {
@@ -99,6 +105,7 @@ fn describe(
         port: endpoint.port,
         rack: endpoint.rack,
     });
+
     let mut response = MetadataResponse {
         brokers: brokers.collect(),
         cluster_id: Some(image.cluster_id().to_owned()),
@@ -109,13 +116,15 @@ fn describe(
     if request.include_cluster_authorized_operations && (8..=10).contains(&version) {
         response.cluster_authorized_operations = rights.cluster_operations();
     }
+
     if broker.is_withdrawn() {
         leave_out(broker.node(), &mut response);
     }
     (response, missing)
 }
 
-/// Responds as a fenced broker would. One whose metadata log hangs cannot learn that it is fenced.
+/// Removes this node from the response, as if it were fenced. A broker whose metadata log hangs cannot learn that it
+/// is fenced.
 fn leave_out(node: NodeId, response: &mut MetadataResponse) {
     response.brokers.retain(|broker| broker.node_id != node.0);
     if response.controller_id == node.0 {
@@ -167,6 +176,8 @@ fn topics(
         topic_authorized_operations: operations(&topic.name),
         ..response(image, topic, version)
     };
+
+    // A null list of topics asks for all of them, and so does an empty one in version 0.
     let Some(requested) = request.topics.as_ref().filter(|topics| version > 0 || !topics.is_empty()) else {
         return image
             .topics()
@@ -174,6 +185,7 @@ fn topics(
             .map(describe)
             .collect();
     };
+
     // If any topic is requested by id, names are ignored: the Java client leaves them empty.
     let by_id = requested.iter().any(|topic| topic.topic_id != TopicId::ZERO.0);
     let requested = requested.iter().filter(|topic| !by_id || topic.topic_id != TopicId::ZERO.0);
@@ -184,15 +196,15 @@ fn topics(
         if !seen.insert((name, topic.topic_id)) {
             continue;
         }
+
         let found = match name {
             Some(name) => image.topic_by_name(name),
             None => image.topic_by_id(TopicId(topic.topic_id)),
         };
         // A denial reveals neither whether a name exists nor the name behind an id.
-        if let Some(Err(error_code)) = name
-            .map(String::as_str)
-            .or(found.map(|found| &*found.name))
-            .map(|name| rights.topic(Operation::Describe, name))
+        let name_to_authorize = name.map(String::as_str).or(found.map(|found| &*found.name));
+        if let Some(name_to_authorize) = name_to_authorize
+            && let Err(error_code) = rights.topic(Operation::Describe, name_to_authorize)
         {
             responses.push(MetadataResponseTopic {
                 error_code,
@@ -202,6 +214,7 @@ fn topics(
             });
             continue;
         }
+
         responses.push(match (found, name) {
             (Some(found), _) => describe(found),
             (None, None) => MetadataResponseTopic {
@@ -276,12 +289,14 @@ pub(super) fn partition_response(
     // Version 0 lists live brokers only.
     let is_listed = |node: &&NodeId| version > 0 || image.broker(**node).is_some_and(|broker| !broker.fenced);
     let ids = |nodes: &[NodeId]| nodes.iter().filter(is_listed).map(|node| node.0).collect::<Vec<_>>();
+
     let is_online = |replica: &NodeId| {
         let broker = image.broker(*replica).filter(|broker| broker.is_active());
         let directory = partition.directory(*replica).unwrap_or_default();
         broker.is_some_and(|broker| broker.has_online_directory(directory))
     };
     let offline: Vec<_> = partition.replicas.iter().copied().filter(|replica| !is_online(replica)).collect();
+
     let error_code = match partition.leader {
         NodeId::NONE => ErrorCode::LEADER_NOT_AVAILABLE,
         _ if !partition.replicas.iter().all(|node| is_listed(&node)) => ErrorCode::REPLICA_NOT_AVAILABLE,

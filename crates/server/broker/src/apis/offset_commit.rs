@@ -19,7 +19,8 @@ use crate::handler_context::Call;
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
 
-/// A consumer without a membership commits like a tool that resets offsets, but keeps doing so.
+/// A commit from outside a group is logged only after the connection has sent none for this long. A consumer with
+/// manual assignment commits like a tool that resets offsets, but keeps doing so.
 const RESET_PAUSE_MS: i64 = 60_000;
 const LOGGED_PARTITIONS_MAX: usize = 200;
 
@@ -32,11 +33,11 @@ fn log_reset(call: &mut Call<'_>, request: &OffsetCommitRequest) {
     if previous.is_some_and(|at| call.now.mono < at.plus_ms(RESET_PAUSE_MS)) {
         return;
     }
+
     let offsets = request.topics.iter().flat_map(|topic| {
-        topic
-            .partitions
-            .iter()
-            .map(|one| format!("{}-{}: {}", topic.name, one.partition_index, one.committed_offset))
+        topic.partitions.iter().map(|partition| {
+            format!("{}-{}: {}", topic.name, partition.partition_index, partition.committed_offset)
+        })
     });
     let offsets = Vec::from_iter(offsets.take(LOGGED_PARTITIONS_MAX)).join(", ");
     tracing::info!(
@@ -51,19 +52,22 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: OffsetCommitRequest = call.decode()?;
     let rights = call.rights();
     if let Err(code) = rights.group(Operation::Read, &request.group_id) {
-        return call.answer(&refusal(&request, code));
+        return call.send_response(&refusal(&request, code));
     }
+
     let image = call.broker.image();
     let by_id = call.context.header.api_version >= TOPIC_IDS_FROM;
     let rejected = remove_rejected(&image, &rights, by_id, &mut request);
     if request.topics.is_empty() {
-        return call.answer(&rejected);
+        return call.send_response(&rejected);
     }
+
     if call.context.header.client_id.as_deref() == Some(reports::mirrors::CLIENT_ID)
         && !accept_mirrored(&image, &mut request)
     {
-        return call.answer(&merge(rejected, refusal(&request, ErrorCode::FENCED_LEADER_EPOCH)));
+        return call.send_response(&merge(rejected, refusal(&request, ErrorCode::FENCED_LEADER_EPOCH)));
     }
+
     log_reset(&mut call, &request);
     let request = Arc::new(request);
     // Kept to build an error response if the coordinator fails the request as a whole.
@@ -80,13 +84,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// A mirror sends the leader epochs that it knew when it read the source's offsets. Returns false if one has changed:
-/// the topic may have been promoted, and the commit would move a group back. The epochs are not stored.
+/// Checks and clears the leader epochs in a mirror's commit. A mirror sends the epochs that it knew when it read the
+/// source's offsets. Returns false if an epoch has changed since: the topic may have been promoted, and the commit
+/// would then move a group back.
 fn accept_mirrored(image: &Image, request: &mut OffsetCommitRequest) -> bool {
     request.topics.iter_mut().all(|topic| {
-        topic.partitions.iter_mut().all(|one| {
-            let epoch = std::mem::replace(&mut one.committed_leader_epoch, -1);
-            let partition = image.partition(TopicId(topic.topic_id), PartitionIndex(one.partition_index));
+        topic.partitions.iter_mut().all(|committed| {
+            let epoch = std::mem::replace(&mut committed.committed_leader_epoch, -1);
+            let partition =
+                image.partition(TopicId(topic.topic_id), PartitionIndex(committed.partition_index));
             partition.is_some_and(|partition| partition.leader_epoch.0 == epoch)
         })
     })
@@ -102,8 +108,8 @@ pub(super) fn remove_rejected(
 ) -> OffsetCommitResponse {
     let mut rejected = OffsetCommitResponse::default();
     let mut reject = |topic: OffsetCommitRequestTopic, code| {
-        let one = OffsetCommitRequest { topics: vec![topic], ..OffsetCommitRequest::default() };
-        rejected.topics.extend(refusal(&one, code).topics);
+        let single_topic = OffsetCommitRequest { topics: vec![topic], ..OffsetCommitRequest::default() };
+        rejected.topics.extend(refusal(&single_topic, code).topics);
     };
     for mut topic in std::mem::take(&mut request.topics) {
         let found = match by_id {
@@ -115,6 +121,7 @@ pub(super) fn remove_rejected(
         } else {
             rights.topic(Operation::Read, &topic.name)
         };
+
         let found: &Topic = match allowed.and(found) {
             Ok(found) => found,
             Err(code) => {
@@ -122,10 +129,12 @@ pub(super) fn remove_rejected(
                 continue;
             }
         };
+
         if by_id {
             topic.name = found.name.to_string();
         }
         topic.topic_id = found.id.0;
+
         let exists = |index: i32| found.has_partition(PartitionIndex(index));
         let unknown: Vec<_> =
             topic.partitions.extract_if(.., |partition| !exists(partition.partition_index)).collect();
@@ -150,8 +159,10 @@ pub(super) fn merge(
     response: OffsetCommitResponse,
 ) -> OffsetCommitResponse {
     for topic in response.topics {
-        let same =
-            rejected.topics.iter_mut().find(|one| (&one.name, one.topic_id) == (&topic.name, topic.topic_id));
+        let same = rejected
+            .topics
+            .iter_mut()
+            .find(|existing| (&existing.name, existing.topic_id) == (&topic.name, topic.topic_id));
         match same {
             Some(same) => same.partitions.extend(topic.partitions),
             None => rejected.topics.push(topic),

@@ -17,8 +17,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: OffsetDeleteRequest = call.decode()?;
     let rights = call.rights();
     if let Err(error_code) = rights.group(Operation::Delete, &request.group_id) {
-        return call.answer(&OffsetDeleteResponse { error_code, ..Default::default() });
+        return call.send_response(&OffsetDeleteResponse { error_code, ..Default::default() });
     }
+
     let unknown = remove_rejected(&call.broker.image(), &rights, &mut request);
     let group = request.group_id.clone();
     let (logged_group, sender) = (group.clone(), call.sender());
@@ -37,8 +38,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 fn log_deletion(group: &str, sender: &str, response: &OffsetDeleteResponse) {
     let mut partitions = Vec::new();
     for topic in &response.topics {
-        let deleted = topic.partitions.iter().filter(|one| one.error_code.is_none());
-        partitions.extend(deleted.map(|one| format!("{}-{}", topic.name, one.partition_index)));
+        let deleted = topic.partitions.iter().filter(|partition| partition.error_code.is_none());
+        partitions.extend(deleted.map(|partition| format!("{}-{}", topic.name, partition.partition_index)));
     }
     if !partitions.is_empty() {
         tracing::info!(group, partitions = partitions.join(", "), sender, "deleted committed offsets");
@@ -60,6 +61,7 @@ fn remove_rejected(
         let (known, missing): (Vec<_>, Vec<_>) =
             partitions.partition(|partition| exists(partition.partition_index));
         topic.partitions = known;
+
         if !missing.is_empty() || found.is_none() {
             let errors = missing.into_iter().map(|partition| OffsetDeleteResponsePartition {
                 partition_index: partition.partition_index,
@@ -80,7 +82,7 @@ fn merge(
     response: OffsetDeleteResponse,
 ) -> OffsetDeleteResponse {
     for topic in response.topics {
-        match unknown.iter_mut().find(|one| one.name == topic.name) {
+        match unknown.iter_mut().find(|existing| existing.name == topic.name) {
             Some(same) => same.partitions.extend(topic.partitions),
             None => unknown.push(topic),
         }

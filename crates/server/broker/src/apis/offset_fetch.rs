@@ -33,6 +33,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let version = call.context.header.api_version;
     let require_stable = request.require_stable;
     let groups = if version >= GROUPS_FROM { request.groups } else { vec![only_group(request)] };
+
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let fallback =
         groups.iter().map(|group| error_result(group, ErrorCode::NOT_COORDINATOR, version)).collect();
@@ -41,8 +42,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             true => OffsetFetchResponse { groups, ..OffsetFetchResponse::default() },
             false => single_group_response(groups.into_iter().next().unwrap_or_default(), version),
         };
-        replies.answer(ticket, handler_context::reply(&context, &response));
+        replies.fulfil_and_wake(ticket, handler_context::reply(&context, &response));
     });
+
     let (image, rights) = (call.broker.image(), call.rights());
     for (group, part) in groups.into_iter().zip(parts) {
         if let Err(code) = rights.group(Operation::Describe, &group.group_id) {
@@ -55,6 +57,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
+/// Reads one group's offsets. With `require_stable`, the request goes through the coordinator's queue like a write;
+/// without it, the committed state is read.
 fn submit(
     call: &Call<'_>,
     image: &Image,
@@ -69,6 +73,7 @@ fn submit(
             part.complete(group_fetch.complete(result));
         });
     }
+
     let request = group_fetch.request.clone();
     let on_reply = Box::new(move |result| {
         part.complete(group_fetch.complete(match result {
@@ -111,21 +116,29 @@ impl GroupFetch {
             }
             rights.topic(Operation::Describe, &topic.name)
         };
+
         if let Some(topics) = &mut request.topics {
-            topics.retain_mut(|topic| {
-                resolve(topic).map_err(|code| unknown.push(topic_error(topic, code))).is_ok()
+            topics.retain_mut(|topic| match resolve(topic) {
+                Ok(()) => true,
+                Err(code) => {
+                    unknown.push(topic_error(topic, code));
+                    false
+                }
             });
         }
         let ids = by_id.then(|| image.topics().map(|topic| (topic.name.to_string(), topic.id)).collect());
         Self { request, rights, unknown, ids, version }
     }
 
+    /// Turns the coordinator's result into the group's response: hides denied topics, adds topic ids, and appends the
+    /// topics that were rejected earlier.
     fn complete(&mut self, result: Result<OffsetFetchResponseGroup, ErrorCode>) -> OffsetFetchResponseGroup {
         let mut result = match result {
             Ok(result) if result.error_code.is_none() => result,
             Ok(result) => return result,
             Err(code) => return error_result(&self.request, code, self.version),
         };
+
         if self.request.topics.is_none() {
             result.topics.retain(|topic| self.rights.may_describe(ResourceType::Topic, &topic.name));
         }

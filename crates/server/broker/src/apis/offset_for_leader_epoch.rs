@@ -29,7 +29,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     });
     let response =
         OffsetForLeaderEpochResponse { topics: topics.collect(), ..OffsetForLeaderEpochResponse::default() };
-    call.answer(&response)
+    call.send_response(&response)
 }
 
 fn row(partition: i32, found: Result<Option<(LeaderEpoch, Offset)>, ErrorCode>) -> EpochEndOffset {

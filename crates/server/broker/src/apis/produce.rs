@@ -31,6 +31,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ProduceRequest = call.decode()?;
     let rights = call.rights();
     let transaction = authorize_transaction(&rights, &request);
+
     let Call { broker, context, permit, ticket, tickets, replies, connection_state, now, .. } = call;
     let acks = Acks::from_wire(request.acks);
     let request_error = request_level_error(&request, context.header.api_version);
@@ -45,6 +46,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         broker: broker.clone(),
         state: Mutex::new(ProduceState::new(&request, permit)),
     });
+
     let facts = RequestFacts {
         broker,
         context: &pending.context,
@@ -53,8 +55,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         acks,
         error: request_error.as_deref(),
     };
+
     let mut waits_for_followers = acks == Some(Acks::All);
     let mut effects = Effects::default();
+
+    // A request without partitions is complete already.
     pending.finish_if_complete(&mut effects);
     let mut held = Vec::new();
     for (topic_position, topic_data) in request.topic_data.into_iter().enumerate() {
@@ -70,6 +75,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 traffic: None,
                 awaits_relay: false,
             };
+
             let admission = admit(&facts, &topic, data);
             if let Admission::Hold(batch, _) | Admission::Submit(batch) = &admission {
                 connection_state.has_relayed_produces |= batch.is_relayed;
@@ -84,6 +90,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             }
         }
     }
+
     if waits_for_followers {
         tickets.expire_at(ticket, now.mono.plus_ms(request.timeout_ms.into()), pending);
     }
@@ -115,6 +122,7 @@ fn look_up_topic(
     TopicFacts { id, is_denied, schema_check }
 }
 
+/// Checks Write on the transactional id, if the request has a transactional batch.
 fn authorize_transaction(rights: &Rights, request: &ProduceRequest) -> Result<(), ErrorCode> {
     let Some(id) = request.transactional_id.as_deref().filter(|_| rights.is_restricted()) else {
         return Ok(());
@@ -130,6 +138,7 @@ fn is_transactional(data: &PartitionProduceData) -> bool {
     Batch::parse_header(bytes).is_ok_and(|batch| batch.attributes().is_transactional())
 }
 
+/// Returns the producer and the base sequence of a batch, if it has a producer id.
 fn sequenced(data: &PartitionProduceData) -> Option<(Producer, Sequence)> {
     let Some(Piece::Memory(bytes)) = &data.records else { return None };
     let batch = Batch::parse_header(bytes).ok().filter(Batch::has_producer_id)?;

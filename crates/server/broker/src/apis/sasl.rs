@@ -19,11 +19,12 @@ pub(crate) fn handshake(mut call: Call<'_>) -> Result<(), Close> {
     let request: SaslHandshakeRequest = call.decode()?;
     let Some(login) = call.connection_state.login.as_mut().filter(|login| login.expects_handshake(call.now))
     else {
-        return call.answer(&SaslHandshakeResponse {
+        return call.send_response(&SaslHandshakeResponse {
             error_code: ErrorCode::ILLEGAL_SASL_STATE,
             mechanisms: Vec::new(),
         });
     };
+
     let server = login.server();
     let mechanisms: Vec<_> =
         server.mechanisms.iter().map(|(mechanism, _)| mechanism.name().to_owned()).collect();
@@ -40,8 +41,9 @@ pub(crate) fn handshake(mut call: Call<'_>) -> Result<(), Close> {
         reject(call, "SASL", &cause, Some(response));
         return Ok(());
     };
+
     login.begin(exchange, call.context.header.api_version == 0, call.now);
-    call.answer(&SaslHandshakeResponse { error_code: ErrorCode::NONE, mechanisms })
+    call.send_response(&SaslHandshakeResponse { error_code: ErrorCode::NONE, mechanisms })
 }
 
 pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
@@ -50,12 +52,14 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
         error_message: Some(message),
         ..Default::default()
     };
+
     let is_raw = call.connection_state.login.as_ref().is_some_and(|login| login.is_raw());
     let message = if is_raw {
         call.body.rest().to_vec().into()
     } else {
         call.decode::<SaslAuthenticateRequest>()?.auth_bytes
     };
+
     let in_progress = call.connection_state.login.as_mut().and_then(|login| {
         Some((
             login.exchange().map(|exchange| (exchange.mechanism().name(), exchange.failure_message()))?,
@@ -63,11 +67,12 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
         ))
     });
     let Some(((mechanism, failure_message), login)) = in_progress else {
-        return call.answer(&failure(
+        return call.send_response(&failure(
             ErrorCode::ILLEGAL_SASL_STATE,
             "SaslAuthenticate request received after successful authentication".to_owned(),
         ));
     };
+
     let SaslStep { response, login, lifetime_ms } = match login.step(&message, call.broker, call.now) {
         Ok(step) => step,
         Err(cause) => {
@@ -80,22 +85,27 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
     if let Some(login) = &login {
         call.connection_state.log_in(call.broker, &call.context.connection, login, mechanism);
     }
+
     if !is_raw {
-        return call.answer(&SaslAuthenticateResponse {
+        return call.send_response(&SaslAuthenticateResponse {
             auth_bytes: response.into(),
             session_lifetime_ms: lifetime_ms,
             ..Default::default()
         });
     }
+
+    // A raw exchange has no Kafka header: each message has only its length in front.
     let mut output = Output::new();
     output.put_i32(response.len() as i32);
     output.put_slice(&response);
     // GSSAPI ends without a message from the server.
     let is_silent = login.is_some() && mechanism == security::sasl::Mechanism::Gssapi.name();
-    call.replies.answer(call.ticket, if is_silent { Reply::Silent } else { Reply::Send(output) });
+    call.replies.fulfil_and_wake(call.ticket, if is_silent { Reply::Silent } else { Reply::Send(output) });
     Ok(())
 }
 
+/// Audits a failed login. After `connection.failed.authentication.delay.ms`, sends `response` and closes the
+/// connection.
 pub(super) fn reject(call: Call<'_>, mechanism: &str, cause: &str, response: Option<Output>) {
     call.broker.access().audit_login(call.caller(), mechanism, Err(cause));
     let rejection =
@@ -113,7 +123,8 @@ struct Rejection {
 
 impl Expire for Rejection {
     fn expire(&self) {
-        self.replies.answer(self.tickets[0], self.response.clone().map_or(Reply::Silent, Reply::Send));
-        self.replies.answer(self.tickets[1], Reply::Close("authentication failed".to_owned()));
+        self.replies
+            .fulfil_and_wake(self.tickets[0], self.response.clone().map_or(Reply::Silent, Reply::Send));
+        self.replies.fulfil_and_wake(self.tickets[1], Reply::Close("authentication failed".to_owned()));
     }
 }

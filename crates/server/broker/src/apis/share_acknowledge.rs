@@ -17,8 +17,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ShareAcknowledgeRequest = call.decode()?;
     let member = match Member::of(&mut call, request.group_id.as_deref(), request.member_id.as_deref()) {
         Ok(member) => member,
-        Err(refusal) => return call.answer(&error_response(refusal)),
+        Err(refusal) => return call.send_response(&error_response(refusal)),
     };
+
     let partitions = request.topics.into_iter().flat_map(|topic| {
         topic.partitions.into_iter().map(move |partition| {
             let batches = partition.acknowledgement_batches.into_iter().map(|batch| {
@@ -27,13 +28,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             (topic.topic_id, partition.partition_index, batches.collect())
         })
     });
+
     let (broker, connection) = (call.broker.clone(), call.context.connection.clone());
-    let on_response = call.answer_later(move |result: Result<ShareResponse, _>| {
+    let on_response = call.respond_later(move |result: Result<ShareResponse, _>| {
         result.map_or_else(
             |code| error_response(Refusal::of(code)),
             |result| response(&broker, &connection, result),
         )
     });
+
     let partitions = acknowledgements(partitions, request.is_renew_ack);
     if let Some(shares) = call.broker.shares() {
         shares.submit(ShareRequest {
@@ -77,6 +80,7 @@ fn response(
     let responses = by_topic(partitions)
         .map(|(topic_id, partitions)| ShareAcknowledgeTopicResponse { topic_id, partitions })
         .collect();
+
     let endpoints = redirects.endpoints(connection).into_iter().map(|node| NodeEndpoint {
         node_id: node.id.0,
         host: node.host,

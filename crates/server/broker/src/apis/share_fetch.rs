@@ -25,8 +25,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let member = Member::of(&mut call, request.group_id.as_deref(), request.member_id.as_deref());
     let member = match member.and_then(|member| check_renewal(&request).map(|()| member)) {
         Ok(member) => member,
-        Err(refusal) => return call.answer(&error_response(refusal)),
+        Err(refusal) => return call.send_response(&error_response(refusal)),
     };
+
     let quota = call.connection_state.throttle.as_ref().and_then(|throttle| throttle.fetch.clone());
     let max_bytes = request
         .max_bytes
@@ -44,6 +45,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         is_exact: request.share_acquire_mode == RECORD_LIMIT,
         forgotten: forgotten.collect(),
     };
+
     let partitions = request.topics.into_iter().flat_map(|topic| {
         topic.partitions.into_iter().map(move |partition| {
             let batches = partition.acknowledgement_batches.into_iter().map(|batch| {
@@ -52,9 +54,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             (topic.topic_id, partition.partition_index, batches.collect())
         })
     });
+
     let (broker, connection, received) =
         (call.broker.clone(), call.context.connection.clone(), call.now.mono);
-    let on_response = call.answer_later(move |result: Result<ShareResponse, _>| match result {
+    let on_response = call.respond_later(move |result: Result<ShareResponse, _>| match result {
         // The records are locked by now, so they are sent and the client is throttled afterwards.
         Ok(result) => {
             let bytes: usize = result.partitions.values().map(|partition| partition.records.len()).sum();
@@ -63,6 +66,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
         Err(code) => error_response(Refusal::of(code)),
     });
+
     let partitions = acknowledgements(partitions, request.is_renew_ack);
     let request = ShareRequest {
         member,
@@ -77,7 +81,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
-/// A request that renews locks must not fetch.
+/// Checks that a request that renews locks does not also fetch.
 fn check_renewal(request: &ShareFetchRequest) -> Result<(), Refusal> {
     let limits = [
         ("maxBytes", request.max_bytes),
@@ -120,6 +124,7 @@ fn response(broker: &Broker, connection: &ConnectionContext, result: ShareRespon
     let responses = by_topic(partitions)
         .map(|(topic_id, partitions)| ShareFetchableTopicResponse { topic_id, partitions })
         .collect();
+
     let endpoints = redirects.endpoints(connection).into_iter().map(|node| NodeEndpoint {
         node_id: node.id.0,
         host: node.host,

@@ -17,28 +17,35 @@ use crate::share::request::is_member_id;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ShareGroupHeartbeatRequest = call.decode()?;
     if let Err(refusal) = admit(&call, &request) {
-        return call.answer(&error_response(refusal));
+        return call.send_response(&error_response(refusal));
     }
-    let (group, respond) =
-        (ShareGroup::new(call.broker, &request.group_id), call.answer_later(|response| response));
-    group.clone().submit(call.group_client(), ShareGroupRequest::Heartbeat(request), move |reply| match reply {
-        Ok(reply) => {
-            respond(reply.response);
-            let Some(initialization) = reply.initialize else { return };
-            let (id, timeout_ms) = (group.id.clone(), group.broker.config().group_share_initialize_retry_interval_ms);
-            group.initialize(initialization, &BTreeMap::new(), timeout_ms, move |outcomes| {
-                if let Some(refusal) = outcomes.into_iter().flat_map(BTreeMap::into_values).find_map(Result::err) {
-                    tracing::warn!(group = %id, "cannot initialize share partitions; the next heartbeat retries: {refusal}");
-                }
-            });
-        }
-        Err(refusal) => respond(error_response(refusal)),
+
+    let group = ShareGroup::new(call.broker, &request.group_id);
+    let respond = call.respond_later(|response| response);
+    let heartbeat = ShareGroupRequest::Heartbeat(request);
+    group.clone().submit(call.group_client(), heartbeat, move |reply| {
+        let reply = match reply {
+            Ok(reply) => reply,
+            Err(refusal) => return respond(error_response(refusal)),
+        };
+        respond(reply.response);
+
+        // The member does not wait for the group's new share partitions to be initialized.
+        let Some(initialization) = reply.initialize else { return };
+        let id = group.id.clone();
+        let timeout_ms = group.broker.config().group_share_initialize_retry_interval_ms;
+        group.initialize(initialization, &BTreeMap::new(), timeout_ms, move |outcomes| {
+            if let Some(refusal) = outcomes.into_iter().flat_map(BTreeMap::into_values).find_map(Result::err) {
+                tracing::warn!(group = %id, "cannot initialize share partitions; the next heartbeat retries: {refusal}");
+            }
+        });
     });
     Ok(())
 }
 
 fn admit(call: &Call<'_>, request: &ShareGroupHeartbeatRequest) -> Result<(), Refusal> {
-    let (rights, bare) = (call.rights(), |code| Refusal { code, message: None });
+    let rights = call.rights();
+    let bare = |code| Refusal { code, message: None };
     Shares::enabled(call.broker)
         .and_then(|_| rights.group(Operation::Read, &request.group_id))
         .map_err(bare)?;

@@ -10,16 +10,21 @@ use crate::handler_context::{Call, reply_any};
 use crate::share::{Shares, state_rpc};
 
 pub(crate) fn handle(call: Call<'_>) -> Result<(), Close> {
-    let (api, mut operations) =
-        (call.context.header.api_key, state_rpc::decode_request(&call.decode_any()?).unwrap_or_default());
+    let api = call.context.header.api_key;
+    let mut operations = state_rpc::decode_request(&call.decode_any()?).unwrap_or_default();
     operations.retain(|(key, _)| !key.group.is_empty());
+
     let (context, ticket, replies) = (call.context.clone(), call.ticket, call.replies.clone());
     let unavailable = operations
         .iter()
         .map(|(key, _)| (key.topic_partition(), Err(Refusal::of(ErrorCode::COORDINATOR_NOT_AVAILABLE))));
     let parts = gather(unavailable.collect(), move |outcomes| {
-        replies.answer(ticket, reply_any(&context, &state_rpc::encode_response(api, outcomes.into_iter())));
+        replies.fulfil_and_wake(
+            ticket,
+            reply_any(&context, &state_rpc::encode_response(api, outcomes.into_iter())),
+        );
     });
+
     let (Some(shares), image) = (call.broker.shares(), call.broker.image()) else { return Ok(()) };
     for ((key, operation), part) in operations.into_iter().zip(parts) {
         let partition = key.topic_partition();

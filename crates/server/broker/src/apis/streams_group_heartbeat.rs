@@ -30,8 +30,9 @@ const ERRORS_SHOWN: usize = 3;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: StreamsGroupHeartbeatRequest = call.decode()?;
     if let Err(refusal) = admit(&call, &request) {
-        return call.answer(&error_response(refusal));
+        return call.send_response(&error_response(refusal));
     }
+
     let header = RequestHeader {
         api_key: ApiKey::CREATE_TOPICS,
         api_version: CREATE_TOPICS_VERSION,
@@ -44,6 +45,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         header,
         now: call.now.mono,
     };
+
     call.coordinate(
         &request.group_id.clone(),
         GroupRequest::StreamsGroupHeartbeat(Box::new(request)),
@@ -58,19 +60,25 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 }
 
 fn admit(call: &Call<'_>, request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
-    let (rights, bare) = (call.rights(), |code| Refusal { code, message: None });
+    let rights = call.rights();
+    let bare = |code| Refusal { code, message: None };
     if !is_enabled(&call.broker.coordinator_context()) {
         return Err(bare(ErrorCode::UNSUPPORTED_VERSION));
     }
     rights.group(Operation::Read, &request.group_id).map_err(bare)?;
+
     let mut seen = BTreeSet::new();
     let subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
-    let topics = subtopologies.flat_map(|one| {
-        let internal =
-            one.repartition_source_topics.iter().chain(&one.state_changelog_topics).map(|topic| &topic.name);
-        one.source_topics.iter().chain(&one.repartition_sink_topics).chain(internal)
+    let topics = subtopologies.flat_map(|subtopology| {
+        let internal = subtopology
+            .repartition_source_topics
+            .iter()
+            .chain(&subtopology.state_changelog_topics)
+            .map(|topic| &topic.name);
+        subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics).chain(internal)
     });
     let topics: Vec<&str> = topics.map(String::as_str).filter(|topic| seen.insert(*topic)).collect();
+
     let topics_where = |is_wrong: fn(&str) -> bool| {
         Some(topics.iter().copied().filter(|topic| is_wrong(topic)).collect::<Vec<_>>())
             .filter(|names| !names.is_empty())
@@ -85,10 +93,12 @@ fn admit(call: &Call<'_>, request: &StreamsGroupHeartbeatRequest) -> Result<(), 
     if let Some(names) = topics_where(|topic| topic_names::validate(topic).is_err()) {
         return invalid(format!("Topic names {} are not valid topic names.", names.join(",")));
     }
+
     topics.iter().try_for_each(|topic| rights.topic(Operation::Describe, topic)).map_err(bare)?;
     validate(request)
 }
 
+/// What is needed to create a topology's internal topics as the member's principal, once the coordinator has replied.
 struct TopicCreator {
     broker: Arc<Broker>,
     caller: Arc<Caller>,
@@ -98,7 +108,8 @@ struct TopicCreator {
 }
 
 impl TopicCreator {
-    /// Starts the creation, and adds to the status why earlier attempts failed.
+    /// Starts creating the missing internal topics, and adds to the response's status why earlier attempts have
+    /// failed.
     fn create_missing_topics(
         self,
         StreamsReply { mut response, missing_topics, .. }: StreamsReply,
@@ -108,6 +119,7 @@ impl TopicCreator {
         else {
             return response;
         };
+
         let names = || missing_topics.iter().map(|topic| topic.name.as_str());
         let denied: Vec<&str> =
             names().filter(|name| self.rights.cluster_or_topic(Operation::Create, name).is_err()).collect();
@@ -115,6 +127,7 @@ impl TopicCreator {
             status.status_detail += &format!("; Unauthorized to CREATE on topics {}.", denied.join(", "));
             return response;
         }
+
         let creation = self.broker.auto_creation();
         let mut errors: Vec<String> =
             names().filter_map(|name| Some(format!("{name} ({})", creation.failure(name)?))).collect();
@@ -123,6 +136,7 @@ impl TopicCreator {
             let more = if more == 0 { String::new() } else { format!(" and {more} more") };
             status.status_detail += &format!("; Creation failed: {}{more}.", errors.join(", "));
         }
+
         creation.create(&self.broker, missing_topics, |body| {
             controller_request(&self.broker, &self.caller, &self.header, body, self.now)
         });

@@ -1,5 +1,5 @@
 //! StreamsGroupTopologyDescriptionUpdate (KIP-1331): responds as Apache Kafka does without a plugin. No heartbeat
-//! response asks a member to send it.
+//! response of this broker asks a member to send this request.
 
 use base::error_code::ErrorCode;
 use net::session::Close;
@@ -17,5 +17,5 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Ok(()) => (ErrorCode::UNSUPPORTED_VERSION, Some(NO_PLUGIN.to_owned())),
         Err(code) => (code, None),
     };
-    call.answer(&Response { error_code, error_message, ..Response::default() })
+    call.send_response(&Response { error_code, error_message, ..Response::default() })
 }

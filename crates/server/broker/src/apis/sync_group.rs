@@ -13,7 +13,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: SyncGroupRequest = call.decode()?;
     let group = request.group_id.clone();
     if let Err(code) = call.rights().group(Operation::Read, &group) {
-        return call.answer(&error_response(code));
+        return call.send_response(&error_response(code));
     }
     call.coordinate(&group, GroupRequest::SyncGroup(request), |result| match result {
         Ok(Reply::SyncGroup(response)) => Some(response),

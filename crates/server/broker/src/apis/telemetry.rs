@@ -19,7 +19,7 @@ pub(crate) fn subscriptions(mut call: Call<'_>) -> Result<(), Close> {
         request.client_instance_id
     };
     let effective = call.broker.telemetry().effective_subscription(&client(&call, instance));
-    call.answer(&GetTelemetrySubscriptionsResponse {
+    call.send_response(&GetTelemetrySubscriptionsResponse {
         client_instance_id: instance,
         subscription_id: effective.id,
         push_interval_ms: effective.interval_ms,
@@ -47,7 +47,7 @@ pub(crate) fn push(mut call: Call<'_>) -> Result<(), Close> {
             call.now.mono,
         )
     };
-    call.answer(&PushTelemetryResponse {
+    call.send_response(&PushTelemetryResponse {
         error_code: result.err().unwrap_or(ErrorCode::NONE),
         ..Default::default()
     })

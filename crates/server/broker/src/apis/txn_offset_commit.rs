@@ -43,40 +43,45 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
     let id: Arc<str> = request.transactional_id.as_str().into();
     let mut commit = to_offset_commit(request);
+
     let rights = call.rights();
     if let Err(code) = rights
         .transactional_id(Operation::Write, &id)
         .and_then(|()| rights.group(Operation::Read, &commit.group_id))
     {
-        return call.answer(&respond(refusal(&commit, code)));
+        return call.send_response(&respond(refusal(&commit, code)));
     }
+
     let rejected =
         remove_rejected(&image, &rights, call.context.header.api_version >= TOPIC_IDS_FROM, &mut commit);
     if commit.topics.is_empty() {
-        return call.answer(&respond(rejected));
+        return call.send_response(&respond(rejected));
     }
+
     let PartitionIndex(index) = GroupCoordinators::partition_of(&image, &commit.group_id);
     let is_coordinator = image
         .topic_by_name(OFFSETS_TOPIC)
         .is_some_and(|topic| call.broker.led(topic.id, PartitionIndex(index)).is_ok());
-    let error = match () {
-        () if commit.group_id.is_empty() => Some(ErrorCode::INVALID_GROUP_ID),
-        () if !is_coordinator => Some(ErrorCode::NOT_COORDINATOR),
-        () => None,
-    };
-    if let Some(code) = error {
-        return call.answer(&respond(merge(rejected, refusal(&commit, code))));
+    if commit.group_id.is_empty() {
+        return call.send_response(&respond(merge(rejected, refusal(&commit, ErrorCode::INVALID_GROUP_ID))));
     }
+    if !is_coordinator {
+        return call.send_response(&respond(merge(rejected, refusal(&commit, ErrorCode::NOT_COORDINATOR))));
+    }
+
     let commit = Arc::new(commit);
     let body = GroupRequest::TxnOffsetCommit(producer, commit.clone());
-    let (client, broker, downgrade) = (call.client(&body), call.broker.clone(), call.told());
-    let on_reply = call.answer_later(move |result: Result<Reply, ErrorCode>| {
+    let (client, broker, downgrade) = (call.client(&body), call.broker.clone(), call.error_downgrader());
+    let on_reply = call.respond_later(move |result: Result<Reply, ErrorCode>| {
         respond(match result {
             Ok(Reply::OffsetCommit(response)) => merge(rejected, response),
             Ok(_) => merge(rejected, refusal(&commit, ErrorCode::UNKNOWN_SERVER_ERROR)),
             Err(code) => merge(rejected, refusal(&commit, downgrade(code))),
         })
     });
+
+    // The group coordinator gets the commit only after the transaction coordinator has confirmed that the offsets
+    // partition is part of the transaction.
     let adds = call.context.header.api_version >= ADDS_PARTITION_FROM;
     let add_partition = AddPartitionRequest { id, producer, partition: (OFFSETS_TOPIC.into(), index), adds };
     let on_verified = Box::new(move |code: ErrorCode| match code {

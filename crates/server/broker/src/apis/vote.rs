@@ -12,7 +12,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: VoteRequest = call.decode()?;
     match InboundRequest::from_vote(&request, call.broker.image().cluster_id()) {
         Ok(raft_request) => submit_raft_request(&call, raft_request, RaftResponse::to_vote),
-        Err(error_code) => return call.answer(&VoteResponse { error_code, ..Default::default() }),
+        Err(error_code) => return call.send_response(&VoteResponse { error_code, ..Default::default() }),
     }
     Ok(())
 }

@@ -30,9 +30,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 .extend(topic.partition_indexes.iter().map(|index| (marker_of(marker), &topic.name, *index)));
         }
     }
+
     let markers = request.markers.clone();
-    let finish = call.answer_later(move |codes: Vec<ErrorCode>| respond(&markers, codes));
+    let finish = call.respond_later(move |codes: Vec<ErrorCode>| respond(&markers, codes));
     let parts = gather(requested.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect(), finish);
+
     let mut ops = ShardOps::default();
     for ((marker, topic, index), part) in requested.into_iter().zip(parts) {
         let topic = image.topic_by_name(topic);

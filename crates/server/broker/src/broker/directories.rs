@@ -69,12 +69,13 @@ impl Broker {
         self.directories.is_withdrawn.load(Ordering::Relaxed)
     }
 
-    /// Returns the previous value.
+    /// Sets what [`Self::is_withdrawn`] returns, and returns the previous value.
     pub(crate) fn set_withdrawn(&self, is_withdrawn: bool) -> bool {
         self.directories.is_withdrawn.swap(is_withdrawn, Ordering::Relaxed)
     }
 
-    /// Returns a directory's absolute path and disk space. A directory that is stalled is not asked for its space.
+    /// Returns a directory's absolute path and disk space. The space of a stalled directory is reported as unknown,
+    /// because the query could hang.
     pub fn log_dir_facts(&self, path: &Path) -> LogDirFacts {
         if self.log_dirs().iter().any(|dir| dir.path() == path && dir.is_stalled()) {
             let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());

@@ -23,8 +23,8 @@ pub struct BrokerEndpoint {
 }
 
 impl Broker {
-    /// Returns the registered brokers' endpoints for the listener of `connection`. For this node, it is the
-    /// address that the client connected to, unless another is configured.
+    /// Returns the registered brokers' endpoints for the listener of `connection`. This node's endpoint is the address
+    /// that the client connected to, unless another is configured.
     pub fn endpoints(&self, connection: &ConnectionContext) -> impl Iterator<Item = BrokerEndpoint> {
         let image = self.image();
         let brokers = image.brokers().filter_map(|broker| {

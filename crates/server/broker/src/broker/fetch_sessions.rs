@@ -13,15 +13,16 @@ use replication::fetch_session::{FetchSessions, SessionRequest};
 use super::Broker;
 use crate::fetch::FetchTable;
 
-/// Boxed, because it moves between the cache and a connection with each request.
+/// The partitions of a session. The table is boxed, because it moves between the cache and a connection with each
+/// request.
 type SessionTable = Box<FetchTable>;
 
-/// Values of `Broker::expedited_at`. The next fetch replaces `JUST_NOW` with its time.
+/// Special values of `Broker::expedited_at`. The next fetch of a follower replaces `JUST_NOW` with its own time.
 pub(super) const NEVER: u64 = u64::MAX;
 const JUST_NOW: u64 = u64::MAX - 1;
 
 const SHARDS: usize = 8;
-/// A smaller cache has one shard, so that it evicts no session while it has free slots.
+/// A cache with fewer slots than this has one shard, so that it evicts no session while it has free slots.
 const SHARDED_SLOTS_MIN: usize = 256;
 
 /// The shards of the cache. Their number is a power of two.
@@ -75,6 +76,7 @@ impl Broker {
             }
             at => at,
         };
+
         Some(MonoTime(now.mono.0 + now.mono.0.saturating_sub(at)).plus_ms(5))
     }
 
@@ -83,6 +85,7 @@ impl Broker {
         if request.id == 0 && request.epoch < 0 {
             return 0;
         }
+
         let random = || (self.random)() as i32;
         let mask = self.fetch_sessions.mask();
         // A session that replaces another stays in its shard.

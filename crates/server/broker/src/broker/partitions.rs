@@ -18,8 +18,8 @@ use crate::partition::{PartitionHandle, TopicIdPartition};
 
 const STRIPES: usize = 64;
 
-/// The hosted partitions by topic id and index. A request looks up each of its partitions, so the table is
-/// striped: even a read lock moves its cache line between cores.
+/// The hosted partitions by topic id and index. A request looks up each of its partitions, and even a read lock moves
+/// its cache line between cores, so the table is split into stripes with a lock each.
 pub(super) struct Partitions(Box<[Stripe]>);
 
 #[derive(Default)]
@@ -129,7 +129,9 @@ impl Broker {
     /// Returns all hosted partitions, in no particular order.
     pub fn partitions(&self) -> Vec<PartitionHandle> {
         let mut all = Vec::new();
-        self.partitions.0.iter().for_each(|stripe| all.extend(stripe.read().values().cloned()));
+        for stripe in &self.partitions.0 {
+            all.extend(stripe.read().values().cloned());
+        }
         all
     }
 }

@@ -91,6 +91,7 @@ impl<M: Logged> Iterator for Batches<M> {
             let batch = marker_batch(&marker, self.now);
             return Some(EncodedBatch { base, batch, origin: origin_of(&marker) });
         }
+
         let capacity = first.records.len() * RECORD_BYTES;
         let mut builder = BatchBuilder::with_capacity(self.compression, capacity);
         let mut header = None;
@@ -102,6 +103,8 @@ impl<M: Logged> Iterator for Batches<M> {
                 .then(|| RecordHeader::new(UNSYNCED_HEADER, ""));
         }
         self.put(&first, header.as_slice(), &mut builder);
+
+        // Later operations join the batch while their offsets follow directly and they belong to the same transaction.
         let mut end = first.base.plus(first.records.len() as i64);
         while builder.uncompressed_size() < BATCH_BYTES
             && let Some(next) =

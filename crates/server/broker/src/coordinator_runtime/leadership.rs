@@ -70,10 +70,13 @@ impl<M: Logged> Leading<M> {
             let own = topic.partitions.iter().filter(|(_, partition)| partition.leader == broker.node());
             leads.extend(own.map(|(index, partition)| (*index, (topic.id, partition.leader_epoch))));
         }
+
         let mut led = self.led.lock();
         let resigned = led.keys().filter(|index| !leads.contains_key(index));
         let mut events: Vec<_> = resigned.map(|index| Event::Resign(*index)).collect();
         led.retain(|index, _| leads.contains_key(index));
+
+        // A partition with a new leader epoch is elected again, which replaces its old coordinator.
         for (partition, (topic, epoch)) in leads {
             if led.get(&partition) == Some(&(topic, epoch)) {
                 continue;

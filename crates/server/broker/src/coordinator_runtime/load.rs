@@ -61,6 +61,7 @@ impl<M: Logged> LoadJob<M> {
             high_watermark: ends.high_watermark,
             decompressors: Decompressors::new(),
         };
+
         let mut from = ends.log_start;
         while from < ends.log_end {
             let read = reader
@@ -73,6 +74,7 @@ impl<M: Logged> LoadJob<M> {
             }
             from = next.unwrap_or(from);
         }
+
         let replicated = replay.replicated;
         Ok(Loaded {
             committed: replay.committed.unwrap_or_else(|| replicated.clone()),
@@ -107,6 +109,7 @@ impl<M: Logged> LogReplay<M> {
             if !batch.is_crc_valid() {
                 return Err(format!("the batch at offset {} has a CRC mismatch", batch.base_offset()));
             }
+
             if batch.base_offset() >= self.high_watermark && self.committed.is_none() {
                 self.committed = Some(self.replicated.clone());
             }
@@ -127,9 +130,11 @@ impl<M: Logged> LogReplay<M> {
                 self.end_transaction(batch, &record)?;
                 continue;
             }
+
             let mut stamp = Stamp::new(record.offset, batch.partition_leader_epoch());
             if is_transactional {
-                (stamp.producer_id, stamp.producer_epoch) = (batch.producer_id(), batch.producer_epoch());
+                stamp.producer_id = batch.producer_id();
+                stamp.producer_epoch = batch.producer_epoch();
             }
             let key = record.key.ok_or("a record without a key")?;
             if let Some(record) = M::decode(key, record.value).map_err(|error| error.to_string())? {

@@ -96,10 +96,12 @@ impl<M: Logged> CoordinatorPartition<M> {
                 return;
             }
         };
+
         let LoadState::Loading(machine) = std::mem::replace(&mut self.state, LoadState::Failed) else {
             return;
         };
         tracing::debug!(%topic, %partition, epoch = %self.epoch, end = %loaded.log_end, "coordinator loaded");
+
         let mut shard = Shard::new(M::Replicated::default(), machine).with_write_timeout_ms(write_timeout_ms);
         shard.load(loaded.committed, loaded.high_watermark, loaded.replicated, loaded.log_end);
         let mut active = ActiveCoordinator {
@@ -111,13 +113,14 @@ impl<M: Logged> CoordinatorPartition<M> {
             effects: Vec::new(),
             outputs: Vec::new(),
         };
+
         active.shard.elected(self.epoch, loaded.log_end, now, &mut active.outputs);
         active.process_outputs(ErrorCode::NOT_COORDINATOR);
         self.state = LoadState::Active(Box::new(active));
     }
 
-    /// Subscribes to the commit of the records that were loaded above the high watermark. Replies that depend
-    /// on them wait for it.
+    /// Subscribes to the commit of the records that were loaded above the high watermark, because replies that depend
+    /// on those records wait for their commit.
     pub(super) fn await_commit(&self, queue: &Arc<CoordinatorQueue<M>>) {
         if matches!(&self.state, LoadState::Active(active) if active.shard.uncommitted() > 0) {
             let op = Op::AwaitCommit(
@@ -142,7 +145,7 @@ impl<M: Logged> CoordinatorPartition<M> {
         }
     }
 
-    /// Fires the timers that are due. Call it after the run's other events.
+    /// Fires the timers that are due. Call this after the other events of a run.
     pub(super) fn tick(&mut self, now: Now) {
         self.next_timeout = match &mut self.state {
             LoadState::Active(active) => {
@@ -167,6 +170,7 @@ impl<M: Logged> CoordinatorPartition<M> {
         for effect in active.effects.drain(..) {
             (self.on_effect)(self.partition, effect, now);
         }
+
         if active.staged.is_empty() {
             return;
         }
@@ -190,8 +194,8 @@ impl<M: Logged> CoordinatorPartition<M> {
                 active.shard.committed_to(epoch, end, &mut active.outputs);
                 active.process_outputs(ErrorCode::NOT_COORDINATOR);
             }
-            // Batches behind a rejected one fail with `MISPLACED` too, but were already reverted with it and
-            // need no reload.
+            // The batches that follow a rejected batch fail with `MISPLACED` too. They were already reverted with that
+            // batch, so the state machine no longer has them, and they need no reload.
             Outcome::Refused(base, MISPLACED) if active.shard.has_write_at(base) => {
                 return self.reload();
             }

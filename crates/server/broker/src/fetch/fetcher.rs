@@ -30,7 +30,8 @@ pub(crate) struct Fetcher {
     pub(crate) isolation: Isolation,
     /// The rack of a consumer that may fetch from a follower, possibly empty. `None` for any other fetcher.
     pub(crate) rack: Option<String>,
-    /// Whether it is a follower that accepts extents in place of records.
+    /// Whether the fetcher is a follower that accepts extents, which are references into the object store, in place of
+    /// records.
     pub(crate) reads_store: bool,
 }
 
@@ -45,7 +46,7 @@ impl Isolation {
     }
 }
 
-/// Two callers are the same only within one login of one connection.
+/// Two fetchers are equal only within one login of one connection, because their callers are compared by pointer.
 impl PartialEq for Fetcher {
     fn eq(&self, other: &Self) -> bool {
         let Self { caller, replica, replica_epoch, isolation, rack, reads_store } = self;
@@ -73,12 +74,13 @@ impl Fetcher {
         self.rack.is_some() || self.replica == DEBUGGING_REPLICA_ID
     }
 
-    /// A debugging consumer compares replicas, so it must see what their files contain.
+    /// Returns whether cached batches may be sent. A debugging consumer compares replicas, so it must see what their
+    /// files contain.
     pub(super) fn may_read_cache(&self) -> bool {
         self.replica != DEBUGGING_REPLICA_ID
     }
 
-    /// Returns the end of what it can be sent now.
+    /// Returns the end offset of what this fetcher can be sent now.
     #[inline]
     pub(super) fn readable_end(&self, partition: &PartitionShared, ends: &Ends) -> Offset {
         if self.reads_store

@@ -25,17 +25,17 @@ use crate::relay::Available;
 use crate::remote::Delay;
 use crate::shard::{Op, ShardOps};
 
-/// A response has no further extents once they stand for this many bytes. The limits of the request would allow one
-/// partition only 1 MiB for each round trip to the store.
+/// A response gets no further extents (references to batches in the object store) once they stand for this many bytes.
+/// The limits of the request would allow one partition only 1 MiB for each round trip to the store.
 const EXTENT_BYTES_MAX: usize = 32 << 20;
 
 /// Beyond this size a response refers to files, so that a client that does not read it holds little memory.
 const CACHED_BYTES_MAX: usize = 2 << 20;
 
-/// What the pending partitions of a fetch have.
+/// The results of reading the pending partitions of a fetch.
 #[derive(Default)]
 pub(super) struct FetchReads {
-    /// In read order.
+    /// The result of each partition, in read order.
     pub(super) found: Vec<PartitionRead>,
     /// The total bytes of records.
     pub(super) bytes: usize,
@@ -46,7 +46,7 @@ pub(super) struct FetchReads {
     pub(super) is_delayed: bool,
 }
 
-/// The result of reading one partition. Its entry has the offsets.
+/// The result of reading one partition. The log's offsets are in the partition's table entry.
 pub(super) struct PartitionRead {
     /// The partition's number in the table.
     pub(super) number: u32,
@@ -70,7 +70,7 @@ pub(super) struct Records {
     pub(super) partition: Arc<PartitionShared>,
     /// Batches, or extents that stand for them.
     pub(super) bytes: Piece,
-    /// For a `read_committed` consumer.
+    /// The aborted transactions among the batches, for a `read_committed` consumer.
     pub(super) aborted: Vec<AbortedTransaction>,
     /// The size of the batches that the extents stand for.
     pub(super) extent_bytes: usize,
@@ -120,6 +120,7 @@ impl Reader<'_> {
         let mut resolver = Resolver::new(self.broker, self.fetcher, self.rights);
         let mut reads = FetchReads { found: Vec::with_capacity(pending.len()), ..FetchReads::default() };
         let mut extent_budget = EXTENT_BYTES_MAX;
+
         for &number in pending {
             let entry = entries.get_mut(number);
             let remaining = self.max_bytes.saturating_sub(reads.bytes);
@@ -130,10 +131,12 @@ impl Reader<'_> {
                 extent_bytes: extent_budget,
                 min_one_batch: reads.bytes == 0,
             };
+
             entry.is_at_end = false;
             let resolved = resolver.resolve(entry, number, changes);
             let read = resolved.and_then(|partition| self.read_entry(entry, partition, limits, ops));
             let found = read.unwrap_or_else(Found::Error);
+
             match &found {
                 Found::Nothing => {}
                 Found::Records(records) => {
@@ -164,6 +167,7 @@ impl Reader<'_> {
         let source = entry.source.as_ref().expect("it is resolved");
         let position = entry.position;
         self.check_access(source, &partition, position)?;
+
         let ends = partition.reader().ends();
         entry.offsets = LogOffsets::of(&ends);
         entry.readable_end = self.fetcher.readable_end(&partition, &ends);
@@ -176,6 +180,7 @@ impl Reader<'_> {
             }
             None => self.read_throttled(source, partition, position, &ends, limits)?,
         };
+
         // A fetch offset proves that the follower has all records below it, unless its log diverges or it has not
         // named the current leader epoch, which `check_access` has compared.
         let is_proof = found.matches_log() && position.current_leader_epoch != LeaderEpoch::NONE;
@@ -232,6 +237,7 @@ impl Reader<'_> {
         {
             return Ok(Some(Found::Preferred(preferred)));
         }
+
         if position.last_fetched_epoch.0 < 0 {
             return Ok(None);
         }
@@ -289,6 +295,8 @@ impl Reader<'_> {
     ) -> Result<Found, ErrorCode> {
         let from = position.fetch_offset;
         let mut up_to = self.fetcher.isolation.end(ends);
+
+        // A follower that reads from the object store gets extents, if the records have been uploaded.
         if self.fetcher.reads_store
             && from >= ends.log_start.max(ends.local_log_start)
             && let Some(log) =
@@ -302,11 +310,13 @@ impl Reader<'_> {
                 Available::RecordsUpTo(end) => up_to = end,
             }
         }
+
         if self.fetcher.may_read_cache()
             && let Some(batches) = partition.reader().read_cached(from, up_to, limits.cached_bytes)
         {
             return self.with_aborted(Records::new(partition, batches.into(), false), from, up_to);
         }
+
         match partition.reader().read(from, up_to, limits.record_bytes, limits.min_one_batch) {
             Ok(read) => match read.records {
                 Some(batches) => self.with_aborted(

@@ -22,7 +22,7 @@ use crate::response_queue::Reply;
 /// The first version whose errors carry the current leader (KIP-951).
 const LEADER_FROM: i16 = 16;
 
-/// Room for a partition's fields, and for those of a topic with an id.
+/// The bytes that are reserved for a partition's fields, and for those of a topic with an id.
 const PARTITION_BYTES: usize = 64;
 
 /// The response to one fetch.
@@ -37,9 +37,9 @@ pub(super) struct Response<'a> {
 
 /// A partition of the response.
 struct Row {
-    /// In the table.
+    /// The partition's number in the fetch table.
     number: u32,
-    /// The position of its read; `None` if it is settled.
+    /// The position of the partition's read among the reads, or `None` if it is settled and so was not read.
     read: Option<usize>,
 }
 
@@ -56,6 +56,7 @@ impl Response<'_> {
                 copied_bytes += Output::copied_len(&records.bytes);
             }
         }
+
         let write = |out: &mut Output| {
             out.reserve(copied_bytes + PARTITION_BYTES * (included.len() + 1));
             self.write(out, table, &included, &mut reads)
@@ -71,12 +72,14 @@ impl Response<'_> {
         if self.is_incremental {
             let mut rows = Vec::with_capacity(reads.len());
             for (position, read) in reads.iter().enumerate() {
-                if is_news(&read.found) || table.entry(read.number).has_unsent_offsets() {
+                if has_content(&read.found) || table.entry(read.number).has_unsent_offsets() {
                     rows.push(Row { number: read.number, read: Some(position) });
                 }
             }
             return rows;
         }
+
+        // A full response has every listed partition, but only the pending ones were read.
         let mut unused = reads.iter().enumerate().peekable();
         let row = |&number: &u32| {
             let read = unused.next_if(|(_, read)| read.number == number);
@@ -110,6 +113,7 @@ impl Response<'_> {
             traffic.bytes_out.fetch_add(bytes, Relaxed);
             return;
         }
+
         traffic.replication_bytes_out.fetch_add(bytes, Relaxed);
         let Some(relay) = self.broker.relay() else { return };
         if records.extent_bytes > 0 {
@@ -119,7 +123,7 @@ impl Response<'_> {
         }
     }
 
-    /// Consecutive partitions of a topic share its entry, so a topic may appear twice.
+    /// Encodes the response. Consecutive partitions of a topic share the topic's entry, so a topic may appear twice.
     fn write(
         &self,
         out: &mut Output,
@@ -128,14 +132,15 @@ impl Response<'_> {
         reads: &mut [PartitionRead],
     ) -> Result<(), EncodeError> {
         let has_one_topic = table.topic_count() == 1;
-        let is_same_topic = |one: &Row, next: &Row| {
-            has_one_topic || table.entry(one.number).topic == table.entry(next.number).topic
+        let is_same_topic = |row: &Row, next: &Row| {
+            has_one_topic || table.entry(row.number).topic == table.entry(next.number).topic
         };
         let head = FetchResponseHead {
             throttle_time_ms: self.throttle_time_ms,
             session_id: self.session_id,
             topic_count: rows.chunk_by(is_same_topic).count(),
         };
+
         let mut writer = FetchResponseWriter::begin(out, self.context.header.api_version, head)?;
         let mut leaders = BTreeSet::new();
         for of_topic in rows.chunk_by(is_same_topic) {
@@ -184,6 +189,7 @@ impl Response<'_> {
             records: Some(Piece::default()),
             ..PartitionData::default()
         };
+
         match found {
             Found::Nothing | Found::Delayed(_) => {}
             Found::Records(records) => {
@@ -233,7 +239,7 @@ impl Response<'_> {
 }
 
 /// Returns whether an incremental response includes a partition, whatever its offsets are.
-fn is_news(found: &Found) -> bool {
+fn has_content(found: &Found) -> bool {
     match found {
         Found::Nothing | Found::Delayed(_) => false,
         Found::Records(records) => !records.bytes.is_empty(),

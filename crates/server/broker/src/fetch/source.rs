@@ -37,7 +37,8 @@ pub(super) struct Resolver<'a> {
     broker: &'a Broker,
     fetcher: &'a Fetcher,
     rights: &'a Rights,
-    /// Read before anything that it covers, so that a concurrent change is resolved again.
+    /// The metadata generation. It is read before any of the metadata, so that what changes concurrently is resolved
+    /// again.
     generation: u64,
     /// The last topic, so that it is authorized and audited once for all its partitions.
     last_topic: Option<(TopicKey, Result<TopicId, ErrorCode>)>,
@@ -80,6 +81,9 @@ impl<'a> Resolver<'a> {
         let before = entry.source.take();
         let topic = self.topic(&entry.topic)?;
         let handle = self.broker.partition(topic, entry.index)?;
+
+        // A subscription to the same log is kept. With a new one, the leader must be told the follower's position
+        // again.
         let kept = before.map(|source| source.subscription).filter(|before| before.is_to(&handle.shared));
         let subscription = kept.unwrap_or_else(|| {
             entry.must_report = true;
@@ -87,6 +91,7 @@ impl<'a> Resolver<'a> {
                 if self.fetcher.awaits_log_end() { Awaited::LogEnd } else { Awaited::HighWatermark };
             handle.shared.subscribe(changes, number, awaited)
         });
+
         let replica = self.fetcher.replica;
         let is_replica = || {
             let image = self.broker.image();

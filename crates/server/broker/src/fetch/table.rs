@@ -38,7 +38,7 @@ pub(super) enum TopicKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) fetch_offset: Offset,
-    /// `NONE` skips the fencing check.
+    /// The leader epoch that the fetcher knows. `NONE` skips the fencing check.
     pub(super) current_leader_epoch: LeaderEpoch,
     /// The epoch of the fetcher's last record. `NONE` skips the divergence check.
     pub(super) last_fetched_epoch: LeaderEpoch,
@@ -60,19 +60,20 @@ pub(super) struct Entry {
     pub(super) topic: TopicKey,
     pub(super) index: PartitionIndex,
     pub(super) position: Position,
-    /// `None` until it is read, and while it cannot be served here.
+    /// The log that serves the partition. This is `None` until the first read, and while the partition cannot be
+    /// served here.
     pub(super) source: Option<Source>,
-    /// As of the last read; [`LogOffsets::UNKNOWN`] after an error.
+    /// The log's offsets at the last read, or [`LogOffsets::UNKNOWN`] after an error.
     pub(super) offsets: LogOffsets,
     /// The end of what the last read could return.
     pub(super) readable_end: Offset,
     /// Whether the last read found nothing but `offsets`, and only a change of the log can end that.
     pub(super) is_at_end: bool,
-    /// Whether its leader is yet to be told the follower's position.
+    /// Whether the partition's shard has yet to be told the follower's position.
     pub(super) must_report: bool,
     /// The high watermark and the log start offset that the fetcher has.
     sent: (Offset, Offset),
-    /// Partitions are read in this order. One that returns records moves to the end, for fairness.
+    /// The partition's place in the read order. A partition that returns records moves to the end, for fairness.
     turn: u64,
     is_pending: bool,
 }
@@ -81,7 +82,7 @@ pub(super) struct Entry {
 #[derive(Default)]
 pub(crate) struct FetchTable {
     changes: Arc<ChangedPartitions>,
-    /// Whose rights and role the sources were resolved for.
+    /// The fetcher whose rights and role the sources were resolved for.
     fetcher: Option<Fetcher>,
     /// The metadata generation at the consumer's last request.
     generation: u64,
@@ -136,7 +137,7 @@ impl Entry {
         self.sent = (self.offsets.high_watermark, self.offsets.log_start);
     }
 
-    /// Makes the next response include the partition, because the fetcher ignores the offsets of this one.
+    /// Makes the next response include the partition, because the fetcher ignores the offsets in this response.
     pub(super) fn on_offsets_ignored(&mut self) {
         self.sent = (Offset::NONE, Offset::NONE);
     }
@@ -180,7 +181,9 @@ impl FetchTable {
                 entry.must_report = true;
             }
         }
-        // No log reports a revoked ACL or a new preferred read replica. Neither concerns followers.
+
+        // No log announces a revoked ACL or a new preferred read replica, so after a metadata change a consumer's
+        // partitions are all read again. Neither change concerns followers.
         let has_new_metadata = std::mem::replace(&mut self.generation, generation) != generation;
         if !is_same_fetcher || (has_new_metadata && !fetcher.is_follower()) {
             for (number, entry) in self.entries.iter_mut() {
@@ -189,12 +192,13 @@ impl FetchTable {
         }
     }
 
-    /// Replaces the partitions with those of a full request. As in Kafka, one that is listed twice keeps its first
-    /// place and its last position.
+    /// Replaces the partitions with those of a full request. As in Kafka, a partition that is listed twice keeps its
+    /// first place and its last position.
     pub(super) fn replace(&mut self, topics: &[FetchTopic], by_id: bool, is_follower: bool) {
         let first_turn = self.next_turn;
         self.listed.clear();
         self.put(topics, by_id, is_follower, Some(first_turn));
+
         if self.listed.len() == self.len() {
             return;
         }
@@ -213,6 +217,7 @@ impl FetchTable {
     ) {
         self.listed = Vec::new();
         self.put(topics, by_id, is_follower, None);
+
         let mut numbers = Vec::new();
         for topic in forgotten {
             let Some(known) = self.numbers.get(&TopicKey::new(&topic.topic, topic.topic_id, by_id)) else {
@@ -274,7 +279,7 @@ impl FetchTable {
         self.pending.iter().all(|number| self.entries.get(*number).source.is_some())
     }
 
-    /// Asserts that no settled partition has changed unnoticed. With `awaits_any_byte`, it also asserts that no partition
+    /// Asserts that no settled partition has changed unnoticed. With `awaits_any_byte`, also asserts that no partition
     /// has more to read than at its last read.
     pub(super) fn assert_current(&self, awaits_any_byte: bool) {
         let Some(fetcher) = &self.fetcher else { return };
@@ -283,6 +288,7 @@ impl FetchTable {
             assert!(entry.is_pending || entry.source.is_some(), "a settled partition is subscribed");
             let Some(partition) = entry.source.as_ref().and_then(Source::partition) else { continue };
             let ends = partition.reader().ends();
+
             if !entry.is_pending && !self.changes.is_marked(number) {
                 assert_eq!(
                     entry.offsets,
@@ -291,6 +297,7 @@ impl FetchTable {
                     partition.name()
                 );
             }
+
             // A replica that has become a follower is woken by its shard, which may not have run yet.
             let is_served = partition.leads() || !fetcher.awaits_log_end();
             if awaits_any_byte && is_served {
@@ -324,6 +331,7 @@ impl FetchTable {
                     numbers.insert(index, number);
                     number
                 });
+
                 let entry = self.entries.get_mut(number);
                 if is_new || first_turn.is_some_and(|first_turn| entry.turn < first_turn) {
                     entry.turn = self.next_turn;
@@ -332,7 +340,9 @@ impl FetchTable {
                         self.listed.push(number);
                     }
                 }
-                // A follower that repeats its position shows that it is alive, or stuck.
+
+                // A follower's partition is read even if its position is the same, because the repetition shows the
+                // leader that the follower is alive, or stuck.
                 if is_new || is_follower || entry.position != position {
                     entry.position = position;
                     entry.must_report = true;

@@ -1,4 +1,5 @@
-//! The age of the backup. Every broker reads it from the store, so it grows whatever keeps the backup from being written.
+//! The age of the backup. Every broker reads the backup's time from the store, so the age grows whatever it is that
+//! keeps a new backup from being written.
 
 use base::time::{Now, WallTime};
 use storage::remote::Owner;
@@ -29,7 +30,8 @@ impl BackupAge {
         self.incomplete_since = failure(broker).map(|_| self.incomplete_since.unwrap_or(now.wall));
     }
 
-    /// Returns `None` if no backup is expected. Until one is found, the age counts from when one was first expected.
+    /// Returns the backup's age, or `None` if no backup is expected. Until a backup is found, the age counts from when
+    /// one was first expected.
     pub(super) fn age_ms(&self, now: Now) -> Option<i64> {
         let since = self.expected_since?;
         Some(now.wall.0.saturating_sub(self.saved_at.unwrap_or(since).0).max(0))
@@ -43,6 +45,7 @@ impl BackupAge {
                 "the backup is stale: none from the last {seconds} s was found in the store"
             ));
         }
+
         let is_lasting = self.incomplete_since.is_some_and(|since| now.wall.0 - since.0 > limit_ms);
         let failure = failure(broker).filter(|_| is_lasting)?;
         Some(format!("the backup has been incomplete for over {seconds} s: {failure}"))

@@ -24,12 +24,16 @@ struct Progress {
 }
 
 impl Progress {
-    /// A replica is stuck from the end of a window in which its lag never fell, until it falls.
+    /// Returns the progress after another sample. A replica is stuck from the end of a window in which its lag never
+    /// fell, until the lag falls.
     fn next(self, lag: i64, now: MonoTime, window_ms: i64) -> Self {
-        match () {
-            () if lag > 0 && (lag < self.lag || self.lag == 0) => Self { lag, since: now, is_stuck: false },
-            () if self.since.plus_ms(window_ms) <= now => Self { lag, since: now, is_stuck: true },
-            () => self,
+        let has_progressed = lag > 0 && (lag < self.lag || self.lag == 0);
+        if has_progressed {
+            Self { lag, since: now, is_stuck: false }
+        } else if self.since.plus_ms(window_ms) <= now {
+            Self { lag, since: now, is_stuck: true }
+        } else {
+            self
         }
     }
 }
@@ -41,11 +45,17 @@ impl Moves {
             let (replica, lag) = (handle.shared.replica(), handle.shared.lag());
             let partition = image.partition(replica.0, replica.1)?;
             let is_copying = |id: &NodeId| !partition.isr.contains(id);
-            // A replica that has caught up waits for the other new ones.
+            // A replica that has caught up waits for the other new replicas, so it is not the one that is stuck.
             let is_next = is_copying(&node) || !partition.adding_replicas.iter().any(is_copying);
-            let first = Progress { lag, since: now, is_stuck: false };
-            (partition.adding_replicas.contains(&node) && is_next)
-                .then(|| (replica, self.0.get(&replica).map_or(first, |one| one.next(lag, now, window_ms))))
+            if !partition.adding_replicas.contains(&node) || !is_next {
+                return None;
+            }
+
+            let progress = match self.0.get(&replica) {
+                Some(previous) => previous.next(lag, now, window_ms),
+                None => Progress { lag, since: now, is_stuck: false },
+            };
+            Some((replica, progress))
         });
         self.0 = sampled.collect();
     }
@@ -59,21 +69,27 @@ impl Moves {
             else {
                 continue;
             };
-            let (dir, is_in_sync) = (handle.shared.log_dir(), partition.isr.contains(&node));
-            let cause = match () {
-                () if !partition.adding_replicas.contains(&node) => continue,
-                () if !is_in_sync && handle.shared.is_move_paused() => {
-                    format!("log directory {} has no space for it", dir.path().display())
-                }
-                () if !progress.is_stuck => continue,
-                () if is_in_sync => "too few of the remaining replicas are in sync".to_owned(),
-                () => format!(
+            if !partition.adding_replicas.contains(&node) {
+                continue;
+            }
+
+            let dir = handle.shared.log_dir();
+            let is_in_sync = partition.isr.contains(&node);
+            let cause = if !is_in_sync && handle.shared.is_move_paused() {
+                format!("log directory {} has no space for it", dir.path().display())
+            } else if !progress.is_stuck {
+                continue;
+            } else if is_in_sync {
+                "too few of the remaining replicas are in sync".to_owned()
+            } else {
+                format!(
                     "the new replica's lag has not fallen for {} s (is the throttle too low?)",
                     window_ms(broker) / 1000
-                ),
+                )
             };
             by_cause.entry(cause).or_default().push(handle.shared.name().to_string());
         }
+
         let sentence = |(cause, names)| name_examples(names, &format!("the move is stuck: {cause}"));
         by_cause.into_iter().filter_map(sentence).collect()
     }
@@ -113,6 +129,7 @@ pub(super) fn unfinished_repairs(image: &Image) -> Option<String> {
     name_examples(short.collect(), what)
 }
 
+/// Returns how long a new replica's lag may fail to fall before its move counts as stuck.
 fn window_ms(broker: &Broker) -> i64 {
     broker.config().replica_lag_time_max_ms.saturating_mul(2)
 }

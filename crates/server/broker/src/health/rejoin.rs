@@ -2,9 +2,8 @@
 //!
 //! Invariant: a partition whose ISR this broker has not rejoined keeps it unready only while that partition
 //! has a leader. Replication does not depend on readiness, so a restart of the whole cluster cannot deadlock.
-//! A replica that a reassignment is adding does not count. One that leaves the ISR while the broker is
-//! unfenced does not count until the broker is next unfenced. [`crate::health`] has the other readiness
-//! checks.
+//! A replica that a reassignment is adding does not count. A replica that leaves the ISR while the broker is unfenced
+//! does not count until the broker is next unfenced. [`crate::health`] has the other readiness checks.
 
 use base::ids::{BrokerEpoch, NodeId};
 use metadata::image::{Image, Partition};
@@ -23,12 +22,16 @@ pub(super) struct Rejoin {
 impl Rejoin {
     pub(super) fn on_metadata_update(&mut self, image: &Image, node: NodeId) {
         let epoch = image.broker(node).filter(|own| !own.fenced).map(|own| own.epoch);
+
+        // Within one registration, the list only shrinks.
         if std::mem::replace(&mut self.epoch, epoch) == epoch {
             let is_pending = |(topic, index): &TopicIdPartition| {
                 image.partition(*topic, *index).is_some_and(|partition| is_behind(partition, node))
             };
             return self.pending.retain(is_pending);
         }
+
+        // The broker was fenced, unfenced or registered anew, so the list is collected again.
         self.pending.clear();
         for topic in image.topics().filter(|_| epoch.is_some()) {
             let behind = topic.partitions.iter().filter(|(_, partition)| is_behind(partition, node));
@@ -47,7 +50,8 @@ impl Rejoin {
     }
 }
 
-/// A replica that a reassignment is adding was never in the ISR, so no partition depends on it.
+/// Returns whether `node` has a replica of the partition that must rejoin the ISR. A replica that a reassignment is
+/// adding was never in the ISR, so no partition depends on it.
 fn is_behind(partition: &Partition, node: NodeId) -> bool {
     partition.replicas.contains(&node)
         && !partition.isr.contains(&node)

@@ -32,7 +32,8 @@ struct MirrorHistory {
     skips: Skips,
 }
 
-/// Returns all findings of this node that need no I/O. Each call is also a sample, from which later ones get their times.
+/// Returns all findings of this node that need no I/O. Each call is also a sample, from which later calls learn when a
+/// finding began.
 pub fn report(broker: &Broker, now: Now) -> Vec<Finding> {
     // The report lists the problems of the partitions' metadata after the others, and those of mirrors last.
     let mut problems = super::problems(broker, now);

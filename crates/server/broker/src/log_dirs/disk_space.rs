@@ -20,6 +20,7 @@ pub(super) struct SpaceGuard {
     disk: Arc<dyn Disk>,
     /// `ottla.disk.reserve.bytes`.
     reserve_bytes: AtomicI64,
+    /// The bytes that may still be appended before the volume is measured again.
     allowance: AtomicI64,
     is_full: AtomicBool,
 }
@@ -28,8 +29,10 @@ pub(super) struct SpaceGuard {
 pub(super) struct SpaceMeasurement {
     /// The bytes that may be written before the reserve is reached.
     pub(super) spare_bytes: u64,
-    /// Offset commits and transaction markers may use the reserve and half of the ballast.
+    /// Whether appends to internal topics are still accepted. Offset commits and transaction markers may use the
+    /// reserve and half of the ballast, which is a file that holds space back for them.
     pub(super) admits_internal: bool,
+    /// Whether the directory has become full, or has stopped being full.
     pub(super) has_changed: bool,
 }
 
@@ -56,12 +59,14 @@ impl SpaceGuard {
             self.allowance.store(ALLOWANCE_MAX as i64, Ordering::Relaxed);
             return SpaceMeasurement { spare_bytes: u64::MAX, admits_internal: true, has_changed: false };
         };
+
         let available = space.usable_bytes + ballast::size(&*self.disk, dir);
         let reserve =
             disk_limits::reserve_bytes(self.reserve_bytes.load(Ordering::Relaxed), space.total_bytes);
         let floor = reserve + ballast::full_size(space);
         // Writes resume a little above the level at which they stop, so that replicas do not flap.
         let spare_bytes = available.saturating_sub(if self.is_full() { floor + floor / 4 } else { floor });
+
         self.allowance.store(ALLOWANCE_MAX.min(spare_bytes / 2) as i64, Ordering::Relaxed);
         let has_changed = self.is_full.swap(spare_bytes == 0, Ordering::Relaxed) != (spare_bytes == 0);
         SpaceMeasurement {

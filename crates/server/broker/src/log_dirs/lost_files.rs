@@ -3,8 +3,8 @@
 //! A clean shutdown or an unchanged boot id proves that no write was lost, but not that the files were left
 //! alone. A replica that has less than was recorded is *incomplete* until it has caught up with a leader.
 //!
-//! [`LogDirs::audit`] persists the list of incomplete replicas before it overwrites the inventory, which is
-//! the evidence for it.
+//! [`LogDirs::audit`] persists the list of incomplete replicas before it overwrites the inventory, because the old
+//! inventory is the evidence for that list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(crate) struct Audit {
     pub(crate) inventory: Inventory,
     /// The incomplete replicas at startup, each with the offset from which it must re-fetch.
     pub(crate) incomplete: Offsets,
-    /// Those of them that have no folder.
+    /// The incomplete replicas that have no folder at all.
     pub(crate) without_folder: BTreeSet<TopicPartition>,
     /// The last known high watermark of each log that the previous process hosted.
     pub(crate) high_watermarks: Offsets,
@@ -56,33 +56,39 @@ impl LogDirs {
         let Some((dir, home)) = self.locked.iter().find(|(_, state)| state.holds_metadata()) else {
             return Ok(());
         };
+
         let disk = dir.disk().clone();
         let lock = disk.identity(&dir.path().join(LOCK_FILE)).ok().flatten().unwrap_or_default();
+
+        // An inventory of another broker epoch than the previous incarnation's proves nothing, and is ignored.
         let recorded = Recorded::read(&*disk, dir.path())?;
         let recorded =
             recorded.filter(|recorded| self.previous.epoch.is_none_or(|epoch| epoch == recorded.epoch));
-        let is_proof =
+        let is_inventory_current =
             recorded.is_some() && self.previous != Incarnation::default() && dir.previous_broker().is_some();
         let mut recorded = recorded.unwrap_or_default();
         let predecessor = (!lock.is_empty() && lock == recorded.lock).then_some(recorded.epoch);
 
         let mut actual = extents(found);
-        let currency = match (is_proof, predecessor) {
-            (true, _) => Currency::Current,
-            (false, Some(_)) => Currency::Remounted,
-            (false, None) => Currency::Stale,
+        let validity = match (is_inventory_current, predecessor) {
+            (true, _) => InventoryValidity::Current,
+            (false, Some(_)) => InventoryValidity::Remounted,
+            (false, None) => InventoryValidity::Stale,
         };
-        let expected = self.expected(&recorded, currency, &actual);
+        let expected = self.expected(&recorded, validity, &actual);
+
+        // The list is written before the inventory is replaced below, so that a crash in between loses no evidence.
         let mut incomplete = read_offsets(&*disk, &dir.path().join(INCOMPLETE_FILE_NAME))?;
         add_incomplete(&expected, &actual, &mut incomplete);
         if !incomplete.is_empty() {
             write_offsets(&*disk, &dir.path().join(INCOMPLETE_FILE_NAME), &incomplete)?;
         }
-        // A backup of a running broker agrees with its own inventory. One of a stopped broker has an outdated
-        // epoch.
+
+        // Copied files are not trusted. A backup of a running broker agrees with its own inventory, but has another
+        // lock file. A backup of a stopped broker has an outdated epoch.
         let is_original = predecessor.is_some() && !recorded.is_restored;
-        let is_trusted = (is_proof && is_original) || dir.clean_shutdown().is_some();
-        if is_proof && !is_trusted {
+        let is_trusted = (is_inventory_current && is_original) || dir.clean_shutdown().is_some();
+        if is_inventory_current && !is_trusted {
             tracing::warn!(dir = %dir.path().display(), "files were restored or copied after a crash; registering as unclean");
         }
         if !incomplete.is_empty() || !is_trusted {
@@ -90,6 +96,8 @@ impl LogDirs {
         }
 
         let without_folder = incomplete.keys().filter(|name| !actual.contains_key(name)).cloned().collect();
+
+        // A log that the previous process hosted keeps the highest high watermark that is known for it.
         let known: BTreeSet<_> = expected.keys().chain(recorded.logs.keys()).collect();
         let mut high_watermarks = Offsets::new();
         for (name, extent) in actual.iter_mut().filter(|(name, _)| known.contains(name)) {
@@ -97,8 +105,10 @@ impl LogDirs {
             extent.high_watermark = extent.high_watermark.max(before).min(extent.log_end);
             high_watermarks.insert(name.clone(), extent.high_watermark);
         }
-        let epoch = self.previous.epoch.or(predecessor).unwrap_or(BrokerEpoch::NONE);
-        (recorded.epoch, recorded.lock, recorded.logs) = (epoch, lock, actual);
+
+        recorded.epoch = self.previous.epoch.or(predecessor).unwrap_or(BrokerEpoch::NONE);
+        recorded.lock = lock;
+        recorded.logs = actual;
         let inventory = Inventory::create(&*disk, dir.path(), recorded)?;
         self.audit = Some(Arc::new(Audit {
             disk,
@@ -113,22 +123,25 @@ impl LogDirs {
     }
 
     /// Returns what each log must hold. After a power loss, the inventory shows only which logs existed.
-    fn expected(&self, recorded: &Recorded, currency: Currency, actual: &Extents) -> Extents {
+    fn expected(&self, recorded: &Recorded, validity: InventoryValidity, actual: &Extents) -> Extents {
         let all_online = self.states.iter().all(|dir| dir.is_online());
         let mut expected = recorded.logs.clone();
-        expected.retain(
-            |name, _| if actual.contains_key(name) { currency != Currency::Stale } else { all_online },
-        );
-        if currency == Currency::Remounted {
+        expected.retain(|name, _| {
+            if actual.contains_key(name) { validity != InventoryValidity::Stale } else { all_online }
+        });
+
+        if validity == InventoryValidity::Remounted {
             for (_, extent) in expected.iter_mut().filter(|(name, _)| actual.contains_key(name)) {
                 *extent = Extent::new(Offset::ZERO, extent.closed_bytes, Offset::ZERO);
             }
         }
+
         let online = self.locked.iter().filter(|(_, state)| state.is_online());
         for (name, end) in online.flat_map(|(dir, _)| dir.checkpointed_ends()) {
             // The checkpoints lag behind a truncation; the inventory does not.
             let extent = expected.entry(name).or_insert(Extent::EMPTY);
-            if *extent == Extent::EMPTY || (currency == Currency::Remounted && extent.log_end == Offset::ZERO)
+            if *extent == Extent::EMPTY
+                || (validity == InventoryValidity::Remounted && extent.log_end == Offset::ZERO)
             {
                 extent.log_end = end;
             }
@@ -139,18 +152,20 @@ impl LogDirs {
 
 /// What the inventory proves.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Currency {
+enum InventoryValidity {
     /// No write was lost.
     Current,
-    /// The machine has not rebooted, but the volume was mounted again: in a new container, or after it was detached. The
-    /// latter takes unsynced records, like a power loss.
+    /// The machine has not rebooted, but the volume was mounted again: in a new container, or after it was detached.
+    /// Detaching loses unsynced records, like a power loss.
     Remounted,
+    /// Writes may have been lost, so the inventory shows only which logs existed.
     Stale,
 }
 
 type Extents = BTreeMap<TopicPartition, Extent>;
 
-/// Of two logs of a partition, the one with the later leader epoch counts, or else the longer one.
+/// Returns the extent of each log that was found. Of two logs of a partition, the one with the later leader epoch
+/// counts, or else the longer one.
 fn extents(found: &Found) -> Extents {
     let mut logs: Vec<_> = found.logs.iter().collect();
     logs.sort_by_key(|log| (log.reader().latest_epoch(), log.ends().log_end));
@@ -164,15 +179,17 @@ fn extents(found: &Found) -> Extents {
     extents.collect()
 }
 
+/// Adds each log that has less than expected to `incomplete`, with the offset from which it must re-fetch.
 fn add_incomplete(expected: &Extents, actual: &Extents, incomplete: &mut Offsets) {
     for (name, expected) in expected {
         let found = actual.get(name).unwrap_or(&Extent::EMPTY);
         let from = match found {
-            // The missing segment may be any of them.
+            // Any of the closed segments may be the missing one, so the whole log is fetched again.
             _ if found.closed_bytes < expected.closed_bytes => Offset::ZERO,
             _ if found.log_end < expected.log_end => LOG_END,
             _ => continue,
         };
+
         // Only the metadata can tell a missing folder from a deleted topic: see `Repairs::adopt`.
         if actual.contains_key(name) {
             tracing::error!(partition = %name, log_end = %found.log_end, expected_log_end = %expected.log_end, "{LOST_FILES}");

@@ -19,7 +19,8 @@ pub(crate) struct Reservation {
 }
 
 impl Reservations {
-    /// Grants as much of `wanted` as the budget has, if that is at least its start.
+    /// Grants as many bytes as the budget has left, up to the end of `wanted`. Returns `None` if that is less than the
+    /// start of `wanted`.
     pub(super) fn reserve(&self, wanted: RangeInclusive<u64>, spare_bytes: u64) -> Option<Reservation> {
         let budget = RESERVED_BYTES_MAX.min(spare_bytes / SPARE_DIVISOR);
         let granted = |reserved: u64| budget.saturating_sub(reserved).min(*wanted.end());

@@ -30,18 +30,18 @@ pub struct LogDirState {
     space: Option<SpaceGuard>,
     reservations: Reservations,
     activity: Option<Arc<DirActivity>>,
-    /// How long its oldest operation has been in flight at least.
+    /// How long the directory's oldest disk operation has been in flight, at least.
     stall_ms: AtomicI32,
     /// The most by which retention believes the wall clock to be ahead of the monotonic clock.
     clock_offset_max_ms: AtomicI64,
     pub(crate) losses: crate::loss_log::LossLog,
-    /// Set at startup with `ottla.log.journal.enable`.
+    /// The directory's journal, which is set at startup with `ottla.log.journal.enable`.
     pub(crate) journal: OnceLock<Arc<Journal>>,
-    /// Its free space or the repair of one of its replicas has changed state.
+    /// Whether the directory's free space, or the repair of one of its replicas, has changed state.
     needs_review: AtomicBool,
-    /// One of its replicas has an offset for the scrubber to verify.
+    /// Whether one of the directory's replicas has an offset for the scrubber to verify.
     pub(crate) has_suspects: AtomicBool,
-    /// Records were quarantined since the size limit was last enforced.
+    /// Whether records were quarantined since the quarantine's size limit was last enforced.
     pub(crate) has_quarantined: AtomicBool,
     /// Wakes the thread that runs [`crate::replica_manager::ReplicaManager::run`].
     waker: Waker,
@@ -78,22 +78,22 @@ impl LogDirState {
         }
     }
 
-    /// Returns its operations in flight, if they are watched.
+    /// Returns the directory's disk operations in flight, if they are watched.
     pub fn activity(&self) -> Option<&Arc<DirActivity>> {
         self.activity.as_ref()
     }
 
-    /// Returns how long its writes took.
+    /// Returns how long the directory's writes took.
     pub fn write_latency(&self) -> Option<Latency> {
         self.activity().map(|activity| Latency::of(&activity.writes))
     }
 
-    /// Returns how long its syncs took.
+    /// Returns how long the directory's syncs took.
     pub fn sync_latency(&self) -> Option<Latency> {
         self.activity().map(|activity| Latency::of(&activity.syncs))
     }
 
-    /// Returns how long its oldest operation has been in flight at least, in whole ticks of the watchdog.
+    /// Returns how long the oldest disk operation has been in flight at least, in whole ticks of the watchdog.
     pub fn stall_ms(&self) -> i32 {
         self.stall_ms.load(Ordering::Relaxed)
     }
@@ -102,12 +102,12 @@ impl LogDirState {
         self.stall_ms.store(stall_ms, Ordering::Relaxed);
     }
 
-    /// Returns whether another operation would probably hang too.
+    /// Returns whether an operation hangs, so that another one would probably hang too.
     pub(crate) fn is_stalled(&self) -> bool {
         self.stall_ms() > 0
     }
 
-    /// Returns whether other replicas should take over.
+    /// Returns whether an operation has hung for so long that other replicas should take over.
     pub(crate) fn is_stuck(&self) -> bool {
         self.stall_ms() >= DISK_STUCK_MS
     }
@@ -116,7 +116,8 @@ impl LogDirState {
         self.clock_offset_max_ms.store(offset_ms, Ordering::Relaxed);
     }
 
-    /// Returns the time by which data expires. It follows a jump of the wall clock only once that has lasted.
+    /// Returns the time by which data expires. This time follows a jump of the wall clock only once the jump has
+    /// lasted.
     pub(crate) fn retention_time(&self, now: Now) -> Now {
         let offset_max_ms = self.clock_offset_max_ms.load(Ordering::Relaxed);
         let excess_ms = clock_offset_ms(now).saturating_sub(offset_max_ms).max(0);
@@ -134,9 +135,11 @@ impl LogDirState {
 
     /// Accounts for an append. Returns false if there is no space for it.
     pub(crate) fn admits(&self, bytes: usize, is_internal: bool) -> bool {
-        let Some(space) = self.space.as_ref().filter(|space| !space.take_allowance(bytes)) else {
+        let Some(space) = &self.space else { return true };
+        if space.take_allowance(bytes) {
             return true;
-        };
+        }
+
         let measured = self.measure(space);
         measured.spare_bytes > 0 || (is_internal && measured.admits_internal)
     }
@@ -148,11 +151,12 @@ impl LogDirState {
 
     /// Returns whether `bytes` can be written without using the space that reassignments leave to live traffic.
     pub(crate) fn has_headroom(&self, bytes: u64) -> bool {
-        let total_bytes = self.disk().and_then(|disk| disk.space(&self.path)).map_or(0, |it| it.total_bytes);
+        let total_bytes =
+            self.disk().and_then(|disk| disk.space(&self.path)).map_or(0, |space| space.total_bytes);
         self.has_spare(bytes + base::config::disk_limits::headroom_bytes(total_bytes))
     }
 
-    /// Takes a share of the budget for preallocation: as much of `wanted` as is left, but not less than its start.
+    /// Takes a share of the budget for preallocation: as many bytes in the range `wanted` as are left.
     pub(crate) fn reserve(&self, wanted: RangeInclusive<u64>) -> Option<Reservation> {
         let spare_bytes = self.space.as_ref().map_or(u64::MAX, |space| self.measure(space).spare_bytes);
         self.reservations.reserve(wanted, spare_bytes)

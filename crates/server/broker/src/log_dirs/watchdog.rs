@@ -1,11 +1,11 @@
-//! Notices a log directory that hangs or limps, and a wall clock that jumps. It touches no file.
+//! Notices a log directory that hangs or is slow, and a wall clock that jumps. The watchdog touches no file.
 //!
 //! ```text
 //!  an operation spans two ticks ─► stalled ─► DISK_STUCK_MS ─► stuck: heartbeats ask to be fenced ─► fenced ─► withdrawn
 //!                                                              └─► or they stop, because the metadata log hangs ─┘
 //! ```
-//! A withdrawn broker sends its clients to the others, because the requests that it has accepted would wait until they
-//! time out. It returns when the disk responds.
+//! A withdrawn broker sends its clients to the other brokers, because the requests that it has accepted would wait
+//! until they time out. The broker serves again when the disk responds.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,14 +58,14 @@ pub enum WatchdogEvent {
     Stuck(PathBuf),
     /// This directory has responded after so many milliseconds.
     Responded(PathBuf, i32),
-    /// The caller must close the connections of clients.
+    /// The broker has withdrawn. The caller must close the connections of clients.
     Withdrawn,
     /// The wall clock has jumped ahead by so many milliseconds.
     ClockJumped(i64),
 }
 
 impl WatchdogEvent {
-    /// Writes its log line.
+    /// Logs the event.
     pub fn log(&self) {
         match self {
             Self::Stuck(dir) => tracing::error!(dir = %dir.display(), "the log directory does not respond"),
@@ -105,18 +105,22 @@ impl Watchdog {
         if now.mono < self.next_timeout() {
             return Vec::new();
         }
-        // A pause of the whole process is not the disk's fault.
+
+        // The elapsed time is capped, because a pause of the whole process is not the disk's fault.
         let elapsed_ms = now.mono.since(self.last_tick).as_millis().min(2 * TICK_MS as u128) as i32;
         self.last_tick = now.mono;
+
         let mut events: Vec<_> =
             self.dirs.iter_mut().filter_map(|dir| dir.tick(elapsed_ms, now.mono)).collect();
         events.extend(self.clock.tick(now));
         self.limit_retention_time();
+
         let must_withdraw = self.dirs.iter().any(|dir| dir.state.is_stuck()) && self.is_replaced(now.mono);
         let was_withdrawn = self.broker.set_withdrawn(must_withdraw);
         if must_withdraw && !was_withdrawn {
             events.push(WatchdogEvent::Withdrawn);
         }
+
         let node = self.broker.node();
         let findings = self.dirs.iter().filter_map(|dir| dir.finding(node)).chain(self.clock.finding(node));
         self.broker.health().set_watchdog_findings(findings.collect());
@@ -148,6 +152,7 @@ impl WatchedDir {
         let before_ms = self.state.stall_ms();
         let stall_ms = if has_responded { 0 } else { before_ms.saturating_add(elapsed_ms) };
         self.state.set_stall_ms(stall_ms);
+
         if self.last_stall.plus_ms(SLOW_FOR_MS) <= now {
             self.recent_stalls = 0;
         }

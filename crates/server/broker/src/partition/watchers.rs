@@ -4,8 +4,8 @@
 //! between its requests, so that it misses no change.
 //!
 //! Invariant: after each run of a shard, every change of an offset that a response carries has marked the partition in
-//! all its fetches. `HostedReplica::announce_other_changes` covers those that are neither an append nor a commit. The
-//! simulator checks it with [`crate::session::BrokerSession::assert_fetch_is_current`].
+//! all its fetches. `HostedReplica::announce_other_changes` covers the changes that are neither an append nor a
+//! commit. The simulator checks this invariant with [`crate::session::BrokerSession::assert_fetch_is_current`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -28,8 +28,9 @@ pub(crate) enum Awaited {
 #[derive(Default)]
 pub(super) struct Watchers {
     fetches: Mutex<Vec<Watcher>>,
-    /// The fetches that have accepted this partition through the store. A follower leaves it out of its session while its
-    /// replica waits for the disk, which must not make the appends meanwhile travel directly.
+    /// The fetches that have accepted this partition through the object store. These are kept apart from `fetches`,
+    /// because a follower leaves a partition out of its session while its replica waits for the disk, and the appends
+    /// of that time must still travel through the store.
     store_readers: Mutex<Vec<Weak<ChangedPartitions>>>,
     has_share_waiters: AtomicBool,
     share_waiters: Mutex<Vec<Arc<ShareWaiter>>>,
@@ -37,14 +38,15 @@ pub(super) struct Watchers {
 
 struct Watcher {
     changes: Arc<ChangedPartitions>,
-    /// The partition's number in that set.
+    /// The partition's number in `changes`.
     number: u32,
     awaited: Awaited,
 }
 
 /// A fetch's interest in a partition, which ends when this is dropped.
 pub(crate) struct Subscription {
-    /// Weak, so that an idle session does not keep the files of a deleted partition open.
+    /// The partition. The reference is weak, so that an idle session does not keep the files of a deleted partition
+    /// open.
     partition: Weak<PartitionShared>,
     changes: Arc<ChangedPartitions>,
     number: u32,
@@ -53,7 +55,7 @@ pub(crate) struct Subscription {
 /// A share partition's wait for the next advance of the high watermark.
 pub(crate) struct ShareWaiter {
     is_done: AtomicBool,
-    /// It may do its work inline and wait again, so it is called without a lock.
+    /// The waker may do its work inline and then wait again, so it is called without a lock.
     waker: Waker,
 }
 
@@ -86,7 +88,8 @@ impl ShareWaiter {
         self.is_done.load(Ordering::Acquire)
     }
 
-    /// The partition drops it at its next advance, or at the next wait.
+    /// Cancels the wait. The partition drops this waiter at its next advance, or when it makes room for another
+    /// waiter.
     pub(crate) fn cancel(&self) {
         self.is_done.store(true, Ordering::Release);
     }
@@ -105,6 +108,7 @@ impl PartitionShared {
             readers.retain(|reader| reader.strong_count() > 0 && reader.as_ptr() != Arc::as_ptr(changes));
             readers.push(Arc::downgrade(changes));
         }
+
         let mut fetches = self.watchers.fetches.lock();
         fetches.push(Watcher { changes: changes.clone(), number, awaited });
         self.reader.set_caching(true);
@@ -117,16 +121,18 @@ impl PartitionShared {
         let mut waiters = self.watchers.share_waiters.lock();
         if waiters.len() == waiters.capacity() {
             waiters.retain(|waiter| !waiter.is_done());
-            // As many additions as there are waiters then precede the next scan.
+            // Doubling the room lets as many additions as there are waiters precede the next scan.
             let waiting = waiters.len();
             waiters.reserve(waiting);
         }
+
         waiters.push(waiter.clone());
         self.watchers.has_share_waiters.store(true, Ordering::SeqCst);
         waiter
     }
 
-    /// Announces that the high watermark advanced from `from` to `to`. Followers learn of it with their next response.
+    /// Announces that the high watermark advanced from `from` to `to`. Followers are not woken, and learn of the
+    /// advance with their next response.
     pub(crate) fn advanced(&self, from: Offset, to: Offset) {
         let mut bytes = None;
         for watcher in self.watchers.fetches.lock().iter() {
@@ -161,7 +167,7 @@ impl PartitionShared {
         }
     }
 
-    /// Marks the partition in the followers' fetches, and adds them to those that the caller must wake.
+    /// Marks the partition in the followers' fetches, and adds those fetches to `to_wake`, which the caller must wake.
     pub(crate) fn mark_released(&self, to_wake: &mut Vec<Arc<ChangedPartitions>>) {
         for watcher in self.watchers.fetches.lock().iter().filter(|watcher| watcher.is_follower()) {
             watcher.changes.mark(watcher.number, Change::Log, 0);
@@ -195,7 +201,8 @@ impl PartitionShared {
         self.wake_share_waiters();
     }
 
-    /// Returns the bytes from `from` to `to` as far as a fetch needs to know them. They are measured at most once.
+    /// Returns the bytes from `from` to `to`, or [`WAKE`] for a fetch that does not count bytes. `measured` caches the
+    /// size, so that the log is measured at most once for all fetches.
     #[inline]
     fn bytes_for(&self, watcher: &Watcher, from: Offset, to: Offset, measured: &mut Option<u64>) -> u64 {
         if !watcher.changes.counts_bytes() {
@@ -208,10 +215,12 @@ impl PartitionShared {
         if !self.watchers.has_share_waiters.load(Ordering::SeqCst) {
             return;
         }
+
         let mut waiters = self.watchers.share_waiters.lock();
         let woken = std::mem::take(&mut *waiters);
         self.watchers.has_share_waiters.store(false, Ordering::SeqCst);
         drop(waiters);
+
         for waiter in woken {
             if !waiter.is_done.swap(true, Ordering::AcqRel) {
                 waiter.waker.wake_by_ref();

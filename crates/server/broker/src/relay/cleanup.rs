@@ -1,5 +1,5 @@
-//! Deletes the relay's objects. A deletion that comes too early costs a direct fetch, and no record. So unlike tiered
-//! storage, it needs no proof that this cluster owns the store.
+//! Deletes the relay's objects. A deletion that comes too early costs a direct fetch, but loses no record. So unlike
+//! tiered storage, this needs no proof that the cluster owns the store.
 
 use std::collections::BTreeSet;
 
@@ -30,13 +30,15 @@ pub(super) async fn run_sweeps(context: Context) {
     }
 }
 
-/// Two listings tell an object's age without the store's clock.
+/// Deletes the objects that appear in two listings, taken two object lifetimes apart. That tells an object's age
+/// without relying on the store's clock.
 async fn sweep(context: &Context) -> Result<(), StoreError> {
     let relay = &context.relay;
     let earlier = list(relay).await?;
     if earlier.is_empty() {
         return Ok(());
     }
+
     context.clock.sleep_ms(2 * relay.settings.object_lifetime_ms).await;
     let expired = &list(relay).await? & &earlier;
     stream::iter(expired).for_each_concurrent(PARALLEL_DELETES, |key| delete(relay, key)).await;
@@ -57,20 +59,22 @@ fn is_object_name(name: &str) -> bool {
     broker.parse::<i32>().is_ok() && is_run && number.parse::<u64>().is_ok()
 }
 
-/// Only the first of a series of failed deletions is repeated. A sweep finds the other objects.
+/// Deletes an object. Only the first of a series of failed deletions is repeated, and a later sweep finds the other
+/// objects.
 async fn delete(relay: &Relay, key: String) {
     let Err(error) = request_deletion(relay, &key).await else {
         *relay.delete_failure.lock() = None;
         return;
     };
+
     let earlier_failure = relay.delete_failure.lock().replace(error);
     if earlier_failure.is_none() {
         relay.jobs.submit_one(Job::RepeatDeletion(key));
     }
 }
 
-/// Runs until any deletion succeeds. A broker that no longer uploads has no other way to see that the store has
-/// recovered.
+/// Repeats a failed deletion until any deletion succeeds. A broker that no longer uploads has no other way to see that
+/// the store has recovered.
 pub(super) async fn repeat_deletion(context: Context, key: String) {
     let relay = &context.relay;
     loop {

@@ -1,6 +1,6 @@
 //! The follower's side: replaces the extents of a Fetch response with their records.
 //!
-//! To its replica fetcher, the download is part of the Fetch, and a failure is like a lost response.
+//! To the replica fetcher, the download is part of the Fetch, and a failure is like a lost response.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -19,11 +19,12 @@ use super::extent::{Extent, ExtentList, ObjectId};
 use super::worker::{Context, Job};
 use super::{Failure, Relay, TIMEOUT_MS};
 
-/// The pool for records, from their request until they are written.
+/// The memory budget for downloaded records, from their request until they are written.
 pub(super) const MEMORY_BYTES: usize = 128 << 20;
-/// Downloading this many bytes of other followers costs less than another request.
+/// Two extents of an object share a request if the gap between them is at most this large. Downloading that many bytes
+/// of other followers costs less than another request.
 const GAP_BYTES_MAX: u64 = 1 << 20;
-/// The most bytes of such gaps for one response.
+/// The maximum total size of the gaps that are downloaded for one response.
 const ALL_GAPS_BYTES_MAX: u64 = 16 << 20;
 const PARALLEL_REQUESTS: usize = 16;
 
@@ -92,9 +93,12 @@ async fn replace_extents(context: &Context, response: &mut FetchResponse) -> Res
     let fields = fields_with_extents(response);
     let lists = fields.iter().map(|field| ExtentList::decode(field)).collect::<Result<Vec<_>, _>>()?;
     let parts = plan(lists.iter().flat_map(|list| &list.0).copied().collect());
+
     let permit = Arc::new(reserve_memory(context, &parts, &lists).await);
     let requests = stream::iter(parts.clone()).map(|part| get(context, part));
     let contents: Vec<Bytes> = requests.buffered(PARALLEL_REQUESTS).try_collect().await?;
+
+    // Each extent is cut out of the one part that contains it, and verified.
     for (field, list) in fields.into_iter().zip(lists) {
         let mut pieces = Vec::new();
         for extent in list.0 {
@@ -108,13 +112,15 @@ async fn replace_extents(context: &Context, response: &mut FetchResponse) -> Res
             }
             pieces.push(piece);
         }
+
         let records = if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() };
         *field = Bytes::from_owner(Reserved { records, _permit: permit.clone() });
     }
     Ok(())
 }
 
-/// Returns sorted parts that do not overlap. Each extent is within one of them.
+/// Plans the requests for these extents. Returns sorted parts that do not overlap, so that each extent is within one
+/// part.
 fn plan(mut extents: Vec<Extent>) -> Vec<Part> {
     extents.sort_unstable();
     let mut parts: Vec<Part> = Vec::new();

@@ -6,7 +6,7 @@
 //! ```text
 //!  "\xffottla-extents-1"   (broker: i32  run: u128  number: u64  position: u32  length: u32  crc: u32)…
 //! ```
-//! No batch begins like that, because its base offset would be negative.
+//! No record batch begins with those bytes, because its base offset would be negative.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ const ENTRY_BYTES: usize = 40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ObjectId {
     pub(super) broker: NodeId,
-    /// Random for each process, so that neither a restart nor another cluster reuses a key.
+    /// A random number for each process, so that neither a restart nor another cluster reuses a key.
     pub(super) run: u128,
     pub(super) number: u64,
 }
@@ -36,7 +36,7 @@ pub(super) struct Extent {
     pub(super) object: ObjectId,
     pub(super) position: u32,
     pub(super) length: u32,
-    /// CRC-32C of all its bytes. A batch's own omits the base offset and the leader epoch.
+    /// The CRC-32C of all the extent's bytes. A batch's own CRC omits the base offset and the leader epoch.
     pub(super) crc: u32,
 }
 

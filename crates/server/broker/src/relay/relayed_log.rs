@@ -19,7 +19,7 @@ use super::Relay;
 use super::extent::{Extent, ExtentList};
 use crate::partition::PartitionShared;
 
-/// A led partition, in one leader epoch.
+/// The progress of a led partition's records through the object store, in one leader epoch.
 pub(crate) struct RelayedLog {
     pub(crate) epoch: LeaderEpoch,
     partition: Weak<PartitionShared>,
@@ -29,11 +29,13 @@ pub(crate) struct RelayedLog {
 struct State {
     /// Followers that read the store are served up to here.
     released: Offset,
+    /// The records below this offset have been taken for an upload.
     taken: Offset,
     end: Offset,
-    /// In offset order. Committed ones are dropped, so a replica that is out of sync catches up directly.
+    /// The uploaded extents, in offset order. Committed ones are dropped, so a replica that is out of sync catches up
+    /// directly.
     uploaded: VecDeque<Uploaded>,
-    /// Whether the relay has it among the logs for the next upload.
+    /// Whether the relay has this log among the logs for the next upload.
     is_held: bool,
     is_closed: bool,
 }
@@ -42,7 +44,7 @@ struct State {
 pub(super) struct Uploaded {
     pub(super) offsets: Range<Offset>,
     pub(super) extent: Extent,
-    /// Well before the object is deleted.
+    /// When the extent is no longer served, which is well before its object is deleted.
     pub(super) expires_at: MonoTime,
 }
 
@@ -50,7 +52,7 @@ pub(super) struct Uploaded {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     Records,
-    /// Transaction markers alone. If they were held, each commit would wait for a second interval.
+    /// Transaction markers alone. If markers were held, each commit would wait for a second interval.
     Markers,
 }
 
@@ -93,11 +95,15 @@ impl RelayedLog {
         content: Content,
     ) {
         let uses_store = partition.has_store_readers() && !relay.is_bypassed();
-        // Only the shard, which calls this, moves the end.
+        // The end cannot move while the lock is released, because only the shard moves it, and the shard is the
+        // caller.
         let start = self.state.lock().end;
         let bytes = if uses_store { partition.reader().bytes_between(start, end) } else { 0 };
+
         let mut state = self.state.lock();
         state.end = end;
+
+        // Records are released in order, so an append may skip the store only if nothing before it is held.
         let is_next = state.released == start;
         if !uses_store || is_next && (content == Content::Markers || relay.pass_if_quiet(bytes as usize)) {
             state.released = end;
@@ -105,18 +111,21 @@ impl RelayedLog {
             partition.written(start, end);
             return;
         }
+
         let was_held = std::mem::replace(&mut state.is_held, true);
         drop(state);
         relay.hold((!was_held).then(|| self.clone()), bytes as usize);
         partition.written_and_held(bytes);
     }
 
-    /// Returns what follows `from`. The extents exceed `max_bytes` by at most the last one.
+    /// Returns what a follower can be sent from offset `from` on. The extents exceed `max_bytes` by at most the last
+    /// extent.
     pub(crate) fn available(&self, from: Offset, max_bytes: usize, now: MonoTime) -> Available {
         let state = self.state.lock();
         let is_usable = |uploaded: &&Uploaded| uploaded.offsets.start >= from && now < uploaded.expires_at;
         let mut usable = state.uploaded.iter().filter(is_usable).peekable();
         let direct_end = usable.peek().map_or(state.released, |first| first.offsets.start);
+
         let mut extents = Vec::new();
         let mut next = from;
         let mut bytes = 0;
@@ -127,6 +136,7 @@ impl RelayedLog {
             next = uploaded.offsets.end;
             bytes += uploaded.extent.length as usize;
         }
+
         if extents.is_empty() {
             Available::RecordsUpTo(direct_end)
         } else {

@@ -1,4 +1,4 @@
-//! Repeats a request to the store that is far slower than the recent ones. The first response counts.
+//! Hedges requests to the store: repeats one that is far slower than the recent ones. The first response counts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -12,7 +12,7 @@ const ATTEMPTS_MAX: i64 = 3;
 /// A request is repeated after this many times the usual duration.
 const PATIENCE_FACTOR: i64 = 4;
 const PATIENCE_MS_MIN: i64 = 300;
-/// The weight of the recent requests against that of the latest.
+/// The weight of the earlier requests in the usual duration, against a weight of 1 for the latest request.
 const SMOOTHING: i64 = 8;
 
 /// How long one kind of request usually takes, in ms.
@@ -20,7 +20,7 @@ const SMOOTHING: i64 = 8;
 pub(super) struct UsualDuration(AtomicI64);
 
 impl UsualDuration {
-    /// Starts `request`, and again while it does not respond. The caller sets the deadline.
+    /// Starts `request`, and starts it again while no attempt has responded. The caller sets the deadline.
     pub(super) fn repeat<T: Send + 'static>(
         self: &Arc<Self>,
         clock: &Arc<Clock>,
@@ -30,6 +30,7 @@ impl UsualDuration {
         let began = clock.now().mono;
         let patience_ms = (usual.0.load(Relaxed) * PATIENCE_FACTOR).max(PATIENCE_MS_MIN);
         let mut attempts = FuturesUnordered::from_iter([request()]);
+
         Box::pin(async move {
             let mut response = None;
             for attempt in 1..ATTEMPTS_MAX {
@@ -43,6 +44,7 @@ impl UsualDuration {
                 Some(response) => response,
                 None => attempts.next().await.expect("the attempts are still there"),
             };
+
             let duration_ms = clock.now().mono.since(began).as_millis() as i64;
             usual.0.store((usual.0.load(Relaxed) * SMOOTHING + duration_ms) / (SMOOTHING + 1), Relaxed);
             response

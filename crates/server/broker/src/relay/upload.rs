@@ -43,7 +43,7 @@ struct Round {
 
 struct Upload {
     spans: Vec<Span>,
-    /// `None` if its spans have no extents, and only wait for their turn.
+    /// The upload, or `None` if the spans have no extents, and only wait for their turn to be released.
     request: Option<Call<()>>,
     bytes: usize,
     taken_at: MonoTime,
@@ -81,6 +81,7 @@ impl Uploader {
         if !held.has_appends() {
             return;
         }
+
         // The intervals are fixed, so that a producer that waits for its acknowledgements still sends in each one.
         let interval_ns = MonoTime(0).plus_ms(settings.interval_ms).0;
         let due_at = *self.due_at.get_or_insert(MonoTime((now.0 + 1).next_multiple_of(interval_ns)));
@@ -94,6 +95,7 @@ impl Uploader {
         self.due_at = None;
         let mut held = context.relay.held.lock().take(context.relay.settings.min_bytes);
         let image = context.broker.image();
+
         // Partitions with the same followers are adjacent, so that each follower needs few requests.
         held.logs.sort_by_cached_key(|log| {
             let partition = log.partition()?;
@@ -101,6 +103,7 @@ impl Uploader {
             replicas.sort_unstable();
             Some(replicas)
         });
+
         let spans = held.logs.into_iter().map(|log| Span { offsets: log.take_held(), log, extent: None });
         self.rounds.push_back(Round {
             spans: spans.filter(|span| !span.offsets.is_empty()).collect(),
@@ -109,19 +112,21 @@ impl Uploader {
         });
     }
 
-    /// Returns false if there is nothing to upload, or no memory for it.
+    /// Starts the upload of the next object. Returns false if there is nothing to upload, or no memory for it.
     fn start_upload(&mut self, context: &Context) -> bool {
         let in_flight_bytes: usize = self.uploads.iter().map(|upload| upload.bytes).sum();
         let Some(round) = self.rounds.front_mut().filter(|_| in_flight_bytes < IN_FLIGHT_BYTES_MAX) else {
             return false;
         };
+
         let settings = &context.relay.settings;
         let mut upload = Upload { spans: Vec::new(), request: None, bytes: 0, taken_at: round.taken_at };
         if round.bytes < settings.min_bytes {
             upload.spans.extend(round.spans.drain(..));
         } else {
             let object = context.next_object();
-            // A round that was taken for its size is a little larger than that, and should still be one object.
+            // A round that was taken because it reached `object_bytes` is a little larger than that, and should still
+            // be one object.
             let max_bytes = 2 * settings.object_bytes;
             let content = round.pack(object, max_bytes, &mut upload.spans);
             if !content.is_empty() {
@@ -129,11 +134,14 @@ impl Uploader {
                 upload.request = Some(context.put(object, content.into()));
             }
         }
+
         self.rounds.pop_front_if(|round| round.spans.is_empty());
         self.uploads.push_back(upload);
         true
     }
 
+    /// Releases the uploads at the front of the queue that have been stored. Later uploads wait, so that records are
+    /// released in order.
     fn release_stored(
         &mut self,
         context: &Context,
@@ -172,9 +180,10 @@ impl Upload {
 }
 
 impl Round {
-    /// Moves spans to `packed`, and returns the content of their object. It exceeds `max_bytes` by at most one batch.
+    /// Moves spans to `packed`, and returns the content of their object. The content exceeds `max_bytes` by at most
+    /// one batch.
     fn pack(&mut self, object: ObjectId, max_bytes: usize, packed: &mut Vec<Span>) -> Vec<u8> {
-        // Records may arrive while a round is being taken.
+        // The capacity has a margin, because records may arrive while a round is being taken.
         let mut content = Vec::with_capacity(max_bytes.min(self.bytes + self.bytes / 8));
         while content.len() < max_bytes
             && let Some(mut span) = self.spans.pop_front()
@@ -194,7 +203,8 @@ impl Round {
                 span.extent =
                     Some(Extent { object, position: position as u32, length: batches.len() as u32, crc });
             } else {
-                // The followers' own fetches meet the cause, and report it.
+                // A span that cannot be read gets no extent. The followers then fetch it directly, which meets and
+                // reports the cause.
                 content.truncate(position);
             }
             packed.push(span);
@@ -204,7 +214,7 @@ impl Round {
 }
 
 impl Span {
-    /// Appends its first batches to `content`, and returns the offset after them.
+    /// Appends the span's first batches to `content`, and returns the offset after them.
     fn read(&self, max_bytes: usize, content: &mut Vec<u8>) -> Option<Offset> {
         let partition = self.log.partition()?;
         let position = content.len();
@@ -216,6 +226,7 @@ impl Span {
                 content.truncate(position + count);
             }
         }
+
         let mut batches = Batches::new(&content[position..]);
         let end = batches.by_ref().map_while(Result::ok).last()?.next_offset();
         let whole_bytes = batches.position();
@@ -224,7 +235,7 @@ impl Span {
     }
 }
 
-/// Releases all spans before it wakes a follower, which then downloads its part of an object at once.
+/// Releases the spans, and only then wakes the followers, so that each downloads its whole part of an object at once.
 fn release(context: &Context, spans: impl Iterator<Item = Span>) {
     let now = context.now();
     let expires_at = now.plus_ms(context.relay.settings.object_lifetime_ms / 4);

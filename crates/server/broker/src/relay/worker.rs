@@ -75,6 +75,7 @@ impl RelayWorker {
     /// Does what can be done now.
     pub fn run(&mut self, now: Now) {
         self.context.clock.advance(now);
+
         let mut jobs = Vec::new();
         self.context.relay.jobs.drain(&mut jobs);
         for job in jobs {
@@ -89,6 +90,7 @@ impl RelayWorker {
                 Job::Sweep => Box::pin(cleanup::run_sweeps(context)),
             });
         }
+
         let mut task = std::task::Context::from_waker(&self.waker);
         while let Poll::Ready(Some(())) = self.tasks.poll_next_unpin(&mut task) {}
         self.uploader.run(&self.context, &mut task);
@@ -113,7 +115,8 @@ impl Context {
         }
     }
 
-    /// Uploads an object. It is deleted later in any case, because a failed upload may have stored it.
+    /// Uploads an object, and schedules its deletion. The deletion does not depend on success, because a failed upload
+    /// may have stored the object.
     pub(super) fn put(&self, object: ObjectId, content: Bytes) -> Call<()> {
         let key = object.key(&self.relay.settings.folder);
         let (relay, own_key) = (self.relay.clone(), key.clone());
@@ -127,7 +130,8 @@ impl Context {
         self.usual_get.repeat(&self.clock, move || relay.get(&key, range.clone()))
     }
 
-    /// A probe carries no records, so producers wait for a failed store only once.
+    /// Probes the store until it works, and then ends the bypass. A probe carries no records, so producers wait for a
+    /// failed store only once.
     async fn probe_until_healthy(self) {
         loop {
             self.clock.sleep_ms(BYPASS_MS).await;
@@ -149,6 +153,7 @@ impl Context {
         let object = self.next_object();
         let put = self.put(object, Bytes::from_static(PROBE_CONTENT));
         self.clock.until(self.now().plus_ms(TIMEOUT_MS), put).await.ok_or(Failure::SlowUpload)??;
+
         let key = object.key(&self.relay.settings.folder);
         let get = self.relay.get(&key, 0..PROBE_CONTENT.len() as u64);
         let content =

@@ -21,7 +21,8 @@ use storage::remote::SegmentIndexes;
 const PIN_MS: i64 = 2_000;
 /// A prefetched chunk that is not read for this long does not hold back further prefetching.
 const PREFETCHED_MS: i64 = 10_000;
-/// An entry counts as at least the limit divided by this, which bounds the entries that eviction scans.
+/// The maximum number of entries, which bounds what eviction scans. To enforce it, an entry counts as at least the
+/// size limit divided by this.
 const ENTRIES_MAX: u64 = 4096;
 
 /// A segment id and a chunk number, or `None` for the segment's indexes.
@@ -65,7 +66,8 @@ impl Cache {
     pub(super) fn get(&mut self, key: Key, now: MonoTime) -> Option<Part> {
         let entry = self.entries.get_mut(&key)?;
         self.uses += 1;
-        (entry.last_use, entry.is_unread) = ((self.uses, now), false);
+        entry.last_use = (self.uses, now);
+        entry.is_unread = false;
         Some(entry.part.clone())
     }
 
@@ -112,6 +114,7 @@ impl Cache {
             Part::Chunk(bytes) => bytes.len(),
         };
         let size = (size as u64).max(self.limit / ENTRIES_MAX);
+
         self.uses += 1;
         self.size += size;
         let pinned_until = if is_awaited { now.plus_ms(PIN_MS) } else { now };
@@ -119,6 +122,7 @@ impl Cache {
             .entries
             .insert(key, Entry { part, size, last_use: (self.uses, now), is_unread: true, pinned_until });
         debug_assert!(replaced.is_none(), "a part is downloaded once at a time");
+
         self.loading.remove(&key);
         self.failed.remove(&key);
         self.shrink(now);
@@ -138,8 +142,8 @@ impl Cache {
         self.remove_if(|key, _| key.0 == id);
     }
 
-    /// Evicts the parts that were not used for `retention_ms`, except those that a read waits for: it needs all
-    /// its parts at once, and would otherwise never finish if the downloads take longer than the retention.
+    /// Evicts the parts that were not used for `retention_ms`, except those that a read waits for. Such a read needs
+    /// all its parts at once, and would otherwise never finish if the downloads take longer than the retention.
     pub(super) fn expire(&mut self, retention_ms: i64, now: MonoTime) {
         self.remove_if(|_, entry| {
             retention_ms >= 0 && entry.last_use.1.plus_ms(retention_ms) < now && entry.pinned_until <= now

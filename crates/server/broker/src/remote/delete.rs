@@ -59,6 +59,7 @@ impl Context {
         if image.topic_by_name(METADATA_TOPIC).is_none_or(|topic| self.broker.led(topic.id, index).is_err()) {
             return Ok(());
         }
+
         let is_abandoned =
             |image: &Image, id| image.topic_by_id(id).is_none_or(|topic| self.is_disabled(image, topic));
         let mut abandoned = self.tiers.catalog.lock().partitions(index);
@@ -66,6 +67,8 @@ impl Context {
         if abandoned.is_empty() {
             return Ok(());
         }
+
+        // The segments of a deleted topic stay listed until the deletion of its folder has ended.
         let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
         self.check_owner().await?;
         let waiting = TopicFolder::list_deleted(store, prefix).await?;
@@ -76,10 +79,12 @@ impl Context {
             self.set_idle(Activity::Cleanup(index));
             return Ok(());
         }
-        // The topic may be newer than this broker's metadata.
+
+        // A topic that seems deleted may just be newer than this broker's metadata.
         if !self.has_current_metadata().await {
             return Ok(());
         }
+
         for partition in abandoned {
             let (image, segments) = (self.broker.image(), self.select(partition, |_, _| true));
             let Some((first, _)) = segments.first().filter(|_| is_abandoned(&image, partition.0)) else {
@@ -122,6 +127,7 @@ impl Context {
         receiver.await.ok()?.filter(|offset| *offset > Offset::ZERO)
     }
 
+    /// Returns the segments of a partition, in any state, that `is_chosen` selects. They are sorted by end offset.
     pub(super) fn select(
         &self,
         partition: TopicIdPartition,
@@ -134,6 +140,7 @@ impl Context {
         chosen
     }
 
+    /// Records that the deletion of these segments has started, and deletes those whose grace period is over.
     async fn delete(&self, segments: Vec<(Arc<RemoteSegment>, SegmentState)>) -> Result<(), Failure> {
         let new: Vec<_> = segments
             .iter()
@@ -141,6 +148,7 @@ impl Context {
             .map(|(segment, _)| segment.clone())
             .collect();
         self.record(&new, &[SegmentState::DeleteStarted]).await?;
+
         let (now, grace_ms) = (self.now().mono, GRACE_MS.min(self.tiers.settings.orphan_grace_ms));
         let is_due = |segment: &Arc<RemoteSegment>| {
             self.tiers.catalog.lock().deleting_since(segment, now).plus_ms(grace_ms) <= now
@@ -162,7 +170,8 @@ impl Context {
         deleted.inspect_err(|_| _ = self.tiers.counters.delete_errors.fetch_add(1, Relaxed))
     }
 
-    /// The manifest is deleted first, because its presence means that the segment is complete.
+    /// Deletes a segment's objects. The manifest is deleted first, because its presence means that the segment is
+    /// complete.
     pub(super) async fn delete_objects(&self, segment: &RemoteSegment) -> Result<(), StoreError> {
         for kind in ObjectKind::ALL.into_iter().rev() {
             self.delete_object(&segment.key(&self.tiers.settings.key_prefix, kind)).await?;

@@ -42,7 +42,8 @@ impl TieredStorage {
 }
 
 impl Context {
-    /// Makes a failure of the store a health problem, until the activity succeeds.
+    /// Records the outcome of a cleanup activity. A failure of the store is a health problem until the activity
+    /// succeeds.
     pub(super) fn record_cleanup(&self, activity: Activity, outcome: Result<(), Failure>) {
         let is_store_used = self.broker.image().topic_by_name(METADATA_TOPIC).is_some();
         match outcome {
@@ -70,7 +71,8 @@ impl Context {
         }
     }
 
-    /// On one broker: deletes the folders whose grace period is over, and looks for those of unknown topics.
+    /// Deletes the folders whose grace period is over, and looks for those of unknown topics. Only one broker runs
+    /// this.
     pub(super) async fn review_topic_folders(&self) -> Result<(), Failure> {
         let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
         let own = identity(&self.broker.image());
@@ -79,6 +81,7 @@ impl Context {
             self.tiers.unknown_topics.lock().clear();
             return Ok(());
         }
+
         let deleted = TopicFolder::list_deleted(store, prefix).await?;
         self.find_unknown_topics(&deleted).await?;
         for topic in deleted {
@@ -97,6 +100,7 @@ impl Context {
                 self.delete_folder(&topic).await?;
             }
         }
+
         if self.tiers.unknown_topics.lock().is_empty() {
             self.set_idle(Activity::ReviewTopicFolders);
         }
@@ -109,27 +113,32 @@ impl Context {
             self.broker.image().topic_by_id(topic.id).is_none()
                 && !self.tiers.deleted_topics.lock().contains(topic)
         };
+
         let mut unknown = BTreeSet::new();
         for topic in TopicFolder::list(store, prefix).await?.difference(deleted) {
             if is_unknown(topic) && self.has_segments(&topic.path(prefix)).await? {
                 unknown.insert(topic.clone());
             }
         }
+
         if !unknown.is_empty() {
-            // The advice to delete a folder must not name another cluster's.
+            // Folders under a longer key prefix are left out, because the advice to delete a folder must not name
+            // another cluster's.
             let others = Owner::overlapping_prefixes(store, prefix).await?;
             for longer in others.iter().filter(|other| other.len() > prefix.len()) {
                 unknown.retain(|topic| !topic.path(prefix).starts_with(longer));
             }
         }
+
         if !unknown.is_subset(&self.tiers.unknown_topics.lock()) {
-            // The topic may be newer than this broker's metadata, or its deletion may be recorded by now.
+            // A newly unknown topic may be newer than this broker's metadata, or its deletion may be recorded by now.
             if !self.has_current_metadata().await {
                 return Ok(());
             }
             let deleted = TopicFolder::list_deleted(store, prefix).await?;
             unknown.retain(|topic| is_unknown(topic) && !deleted.contains(topic));
         }
+
         let before = std::mem::replace(&mut *self.tiers.unknown_topics.lock(), unknown.clone());
         for topic in unknown.difference(&before) {
             tracing::error!(topic = %topic.name, id = %topic.id, "the store has segments of a topic that this cluster neither has nor has deleted; they are kept");
@@ -151,8 +160,9 @@ impl Context {
         let mut keys: Vec<_> = objects
             .filter_map(|object| Some((ObjectName::parse(prefix, &object.key)?.kind, object.key)))
             .collect();
-        // A manifest means that its segment is complete.
+        // Manifests are deleted first, because a manifest means that its segment is complete.
         keys.sort_by_key(|(kind, _)| *kind != ObjectKind::Manifest);
+
         for batch in keys.chunks(BATCH) {
             self.check_owner().await?;
             // A restore, or a rollback of the controllers, has brought the topic back.
@@ -161,10 +171,13 @@ impl Context {
             }
             try_join_all(batch.iter().map(|(_, key)| self.delete_object(key)).collect::<Vec<_>>()).await?;
         }
+
         if !keys.is_empty() {
             tracing::info!(topic = %topic.name, id = %topic.id, objects = keys.len(), "deleted the objects of a deleted topic");
         }
-        // The backup needs the record until it has deleted its copy of a compacted topic.
+
+        // The record of the deletion stays until the backup has deleted its copy of a compacted topic, because the
+        // backup needs it.
         if let Some(incarnation) = self.broker.image().topic_by_name(METADATA_TOPIC).map(|topic| topic.id)
             && !store
                 .list(&format!("{}{}/", backup_folder(prefix, incarnation), topic.id.0))

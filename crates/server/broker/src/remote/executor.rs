@@ -72,7 +72,9 @@ impl Signal {
 
     pub(super) fn notify(&self) {
         let listeners = std::mem::take(&mut *self.0.lock());
-        listeners.into_iter().for_each(|listener| _ = listener.send(()));
+        for listener in listeners {
+            _ = listener.send(());
+        }
     }
 }
 
@@ -102,6 +104,7 @@ impl Permits {
         receiver.await.ok()
     }
 
+    /// Hands free permits to the waiting tasks, in order, and drops the tasks that no longer wait.
     fn grant(&self) {
         loop {
             let mut holders = self.0.lock();

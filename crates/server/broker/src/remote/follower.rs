@@ -1,5 +1,5 @@
-//! A follower whose next record is only remote (OFFSET_MOVED_TO_TIERED_STORAGE) continues after a remote
-//! segment, with that segment's producer state and leader epochs. It copies only the leader's local records.
+//! Restarts a follower whose next record is only remote (OFFSET_MOVED_TO_TIERED_STORAGE). The follower continues after
+//! a remote segment, with that segment's producer state and leader epochs, and copies only the leader's local records.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::offset_lookup::{EARLIEST, EARLIEST_LOCAL};
 use crate::partition::PartitionShared;
 
 impl TieredStorage {
-    /// Returns the state from which a follower of `leader` restarts. If it is not ready, starts to build it
+    /// Returns the state from which a follower of `leader` restarts. If that state is not ready, starts to build it
     /// for a later call.
     pub fn take_follower_start(
         &self,
@@ -29,6 +29,7 @@ impl TieredStorage {
         if let Some(start) = ready.filter(|start| start.offset > shared.reader().ends().log_end) {
             return Some(start);
         }
+
         let shared = shared.clone();
         self.spawn_once(Activity::Of(shared.replica(), Kind::StartFollower), move |context| async move {
             let start = context
@@ -55,16 +56,19 @@ impl Context {
         shared: &PartitionShared,
         source: PartitionLeader<'_>,
     ) -> Result<RemoteStart, Failure> {
-        // The follower's next fetch gets the same error and handles it.
+        // Errors of the leader are not reported here: the follower's next fetch gets the same error and handles it.
         let obsolete = |_: ErrorCode| Failure::Obsolete;
         let log_start = self.list_offset(source, EARLIEST).await.map_err(obsolete)?;
         let local_start = self.list_offset(source, EARLIEST_LOCAL).await.map_err(obsolete)?;
         self.catch_up_on(shared.replica()).await?;
+
         let mut candidates: Vec<Arc<RemoteSegment>> =
             self.listed_log(shared)?.after(local_start.plus(-1)).cloned().collect();
         if self.broker.config().follower_fetch_last_tiered_offset_enable {
             candidates.reverse();
         }
+
+        // After an unclean election, the store may have segments that are not part of the leader's log.
         for segment in candidates {
             if self.leader_has_segment(source, &segment).await.map_err(obsolete)? {
                 let _permit =
@@ -94,6 +98,7 @@ impl Context {
             replica_id: self.broker.node().0,
             topics,
         });
+
         let Response::OffsetForLeaderEpoch(response) = self.send_request(source.leader, request).await?
         else {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);

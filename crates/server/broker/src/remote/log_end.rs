@@ -25,7 +25,7 @@ use crate::shard::{Appender, CheckEvent, Op, ShardOps};
 use crate::transactions::markers::write_marker_locally;
 
 /// Reads a partition's end offset from the backup of the cluster whose `__remote_log_metadata` has the given id. The
-/// result is 0 if it has none.
+/// result is 0 if the backup has no such offset.
 pub type ReadSavedEnd = Box<dyn Fn(TopicId, TopicIdPartition) -> Call<Offset> + Send + Sync>;
 
 impl TieredStorage {
@@ -44,14 +44,16 @@ impl Context {
         if shared.write_state().writer != Writer::Clients {
             return self.check_log_end_of_copy(replica).await;
         }
+
         let folder = replica.partition().folder(&self.tiers.settings.key_prefix);
         if self.broker.image().topic_by_name(METADATA_TOPIC).is_none() && !self.has_segments(&folder).await? {
             return self.abort_transactions(replica, Offset::ZERO).await;
         }
+
         self.catch_up_on(shared.replica()).await?;
         let ends = reader.ends();
         let is_restoring = replica.is_restoring();
-        // `__remote_log_metadata` may have been on the same disk.
+        // The store is listed for an empty log, because `__remote_log_metadata` may have been lost on the same disk.
         if ends.log_end == Offset::ZERO || (is_restoring && ends.log_start == ends.log_end) {
             self.import_stored_segments(replica).await?;
         }
@@ -63,18 +65,21 @@ impl Context {
         } else {
             None
         };
+
         let remote = self.listed_log(shared)?;
         self.continue_after(replica, &remote).await?;
         if let Some(saved_end) = saved_end {
             self.skip_to(replica, saved_end).await?;
             shared.advance_store_check(CheckEvent::Compared);
         }
+
         let history = reader.history();
         let uploaded_end = remote.spans(&history, reader.ends().log_start).last();
         self.abort_transactions(replica, uploaded_end.map_or(Offset::ZERO, |span| span.end)).await
     }
 
-    /// A mirror fetches again what its log lacks, so the log gets no gap and no marker of this cluster.
+    /// Like [`Self::check_log_end`], for a mirrored partition. A mirror fetches again what its log lacks, so the log
+    /// gets no gap and no marker of this cluster.
     async fn check_log_end_of_copy(&self, replica: &Replica) -> Result<(), Failure> {
         if self.broker.image().topic_by_name(METADATA_TOPIC).is_some() {
             self.discard_earlier_copy(replica).await?;
@@ -97,6 +102,7 @@ impl Context {
             Ok(()) | Err(Failure::NotOwner(_)) => {}
             Err(failure) => return Err(failure),
         }
+
         let unknown = self.list_unknown(replica).await?.0;
         let complete: Vec<_> = unknown.iter().filter_map(|unknown| unknown.segment.clone()).collect();
         self.record(&complete, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
@@ -125,6 +131,7 @@ impl Context {
             None if end <= self.tiers.deleted_end(replica.shared().replica(), end) => return Ok(()),
             None => None,
         };
+
         let offsets = previous.as_ref().map_or(end.plus(-1), |previous| previous.segment().end)..end;
         let earlier = previous.as_ref().map(|previous| RemoteStart::after(previous, Offset::ZERO).history());
         let (history, identity) = (
@@ -139,6 +146,7 @@ impl Context {
             previous.as_ref(),
             OpenTransactions::Keep,
         );
+
         self.check_owner().await?;
         replica.check_leads(&self.broker)?;
         gap.store(&*self.tiers.store, &self.tiers.settings).await?;
@@ -150,9 +158,11 @@ impl Context {
         .await
     }
 
+    /// Restarts the log after the newest stored segment, or after the last expired one, if the log ends before that.
     async fn continue_after(&self, replica: &Replica, remote: &RemoteLog) -> Result<(), Failure> {
         let (reader, ends) = (replica.shared().reader(), replica.shared().reader().ends());
-        // Records of a later epoch than the store's follow an unclean election that has already discarded those.
+        // If the log's last record has a later epoch than the store's newest segment, an unclean election has already
+        // discarded that segment's records.
         let last_epoch = reader.epoch_of(ends.log_end.plus(-1)).filter(|_| ends.log_start < ends.log_end);
         let newest = remote
             .newest()
@@ -171,7 +181,8 @@ impl Context {
                 let first = remote.spans(&start.history(), ends.log_start).next();
                 start.log_start = first.map_or(start.offset, |span| span.start);
                 if ends.log_start < ends.log_end {
-                    // This log knows its start. What is missing after it, and was not deleted, is reported as lost.
+                    // This log knows its start. Records that are missing after that start, and were not deleted, are
+                    // reported as lost.
                     let deleted_end = self.tiers.deleted_end(replica.shared().replica(), start.log_start);
                     start.log_start = start.log_start.min(deleted_end.max(ends.log_start));
                 }
@@ -180,6 +191,8 @@ impl Context {
             None if expired_end > ends.log_end && remote.after(ends.log_end).next().is_none() => None,
             None => return Ok(()),
         };
+
+        // The shard checks again that nothing has changed while the indexes were downloaded.
         let (own, broker) = (replica.clone(), self.broker.clone());
         let restart = move |log: &mut Log, now| {
             if own.check_leads(&broker).is_err() || log.ends().log_end != ends.log_end {
@@ -190,22 +203,23 @@ impl Context {
                 Some(start) => log.start_after_remote(start, false, now)?,
                 None => log.truncate_fully_and_start_at(expired_end, now)?,
             }
-            // A copy has only the leader epochs of its source.
+            // A mirrored log has only the leader epochs of its source.
             if own.shared().write_state().writer != Writer::Mirror {
                 log.begin_epoch(own.epoch);
             }
             tracing::warn!(partition = %log.topic_partition(), from = %ends.log_end, to = %log.ends().log_end, "the log continues after its stored segments");
             Ok(true)
         };
+
         let is_restarted = replica.with_log(restart).await?;
         replica.shared().wake_all();
         is_restarted.then_some(()).ok_or(Failure::Obsolete)
     }
 
     /// Aborts the open transactions that began below `uploaded_end`. Only segments below the last stable offset are
-    /// uploaded, so these had ended, and their outcome is lost.
+    /// uploaded, so these transactions had ended, and their outcome is lost.
     async fn abort_transactions(&self, replica: &Replica, uploaded_end: Offset) -> Result<(), Failure> {
-        let open = || {
+        let lost_transaction_markers = || {
             let leader = replica.clone();
             let broker = self.broker.clone();
             replica.with_log(move |log, _| {
@@ -227,7 +241,10 @@ impl Context {
                 Ok(markers)
             })
         };
-        let (markers, image, mut ops) = (open().await?, self.broker.image(), ShardOps::default());
+
+        let markers = lost_transaction_markers().await?;
+        let image = self.broker.image();
+        let mut ops = ShardOps::default();
         let topic = image.topic_by_id(replica.shared().topic_id).ok_or(Failure::Obsolete)?;
         replica.check_leads(&self.broker)?;
         for marker in markers {
@@ -242,13 +259,17 @@ impl Context {
                 &mut ops,
             );
         }
+
         // A sole replica advances its high watermark only when its shard runs an operation for it.
         ops.push(
             &replica.handle.shard,
             Op::AwaitCommit(replica.handle.slot, Appender::Broker(Box::new(drop))),
         );
         ops.submit();
-        match open().await?.is_empty() {
+
+        // The shard runs this second look after the markers, so a transaction that is still open has had its marker
+        // refused.
+        match lost_transaction_markers().await?.is_empty() {
             true => Ok(()),
             false => Err(Failure::Other(
                 "the abort markers of lost transactions need min.insync.replicas".to_owned(),

@@ -18,7 +18,7 @@ use crate::shard::Closed;
 const PAUSE_MS: i64 = 100;
 /// The interval while the metadata topic is missing, or a partition takes no records.
 const URGENT_INTERVAL_MS: i64 = 500;
-/// Requests cost money, so a check that finds the store in order is repeated only after so many intervals.
+/// Requests cost money, so a check that finds the store in order is repeated only after this many intervals.
 const IDLE_INTERVALS: i64 = 10;
 
 /// Runs rounds for the lifetime of the broker.
@@ -26,11 +26,11 @@ pub(super) async fn run(context: Context) {
     loop {
         let due = context.tiers.due.listen();
         let is_urgent = context.begin_round();
-        let interval_ms = context.broker.config().remote_log_manager_task_interval_ms.min(if is_urgent {
-            URGENT_INTERVAL_MS
-        } else {
-            i64::MAX
-        });
+        let mut interval_ms = context.broker.config().remote_log_manager_task_interval_ms;
+        if is_urgent {
+            interval_ms = interval_ms.min(URGENT_INTERVAL_MS);
+        }
+
         let next = context.now().mono.plus_ms(interval_ms);
         context.clock.sleep_ms(PAUSE_MS.min(interval_ms)).await;
         context.clock.until(next, due).await;
@@ -50,14 +50,18 @@ impl Replica {
 }
 
 impl Context {
-    /// Returns whether the next round should follow soon.
+    /// Starts the tasks of one round. Returns whether the next round should follow soon.
     fn begin_round(&self) -> bool {
         let (tiers, config) = (&self.tiers, self.broker.config());
         let count = |count: i32| usize::try_from(count).unwrap_or(1);
         *tiers.downloads_max.lock() =
             (count(config.remote_log_reader_threads), count(config.remote_log_reader_max_pending_tasks));
         tiers.cache.lock().expire(tiers.settings.cache_retention_ms, self.now().mono);
-        let (mut tiered, mut rounds) = (BTreeMap::new(), BTreeMap::<PartitionIndex, Vec<Replica>>::new());
+
+        // Each partition of the metadata topic has its own round. One that this broker leads has a round even without
+        // replicas, for its cleanup.
+        let mut tiered = BTreeMap::new();
+        let mut rounds = BTreeMap::<PartitionIndex, Vec<Replica>>::new();
         for handle in self.broker.partitions().into_iter().filter(|handle| !handle.shared.is_offline()) {
             if handle.shared.reader().tiering().is_some() {
                 tiered.insert(handle.shared.replica(), Replica::new(handle));
@@ -65,6 +69,8 @@ impl Context {
                 rounds.entry(handle.shared.index).or_default();
             }
         }
+
+        // State that belongs to a role that this broker no longer has is dropped.
         tiers.partitions.apply_roles(|partition| match tiered.get(partition) {
             Some(replica) if replica.shared().leads() => Role::Leader,
             Some(_) => Role::Follower,
@@ -78,12 +84,15 @@ impl Context {
             Activity::ReviewTopicFolders => self.broker.is_among_first_brokers(1),
             _ => true,
         });
+
         self.start_topic_tasks();
         if tiered.is_empty() && rounds.is_empty() {
             // Backups need the metadata topic, and must continue after a restore that brings back no tiered topic.
             return self.broker.image().topic_by_name(storage::remote::Owner::RESTORE_TOPIC).is_some()
                 && self.metadata_shape().is_err();
         }
+
+        // These leaders take no records until their check is done, so it does not wait for the metadata topic.
         let closed: Vec<_> = tiered.values().filter(|replica| replica.is_closed()).collect();
         for replica in &closed {
             self.start(replica, Kind::CheckLogEnd, |context, replica| async move {
@@ -91,13 +100,15 @@ impl Context {
             });
         }
         let has_closed = !closed.is_empty();
+
         let shape = self.metadata_shape();
         let Ok((_, count)) = shape else {
-            tiered
-                .values()
-                .for_each(|replica| tiers.record_outcome(replica.shared(), Kind::ReadMetadata, &shape));
+            for replica in tiered.values() {
+                tiers.record_outcome(replica.shared(), Kind::ReadMetadata, &shape);
+            }
             return true;
         };
+
         let is_restoring = tiered.values().any(Replica::is_restoring);
         let replicas: Vec<_> = tiered.values().cloned().collect();
         tiers.spawn_once(Activity::CheckOwner, move |context| async move {
@@ -105,13 +116,14 @@ impl Context {
             if owns.is_ok() {
                 context.set_idle(Activity::CheckOwner);
             }
-            replicas
-                .iter()
-                .for_each(|replica| context.tiers.record_outcome(replica.shared(), Kind::CheckOwner, &owns));
+            for replica in &replicas {
+                context.tiers.record_outcome(replica.shared(), Kind::CheckOwner, &owns);
+            }
         });
-        tiered.into_iter().for_each(|(partition, replica)| {
-            rounds.entry(metadata_partition(partition, count)).or_default().push(replica)
-        });
+
+        for (partition, replica) in tiered {
+            rounds.entry(metadata_partition(partition, count)).or_default().push(replica);
+        }
         for (index, replicas) in rounds {
             tiers.spawn_once(Activity::Round(index), move |context| async move {
                 context.round(index, replicas).await
@@ -120,13 +132,16 @@ impl Context {
         is_restoring || has_closed
     }
 
+    /// Reads one partition of the metadata topic to its end, and then does the work of the replicas whose segments it
+    /// lists.
     async fn round(&self, index: PartitionIndex, replicas: Vec<Replica>) {
         let mut caught_up = self.catch_up(index).await;
         if caught_up.is_err() {
-            // Most often the partition's leader has just changed.
+            // The read is tried once more, because most often the partition's leader has just changed.
             self.back_off(1).await;
             caught_up = self.catch_up(index).await;
         }
+
         for replica in replicas {
             self.tiers.record_outcome(replica.shared(), Kind::ReadMetadata, &caught_up);
             if let Err(failure) = self.apply_retention(&replica).await {
@@ -135,6 +150,7 @@ impl Context {
             if caught_up.is_err() || replica.is_closed() {
                 continue;
             }
+
             self.tiers.record_outcome(replica.shared(), Kind::CheckLogEnd, &Ok(()));
             self.start_repairs(&replica);
             if replica.check_leads(&self.broker).is_ok() {
@@ -144,6 +160,7 @@ impl Context {
                 self.start_leader_tasks(&replica);
             }
         }
+
         if caught_up.is_ok() {
             self.tiers.spawn_once(Activity::Cleanup(index), move |context| async move {
                 context.record_cleanup(Activity::Cleanup(index), context.clean_up(index).await);
@@ -175,6 +192,7 @@ impl Context {
                 context.scrub(&replica, Scope::Suspects).await.map(drop)
             });
         }
+
         match replica.shared().repair() {
             Repair::Corrupt(offset) => {
                 self.start(replica, Kind::RepairLocal, move |context, replica| async move {

@@ -47,7 +47,7 @@ pub(super) struct Catalog {
 #[derive(Clone, Copy, Default)]
 struct Progress {
     next: Offset,
-    /// The partition has been read to its end at least once.
+    /// Whether the partition has been read to its end at least once.
     is_loaded: bool,
 }
 
@@ -94,6 +94,7 @@ pub(super) fn record(
             },
         );
     }
+
     let topic_id_partition = added::TopicIdPartitionEntry { name, id, partition, ..Default::default() };
     let epoch = |entry: &EpochStart| added::SegmentLeaderEpochEntry {
         leader_epoch: entry.epoch.0,
@@ -119,8 +120,8 @@ pub(super) fn record(
     })
 }
 
-/// Returns the segment whose first record says that a mirror has truncated the log to `log_end`. Kafka's format has no type
-/// for that, so it is a segment that never existed, with the id of its topic.
+/// Returns a placeholder segment, whose first record says that a mirror has truncated the log to `log_end`. Kafka's
+/// format has no record type for that, so the marker is a segment that never existed, with the id of its topic.
 pub(super) fn truncation_marker(
     partition: RemotePartition,
     log_end: Offset,
@@ -144,10 +145,13 @@ fn segment_of(record: &added::RemoteLogSegmentMetadataRecord) -> Option<RemoteSe
         .end_offset
         .checked_add(1)
         .filter(|end| (0..*end).contains(&record.start_offset) && *end < i64::MAX)?;
+
     let mut segment = RemoteSegment::new(partition, *id, Offset(record.start_offset)..Offset(end));
     segment.size = u64::try_from(record.segment_size_in_bytes).ok()?;
-    (segment.max_timestamp, segment.has_aborts) = (record.max_timestamp_ms, !record.txn_index_empty);
-    (segment.broker, segment.created) = (NodeId(record.broker_id), WallTime(record.event_timestamp_ms));
+    segment.max_timestamp = record.max_timestamp_ms;
+    segment.has_aborts = !record.txn_index_empty;
+    segment.broker = NodeId(record.broker_id);
+    segment.created = WallTime(record.event_timestamp_ms);
     segment.epochs = record
         .segment_leader_epochs
         .iter()
@@ -190,6 +194,7 @@ impl Catalog {
         self.deleted.retain(|partition, _| metadata_partition(*partition, count) != index);
     }
 
+    /// Replays one record of the metadata topic.
     pub(super) fn apply(&mut self, record: &RemoteLogRecord) {
         let (partition_key, id, state) = match record {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
@@ -218,15 +223,19 @@ impl Catalog {
             // Kafka writes neither snapshots nor partition deletions to the topic.
             _ => return,
         };
+
+        // Only a state that is later than the known one counts.
         let Some(segments) = self.partitions.get_mut(&partition_key) else { return };
         let Some((segment, known)) = segments.by_id.get_mut(&id) else { return };
         let later = [SegmentState::CopyFinished, SegmentState::DeleteStarted, SegmentState::DeleteFinished]
             .into_iter()
             .find(|later| *later as i8 == state && later > known);
         let Some(later) = later else { return };
+
+        // A finished segment is being deleted, so its offsets are merged into the deleted ranges.
         if *known == SegmentState::CopyFinished {
-            let (ranges, mut joined) =
-                (self.deleted.entry(partition_key).or_default(), segment.start..segment.end);
+            let ranges = self.deleted.entry(partition_key).or_default();
+            let mut joined = segment.start..segment.end;
             for range in
                 ranges.extract_if(.., |range| range.start <= segment.end && segment.start <= range.end)
             {
@@ -234,6 +243,7 @@ impl Catalog {
             }
             ranges.push(joined);
         }
+
         *known = later;
         match later {
             SegmentState::CopyFinished => Arc::make_mut(&mut segments.uploaded).insert(segment.clone()),
@@ -248,7 +258,7 @@ impl Catalog {
         }
     }
 
-    /// The offsets from `log_end` on are used again, so they must not pass for expired ones.
+    /// Forgets the deletions from `log_end` on. Those offsets are used again, so they must not pass for expired ones.
     fn apply_truncation_marker(&mut self, partition: TopicIdPartition, log_end: Offset) {
         let Some(ranges) = self.deleted.get_mut(&partition) else { return };
         ranges.retain_mut(|range| {
@@ -272,7 +282,8 @@ impl Catalog {
         ranges.filter(|range| range.start < limit).map(|range| range.end).max().unwrap_or(Offset::ZERO)
     }
 
-    /// Returns the time of the first call for this segment.
+    /// Returns since when this broker has wanted to remove the segment's objects, which is the time of the first call
+    /// for the segment.
     pub(super) fn deleting_since(&mut self, segment: &RemoteSegment, now: MonoTime) -> MonoTime {
         let segments = self.partitions.get_mut(&(segment.partition.topic_id, segment.partition.index));
         let segments = segments.filter(|segments| segments.by_id.contains_key(&segment.id));

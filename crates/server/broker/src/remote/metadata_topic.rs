@@ -29,7 +29,7 @@ use crate::offset_lookup::{self, EARLIEST, LATEST};
 use crate::partition::TopicIdPartition;
 
 const READ_BYTES: i32 = 1 << 20;
-/// Far below the default `max.message.bytes`.
+/// The size at which a batch of records is written, far below the default `max.message.bytes`.
 const BATCH_BYTES: usize = 256 << 10;
 const DECOMPRESSED_MAX: usize = 64 << 20;
 
@@ -68,9 +68,11 @@ impl Context {
     pub(super) async fn catch_up(&self, index: PartitionIndex) -> Result<(), Failure> {
         let readers = self.limits.metadata_reads.lock().entry(index).or_default().clone();
         let _permit = readers.acquire(1).await;
+
         let shape = self.metadata_shape()?;
         let source = self.metadata_leader(shape.0, index)?;
         let end = self.list_offset(source, LATEST).await?;
+
         let mut next = self.tiers.catalog.lock().next_offset(index);
         if next > end {
             tracing::warn!(partition = %index, "{METADATA_TOPIC} was truncated; reading it again");
@@ -80,6 +82,7 @@ impl Context {
         if next == Offset::ZERO && next < end {
             next = self.list_offset(source, EARLIEST).await?;
         }
+
         while next < end {
             let fetched = self.fetch(source, shape.0, next).await;
             let mut catalog = self.tiers.catalog.lock();
@@ -90,9 +93,12 @@ impl Context {
             if !catalog.has_shape(shape) {
                 return Err(Failure::Obsolete);
             }
-            records.iter().for_each(|record| catalog.apply(record));
+            for record in &records {
+                catalog.apply(record);
+            }
             catalog.set_next_offset(index, next);
         }
+
         let mut catalog = self.tiers.catalog.lock();
         catalog.has_shape(shape).then(|| catalog.set_loaded(index)).ok_or(Failure::Obsolete)
     }
@@ -106,6 +112,7 @@ impl Context {
         let Some(first) = segments.first() else { return Ok(()) };
         let (id, count) = self.metadata_shape()?;
         let index = metadata_partition((first.partition.topic_id, first.partition.index), count);
+
         let mut segments = segments.iter().peekable();
         while segments.peek().is_some() {
             let (mut batch, now) = (BatchBuilder::new(Compression::None), self.now());
@@ -123,6 +130,7 @@ impl Context {
                     );
                 }
             }
+
             let (sender, receiver) = oneshot::channel();
             inter_broker_requests::produce(
                 &self.broker,
@@ -132,13 +140,8 @@ impl Context {
                 Box::new(|code| _ = sender.send(code)),
             );
             let deadline = now.mono.plus_ms(self.broker.config().request_timeout_ms.into());
-            check(
-                self.clock
-                    .until(deadline, receiver)
-                    .await
-                    .and_then(Result::ok)
-                    .unwrap_or(ErrorCode::REQUEST_TIMED_OUT),
-            )?;
+            let code = self.clock.until(deadline, receiver).await.and_then(Result::ok);
+            check(code.unwrap_or(ErrorCode::REQUEST_TIMED_OUT))?;
         }
         self.catch_up(index).await
     }
@@ -173,6 +176,7 @@ impl Context {
         let topics =
             vec![ListOffsetsTopic { name: source.topic.to_owned(), partitions: vec![partition.clone()] }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+
         if source.leader == self.broker.node() {
             let found = offset_lookup::lookup(&self.broker, i16::MAX, &request, source.topic, &partition)?;
             return found.map(|found| found.offset).ok_or(ErrorCode::OFFSET_NOT_AVAILABLE);
@@ -210,6 +214,7 @@ impl Context {
         })
     }
 
+    /// Reads batches of the metadata topic from offset `from`, locally or from the partition's leader.
     async fn fetch(
         &self,
         source: PartitionLeader<'_>,
@@ -217,7 +222,7 @@ impl Context {
         from: Offset,
     ) -> Result<Bytes, ErrorCode> {
         let records = if source.leader == self.broker.node() {
-            // A long load must not keep other tasks waiting.
+            // This yields, because a long load must not keep other tasks waiting.
             self.clock.sleep_ms(0).await;
             let shared = self.broker.led(id, source.index)?.shared;
             match shared.reader().read(from, shared.reader().ends().high_watermark, READ_BYTES as usize, true)
@@ -248,6 +253,7 @@ impl Context {
                 topics,
                 ..Default::default()
             };
+
             let Response::Fetch(response) = self.send_request(source.leader, Request::Fetch(request)).await?
             else {
                 return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
@@ -279,6 +285,7 @@ fn decode(mut bytes: Bytes, next: &mut Offset) -> Result<Vec<RemoteLogRecord>, F
         if !batch.is_crc_valid() {
             return Err(corrupt());
         }
+
         let batch = bytes.split_to(size);
         for record in Records::new(&batch, &mut decompressors, DECOMPRESSED_MAX).map_err(|_| corrupt())? {
             let record = record.map_err(|_| corrupt())?;

@@ -10,9 +10,9 @@
 //! The backup checks the marker itself, and `ottla restore` claims a store by its own rules.
 //!
 //! A broker claims a store without a marker in two cases:
-//! - It has objects of this cluster, as after an upgrade.
-//! - It has no segments, and `__remote_log_metadata` is empty. Only one broker claims then, and it writes a
-//!   record to that topic. So a broker that sees another directory at the same path cannot claim that one
+//! - The store has objects of this cluster, as after an upgrade.
+//! - The store has no segments, and `__remote_log_metadata` is empty. Only one broker claims then, and it writes a
+//!   record to that topic. So a broker that sees another directory at the same path cannot claim that directory
 //!   too.
 
 use std::collections::BTreeSet;
@@ -34,7 +34,7 @@ const LEASE_MS: i64 = 1_000;
 const HEARTBEAT_MS: i64 = 60_000;
 /// The longest pause before a heartbeat that was not written is tried again.
 const HEARTBEAT_RETRY_MS: i64 = 10_000;
-/// So many brokers write the heartbeat, so that it goes on while one cannot reach the store.
+/// This many brokers write the heartbeat, so that it goes on while one of them cannot reach the store.
 const HEARTBEAT_BROKERS: usize = 2;
 
 /// Why this cluster must not change the store.
@@ -64,7 +64,8 @@ pub(super) enum NotOwner {
 #[derive(Clone)]
 pub(super) struct Lease {
     began: MonoTime,
-    /// The cluster's identifying topics at that time. A new one must reach the marker before an old one is deleted.
+    /// The ids of the topics that identified the cluster at that time. A change ends the lease, because a new topic
+    /// must reach the marker before an old one is deleted.
     topics: BTreeSet<Uuid>,
     result: Result<(), NotOwner>,
 }
@@ -77,13 +78,14 @@ pub(super) fn identity(image: &Image) -> Owner {
     Owner::new(image.cluster_id().to_owned(), topics.collect(), directories.collect())
 }
 
-/// Writes heartbeats for the lifetime of the broker. A restore refuses a store whose owner still writes them.
+/// Writes heartbeats for the lifetime of the broker. A restore refuses a store whose owner still writes heartbeats.
 pub(super) async fn run_heartbeats(context: Context) {
     loop {
         let interval_ms =
             context.broker.config().remote_log_manager_task_interval_ms.saturating_mul(2).min(HEARTBEAT_MS);
         let began = context.now().mono;
         let mut pause_ms = interval_ms.min(HEARTBEAT_RETRY_MS);
+
         let has_identity = !identity(&context.broker.image()).topics.is_empty();
         if has_identity
             && context.broker.is_among_first_brokers(HEARTBEAT_BROKERS)
@@ -109,20 +111,23 @@ impl Context {
     pub(super) async fn check_owner(&self) -> Result<(), Failure> {
         let asked = self.now().mono;
         let _permit = self.limits.owner_checks.acquire(1).await;
+
         let topics = identity(&self.broker.image()).topics;
         let is_valid = |lease: &Lease| asked < lease.began.plus_ms(LEASE_MS) && lease.topics == topics;
         if let Some(lease) = self.limits.lease.lock().clone().filter(is_valid) {
             return Ok(lease.result?);
         }
+
         let began = self.now().mono;
         let established = self.establish_ownership().await;
         if established.is_err() {
-            // That activity reports it.
+            // The periodic check is woken from idling, because it is the one that reports the failure.
             self.limits.idle_until.lock().remove(&Activity::CheckOwner);
         }
+
         let result = match established {
             Ok(()) => Ok(()),
-            // The marker is about to appear.
+            // This result is not cached, because the marker is about to appear.
             Err(Failure::NotOwner(NotOwner::Unclaimed)) => return Err(NotOwner::Unclaimed.into()),
             Err(Failure::NotOwner(reason)) => Err(reason),
             Err(failure) => return Err(failure),
@@ -136,6 +141,7 @@ impl Context {
         self.limits.lease.lock().take_if(|lease| lease.result.is_err());
     }
 
+    /// Reads the marker, and writes a new one if the store is this cluster's and the marker is missing or out of date.
     async fn establish_ownership(&self) -> Result<(), Failure> {
         let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
         let current = self.limits.owner.current(store, prefix).await?;
@@ -159,6 +165,7 @@ impl Context {
                 None
             }
         };
+
         if own.topics.is_empty() {
             return Err(NotOwner::Unclaimed.into());
         }
@@ -168,6 +175,8 @@ impl Context {
                 "wrote this cluster's marker to the store"
             );
         }
+
+        // The marker is read back, because another cluster may have claimed the store at the same time.
         match Owner::current(store, prefix).await? {
             Some((_, owner)) if own.shares_topic(&owner) => self.record_claim().await,
             Some((generation, owner)) => {
@@ -177,8 +186,9 @@ impl Context {
         }
     }
 
-    /// Returns whether a marker with one of this cluster's directories is its own, as after `__remote_log_metadata` was
-    /// deleted. A script may have formatted another cluster with the same ids, and a restore gave it the same topics.
+    /// Returns whether a marker that has one of this cluster's directory ids, but none of its topic ids, is this
+    /// cluster's own. That is the case after `__remote_log_metadata` was deleted. It is not if a script has formatted
+    /// another cluster with the same ids, and a restore gave that cluster the same topics.
     async fn may_succeed(&self) -> Result<bool, Failure> {
         let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
         for generation in Owner::generations(store, prefix).await? {
@@ -196,11 +206,13 @@ impl Context {
         if objects == Some(true) {
             return Ok(());
         }
+
         let Some((id, count)) =
             self.broker.image().topic_by_name(METADATA_TOPIC).map(|topic| (topic.id, topic.partitions.len()))
         else {
             return Err(NotOwner::Unclaimed.into());
         };
+
         for index in (0..count as i32).map(PartitionIndex) {
             if self.metadata_end(id, index).await? > Offset::ZERO {
                 // Another broker may have claimed the store since it was read.
@@ -214,6 +226,7 @@ impl Context {
                 .into());
             }
         }
+
         match objects {
             Some(_) => Err(NotOwner::OtherSegments.into()),
             None if self.claim_record().is_some() => Ok(()),
@@ -232,6 +245,7 @@ impl Context {
         let own =
             backup.into_iter().chain(own.iter().map(|folder| folder.path(prefix))).map(|path| (path, true));
         let paths: Vec<_> = own.chain(other.iter().map(|folder| (folder.path(prefix), false))).collect();
+
         for (path, is_own) in paths {
             if !store.list(&path).await?.is_empty() {
                 return Ok(Some(is_own));
@@ -240,9 +254,11 @@ impl Context {
         Ok(None)
     }
 
-    /// On the broker that may claim an empty store: returns the segment that the record of the claim names.
+    /// Returns the placeholder segment that the record of a claim names, and the partition that the record goes to.
+    /// Returns `None` except on the one broker that may claim an empty store.
     ///
-    /// Kafka's record format has no type for it. So it is the deletion of a segment that never existed.
+    /// Kafka's record format has no type for a claim, so it is recorded as the deletion of a segment that never
+    /// existed.
     fn claim_record(&self) -> Option<(Arc<RemoteSegment>, PartitionIndex)> {
         let image = self.broker.image();
         let topic = image.topic_by_name(METADATA_TOPIC)?;

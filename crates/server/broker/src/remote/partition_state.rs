@@ -1,4 +1,4 @@
-//! What tiered storage remembers about each partition. The rounds keep it in step with the replica's role.
+//! What tiered storage remembers about each partition. The rounds keep this state in step with the replica's role.
 //!
 //! ```text
 //!  each kind of task:  idle ─begin─► running ─end─► idle
@@ -21,14 +21,15 @@ use super::scrub::Suspects;
 use super::segment_age::Observed;
 use crate::partition::TopicIdPartition;
 
-/// The state of all partitions. A closure runs under its lock, so it must not use it again.
+/// The state of all partitions. The closures of `read` and `update` run under its lock, so they must not call either
+/// again.
 #[derive(Default)]
 pub(super) struct PartitionStates(Mutex<BTreeMap<TopicIdPartition, PartitionState>>);
 
 #[derive(Default)]
 pub(super) struct PartitionState {
     running: BTreeSet<Kind>,
-    /// The last failure of each kind of task, until it succeeds.
+    /// The last failure of each kind of task. An entry stays until its task succeeds.
     failures: BTreeMap<Kind, String>,
     /// The segments that the replica could not read, or has found damaged.
     suspects: Suspects,
@@ -50,14 +51,14 @@ pub(super) enum Role {
 /// When a leader lists the store next.
 #[derive(Clone, Copy)]
 pub(super) struct Reconciliation {
-    /// To sweep orphans.
+    /// The time of the next listing that sweeps orphans.
     pub(super) sweep_at: MonoTime,
-    /// To fill a hole, or after a failure.
+    /// The earliest time of a listing that fills a hole, or that follows a failure.
     pub(super) retry_at: MonoTime,
 }
 
 impl PartitionStates {
-    /// Returns `None` if nothing is known about the partition.
+    /// Reads a partition's state. Returns `None` if nothing is known about the partition.
     pub(super) fn read<T>(
         &self,
         partition: TopicIdPartition,
@@ -105,7 +106,7 @@ impl PartitionState {
         }
     }
 
-    /// Returns false if a task of this kind is running already.
+    /// Marks a kind of task as running. Returns false if it is running already.
     pub(super) fn begin(&mut self, kind: Kind) -> bool {
         self.running.insert(kind)
     }
@@ -123,12 +124,12 @@ impl PartitionState {
         &self.failures
     }
 
-    /// Returns whether the failure is the first since a success.
+    /// Records a failure. Returns whether it is the first since a success.
     pub(super) fn fail(&mut self, kind: Kind, reason: String) -> bool {
         self.failures.insert(kind, reason).is_none()
     }
 
-    /// Returns whether the success ends a failure.
+    /// Records a success. Returns whether it ends a failure.
     pub(super) fn succeed(&mut self, kind: Kind) -> bool {
         self.failures.remove(&kind).is_some()
     }
@@ -137,7 +138,7 @@ impl PartitionState {
         &self.suspects
     }
 
-    /// Adds a segment for the next scrub to examine. It keeps the first chunk that could not be read.
+    /// Adds a segment for the next scrub to examine. The first chunk that could not be read is remembered.
     pub(super) fn suspect(&mut self, segment: Uuid, chunk: Option<u32>) {
         let suspect = self.suspects.entry(segment).or_default();
         suspect.chunk = suspect.chunk.or(chunk);
@@ -155,7 +156,7 @@ impl PartitionState {
         self.follower_start = Some((epoch, start));
     }
 
-    /// Takes the follower's start. One of another leader epoch is dropped.
+    /// Takes the state from which the follower restarts. A state that was built in another leader epoch is dropped.
     pub(super) fn take_follower_start(&mut self, epoch: LeaderEpoch) -> Option<RemoteStart> {
         let (built_in, start) = self.follower_start.take()?;
         (built_in == epoch).then_some(start)

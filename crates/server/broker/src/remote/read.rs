@@ -38,7 +38,7 @@ pub(crate) struct RemoteSearch {
     /// `None` searches for the largest timestamp.
     timestamp: Option<i64>,
     cursor: Offset,
-    /// The largest timestamp that was found so far, and where that search continues.
+    /// The largest timestamp that was found so far, and the offset at which the search for it continues.
     largest: (i64, Offset),
 }
 
@@ -149,6 +149,9 @@ impl PartitionShared {
             if let Some(timestamp) = search.timestamp {
                 return reader.find_time(timestamp, &mut search.cursor);
             }
+
+            // The largest timestamp of both tiers is found first. If the remote tier has it, its first record is
+            // looked up.
             let local = self.reader().offset_of_max_timestamp().map_err(Miss::Local)?;
             let (largest, cursor) = &mut search.largest;
             reader.raise_to_max_timestamp(largest, cursor)?;
@@ -160,6 +163,7 @@ impl PartitionShared {
         found.map(|(found, _)| found)
     }
 
+    /// Runs `read` on the cached parts of the remote log. After a miss, starts whatever a later attempt needs.
     fn with_remote<T>(
         &self,
         now: MonoTime,
@@ -169,10 +173,14 @@ impl PartitionShared {
         let Some(remote) = tiers.remote_log(self.replica()) else {
             return Err(tiers.refresh(self.replica(), self.reader().ends().log_start));
         };
+
         let mut lookup = Lookup { tiers, used: Vec::new(), missing: Vec::new(), now };
         let result = read(&mut RemoteReader::new(self.reader(), &remote, &mut lookup));
         let Lookup { used, missing, .. } = lookup;
+
+        // A read that must wait keeps the parts that it has found, because it needs them all at once.
         tiers.cache.lock().set_pinned(&used, matches!(result, Err(Miss::NotCached)), now);
+
         match result {
             Ok(found) => Ok((found, remote)),
             Err(Miss::Hole(offset)) => Err(tiers.refresh(self.replica(), offset)),
@@ -186,7 +194,9 @@ impl PartitionShared {
             }
             Err(_) => {
                 let is_failing = missing.iter().any(|download| tiers.cache.lock().has_failed(download.key()));
-                missing.into_iter().for_each(|download| _ = tiers.download(download, true));
+                for download in missing {
+                    tiers.download(download, true);
+                }
                 Err(if is_failing { Delay::Failing } else { Delay::Loading })
             }
         }
@@ -233,14 +243,16 @@ impl TieredStorage {
                 context.clock.sleep_ms(RETRY_MS).await;
                 tiers.trigger_round();
             }
-            // In a separate task, so that a reader that misses again finds this activity finished and can
-            // restart it.
+
+            // The readers are woken in a separate task, so that a reader that misses again finds this activity
+            // finished and can restart it.
             tiers.spawn(move |context| async move { context.wake_readers(replica) });
         });
         if self.partitions.has_failed(replica, Kind::Download) { Delay::Failing } else { Delay::Loading }
     }
 
-    /// Drops a segment without checksums that a read found corrupt. It is downloaded again after a pause.
+    /// Drops a segment without checksums from the cache, because a read has found it corrupt. The segment is
+    /// downloaded again after a pause.
     fn reject(&self, shared: &PartitionShared, id: base::uuid::Uuid, reason: String) {
         self.counters.download_errors.fetch_add(1, Relaxed);
         self.record_outcome(
@@ -248,6 +260,7 @@ impl TieredStorage {
             Kind::Download,
             &Err::<(), _>(Failure::Other(format!("segment {id} is corrupt: {reason}"))),
         );
+
         let (key, replica, mut cache) = ((id, None), shared.replica(), self.cache.lock());
         cache.remove_segment(id);
         cache.set_failed(key);
@@ -257,7 +270,7 @@ impl TieredStorage {
         }
     }
 
-    /// Returns whether the download was started.
+    /// Starts a download, unless it is in flight or the limit is reached. Returns whether it was started.
     fn download(&self, download: Download, is_awaited: bool) -> bool {
         let (running, queued) = *self.downloads_max.lock();
         let is_new = self.cache.lock().begin_load(
@@ -283,6 +296,7 @@ impl TieredStorage {
         let (history, local_start) = (shared.reader().history(), shared.reader().ends().local_log_start);
         let later = remote.spans(&history, span.end).take_while(|span| span.start < local_start);
         let mut left = self.settings.prefetch_size;
+
         for Span { segment, .. } in std::iter::once(span).chain(later).take(PREFETCH_SEGMENTS_MAX) {
             let end = (position + left).min(segment.size);
             let indexes = self.cache.lock().peek((segment.id, None)).cloned();
@@ -293,6 +307,7 @@ impl TieredStorage {
                     .collect(),
                 _ => vec![None],
             };
+
             for download in wanted.into_iter().map(|chunk| Download { segment: segment.clone(), chunk }) {
                 let cache = self.cache.lock();
                 if cache.is_absent(download.key()) {
@@ -304,7 +319,9 @@ impl TieredStorage {
                     }
                 }
             }
-            (left, position) = (left - end.saturating_sub(position), 0);
+
+            left -= end.saturating_sub(position);
+            position = 0;
             if left == 0 {
                 return;
             }
@@ -312,7 +329,7 @@ impl TieredStorage {
     }
 }
 
-/// Bounds the work of each read when segments are tiny.
+/// The maximum number of segments that one read prefetches from, which bounds its work when segments are tiny.
 const PREFETCH_SEGMENTS_MAX: usize = 16;
 
 impl Context {
@@ -333,12 +350,14 @@ impl Context {
         {
             self.tiers.record_outcome(&handle.shared, Kind::Download, &loaded);
         }
+
         let Ok(part) = loaded else {
             self.tiers.suspect(&download.segment, download.key().1);
             self.tiers.counters.download_errors.fetch_add(1, Relaxed);
             self.tiers.cache.lock().set_failed(download.key());
             return self.retry_later(download.key(), (topic_id, index)).await;
         };
+
         self.tiers.cache.lock().insert(download.key(), part, is_awaited, self.now().mono);
         self.wake_readers((topic_id, index));
     }
@@ -348,6 +367,7 @@ impl Context {
         let Some((chunk, indexes)) = &download.chunk else {
             return Ok(Part::Indexes(Arc::new(self.download_indexes(&download.segment).await?)));
         };
+
         self.throttle(&self.limits.download_rate, download.size() as usize, |broker| {
             broker.config().remote_log_manager_fetch_max_bytes_per_second
         })
@@ -367,6 +387,8 @@ impl Context {
 
     pub(super) fn wake_readers(&self, (topic, index): TopicIdPartition) {
         self.tiers.loaded.notify();
-        self.broker.hosted(topic, index).iter().for_each(|handle| handle.shared.wake_readers());
+        if let Some(handle) = self.broker.hosted(topic, index) {
+            handle.shared.wake_readers();
+        }
     }
 }

@@ -36,7 +36,7 @@ use super::{Context, Failure, Kind, Replica};
 const BATCH: usize = 32;
 /// The backoff before retrying a hole that could not be filled.
 const HOLE_RETRY_MS: i64 = 5_000;
-/// The most partitions that a broker lists for orphans in one grace period.
+/// The maximum number of partitions that a broker lists for orphans in one grace period.
 const SWEEPS_PER_GRACE: usize = 100;
 
 /// The objects of a segment that the catalog does not know.
@@ -44,9 +44,9 @@ const SWEEPS_PER_GRACE: usize = 100;
 pub(super) struct UnknownSegment {
     pub(super) start: Offset,
     objects: BTreeMap<ObjectKind, StoredObject>,
-    /// The segment that its manifest describes; `None` if an object is missing or damaged.
+    /// The segment that the manifest describes, or `None` if an object is missing or damaged.
     pub(super) segment: Option<Arc<RemoteSegment>>,
-    /// Why it is unusable, although it has all its objects.
+    /// Why the segment is unusable, although it has all its objects.
     pub(super) damage: Option<StoreError>,
 }
 
@@ -62,6 +62,7 @@ impl Context {
         let partition = replica.shared().replica();
         let has_failed = self.tiers.partitions.has_failed(partition, Kind::Reconcile);
         let must_retry = has_failed || !replica.shared().lost_offsets().is_empty();
+
         // Leaders change often, and a listing costs money: the first sweep is at a random time within the
         // interval.
         let first = || Reconciliation {
@@ -77,6 +78,8 @@ impl Context {
         let (shared, reader) = (replica.shared(), replica.shared().reader());
         let local_start = reader.ends().local_log_start;
         let (unknown, other_keys) = self.list_unknown(replica).await?;
+
+        // Unlisted segments that fill a hole in the log are added to the catalog.
         let (remote, history, log_start) =
             (self.remote_log(shared)?, reader.history(), reader.ends().log_start);
         let fills_hole = |segment: &&Arc<RemoteSegment>| {
@@ -93,6 +96,7 @@ impl Context {
             tracing::warn!(partition = %shared.name(), segments = missing.len(), "adding segments from the store that __remote_log_metadata does not list");
             self.record(&missing, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
         }
+
         // A new leader's log start offset may be below what its predecessor has deleted.
         let first = self
             .listed_log(shared)?
@@ -108,12 +112,15 @@ impl Context {
                 .await?;
             shared.wake_all();
         }
+
+        // An operator asks for lost offsets to be skipped by putting a request object into the store.
         for lost in shared.lost_offsets() {
             let request = replica.partition().skip_request_key(&self.tiers.settings.key_prefix, &lost);
             if other_keys.contains(&request) {
                 self.skip(replica, lost, &request).await?;
             }
         }
+
         self.wake_readers(shared.replica());
         drop(permit);
         self.sweep(replica, &unknown, log_start).await?;
@@ -133,6 +140,7 @@ impl Context {
         while start < lost.end {
             let damaged = self.listed_log(shared)?.find(&history, start);
             let end = damaged.as_ref().map_or(lost.end, |span| span.end.min(lost.end));
+
             // The segment's own indexes know how its transactions ended.
             let own = match damaged.filter(|span| span.segment.end == end) {
                 Some(span) => repeat_if_damaged(|| self.download_indexes(&span.segment)).await?.ok(),
@@ -145,6 +153,7 @@ impl Context {
                 }
                 (None, _) => (None, OpenTransactions::Abort),
             };
+
             let identity = (self.broker.fresh_id(), self.now().wall);
             let gap = Rebuilt::gap(replica.partition(), identity, start..end, &history, state.as_ref(), open);
             self.check_owner().await?;
@@ -167,21 +176,25 @@ impl Context {
         replica: &Replica,
     ) -> Result<(Vec<UnknownSegment>, BTreeSet<String>), Failure> {
         let (partition, prefix) = (replica.shared().replica(), &self.tiers.settings.key_prefix);
-        // A segment that is deleted during the listing is known before it, and one that is uploaded is known
-        // after it.
+
+        // The catalog is read twice. A segment that is deleted during the listing is known before it, and a segment
+        // that is uploaded during the listing is known after it.
         let mut known = BTreeSet::new();
         let mut add_known = || {
             let catalog = self.tiers.catalog.lock();
-            // An upload may have stored all its objects, and lost its last record.
+            // An unfinished upload does not count as known, because it may have stored all its objects and lost only
+            // its last record.
             let settled =
                 catalog.segments(partition).filter(|(_, state)| *state != SegmentState::CopyStarted);
             known.extend(settled.map(|(segment, _)| segment.id));
         };
+
         self.catch_up_on(partition).await?;
         add_known();
         let objects = self.tiers.store.list(&replica.partition().folder(prefix)).await?;
         self.catch_up_on(partition).await?;
         add_known();
+
         let (mut unknown, mut other_keys) = (BTreeMap::<Uuid, UnknownSegment>::new(), BTreeSet::new());
         for object in objects {
             match ObjectName::parse(prefix, &object.key) {
@@ -194,6 +207,7 @@ impl Context {
                 None => _ = other_keys.insert(object.key),
             }
         }
+
         let mut unknown: Vec<UnknownSegment> = unknown.into_values().collect();
         for batch in unknown.chunks_mut(BATCH) {
             try_join_all(batch.iter_mut().map(|unknown| self.read_manifest(unknown)).collect::<Vec<_>>())
@@ -202,12 +216,14 @@ impl Context {
         Ok((unknown, other_keys))
     }
 
+    /// Fills in the `segment` or the `damage` of an unknown segment that has all its objects.
     async fn read_manifest(&self, unknown: &mut UnknownSegment) -> Result<(), StoreError> {
         let [Some(log), Some(_), Some(StoredObject { key, .. })] =
             ObjectKind::ALL.map(|kind| unknown.objects.get(&kind))
         else {
             return Ok(());
         };
+
         let unusable = |reason: String| StoreError::Unusable { key: key.clone(), reason };
         let read = || async {
             let segment = Manifest::parse(&self.tiers.store.get(key, None).await?).map_err(unusable)?.segment;
@@ -226,28 +242,32 @@ impl Context {
         Ok(())
     }
 
+    /// Deletes the objects of the unknown segments that the module's first invariant calls orphans.
     async fn sweep(
         &self,
         replica: &Replica,
         unknown: &[UnknownSegment],
         log_start: Offset,
     ) -> Result<(), Failure> {
-        let before = self.now().wall.0.saturating_sub(self.tiers.settings.orphan_grace_ms);
-        let (is_whole, log_end) =
-            (replica.shared().lost_offsets().is_empty(), replica.shared().reader().ends().log_end);
+        let modified_before = self.now().wall.0.saturating_sub(self.tiers.settings.orphan_grace_ms);
+        let has_no_lost_offsets = replica.shared().lost_offsets().is_empty();
+        let log_end = replica.shared().reader().ends().log_end;
         let is_orphan = |UnknownSegment { start, objects, segment, damage }: &&UnknownSegment| {
-            segment
-                .as_ref()
-                .map_or(damage.is_none() && is_whole && *start < log_end, |segment| segment.end <= log_start)
-                && objects.values().all(|object| object.modified.0 < before)
+            let is_unneeded = match segment {
+                Some(complete) => complete.end <= log_start,
+                None => damage.is_none() && has_no_lost_offsets && *start < log_end,
+            };
+            is_unneeded && objects.values().all(|object| object.modified.0 < modified_before)
         };
+
         let orphans: Vec<_> = unknown.iter().filter(is_orphan).collect();
-        // A deposed leader does not know its successor's uploads, and the store's clock may make them look
-        // old.
+        // The metadata must be current, because a deposed leader does not know its successor's uploads, and the
+        // store's clock may make them look old.
         if orphans.is_empty() || !self.has_current_metadata().await {
             return Ok(());
         }
         replica.check_leads(&self.broker)?;
+
         let (partition, prefix) = (replica.shared().replica(), &self.tiers.settings.key_prefix);
         self.catch_up_on(partition).await?;
         let known: BTreeSet<_> =

@@ -38,6 +38,7 @@ impl Context {
         Ok(Some(end).filter(|end| *end > reader.ends().local_log_start))
     }
 
+    /// Deletes the local segments that local retention has expired, each after its copy has been confirmed.
     async fn delete_local_segments(&self, replica: &Replica) -> Result<(), Failure> {
         let reader = replica.shared().reader();
         while let Some(end) = self.expired_end(replica)? {
@@ -51,6 +52,7 @@ impl Context {
                 self.check_owner().await?;
                 self.apply_retention_below(replica, span.end.min(end)).await?;
             }
+
             if reader.ends().local_log_start == from {
                 break;
             }
@@ -58,6 +60,7 @@ impl Context {
         Ok(())
     }
 
+    /// Checks that the store has a segment. The leader verifies all of it, and a follower only reads its last byte.
     async fn confirm(&self, segment: &RemoteSegment, is_leader: bool) -> Result<(), StoreError> {
         let _permit = self.housekeeping_permit().await;
         let (indexes, prefix) = (self.download_indexes(segment).await?, &self.tiers.settings.key_prefix);
@@ -67,6 +70,7 @@ impl Context {
                 error
             });
         }
+
         let key = segment.key(prefix, ObjectKind::Log);
         match segment.size.checked_sub(1) {
             Some(last) if self.tiers.store.get(&key, Some(last..segment.size)).await?.is_empty() => {
@@ -76,6 +80,7 @@ impl Context {
         }
     }
 
+    /// Applies retention. Local retention deletes only below `confirmed_end`, up to which the copies are confirmed.
     async fn apply_retention_below(&self, replica: &Replica, confirmed_end: Offset) -> Result<(), Failure> {
         let (remote, shared) = (self.remote_log(replica.shared())?, replica.handle.shared.clone());
         let now = shared.log_dir().retention_time(self.now());
@@ -86,6 +91,7 @@ impl Context {
         {
             return Ok(());
         }
+
         let log_start = shared.reader().ends().log_start;
         replica
             .with_log(move |log, now| {
@@ -96,6 +102,7 @@ impl Context {
                 Ok(())
             })
             .await?;
+
         if replica.shared().reader().ends().log_start != log_start {
             replica.shared().wake_all();
         }
@@ -103,7 +110,7 @@ impl Context {
     }
 }
 
-/// Names the limits of a tiered log, of which it has exceeded one.
+/// Names the retention limits of a tiered log, for the log line about records that one of them has deleted.
 fn retention_limits(config: &storage::config::LogConfig) -> String {
     let limits = [("retention.ms", config.retention_ms), ("retention.bytes", config.retention_bytes)];
     let set = limits.iter().filter(|(_, value)| *value >= 0).map(|(name, value)| format!("{name}={value}"));

@@ -38,7 +38,8 @@ use crate::shard::{CheckEvent, Comparison};
 /// How long a new leader waits for the store before it takes records.
 const PATIENCE_MS: i64 = 5_000;
 const RETRY_MS: i64 = 200;
-/// Enough to get from an entry of the offset index to the header of any batch that it covers, at the default interval.
+/// The bytes that are downloaded to find a batch's header. At the default index interval, this reaches from an entry
+/// of the offset index to the header of any batch that the entry covers.
 const HEADER_SEARCH_BYTES: u64 = 1 << 20;
 
 /// What the store has beyond the log end.
@@ -55,7 +56,7 @@ impl Context {
     pub(super) async fn import_later_segments(&self, replica: &Replica) -> Result<Option<Offset>, Failure> {
         let is_behind = || replica.shared().store_check().comparison() == Comparison::Behind;
         let later = if is_behind() {
-            // Appends that were admitted before the partition closed come first.
+            // This empty operation waits for the appends that were admitted before the partition closed.
             replica.with_log(|_, _| Ok(())).await?;
             self.compare(replica).await?
         } else {
@@ -73,6 +74,7 @@ impl Context {
                 _ => return Ok(None),
             }
         };
+
         if !later.segments.is_empty() {
             tracing::warn!(partition = %replica.shared().name(), segments = later.segments.len(), "the store has later segments than the log and __remote_log_metadata");
             self.record(&later.segments, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
@@ -86,6 +88,7 @@ impl Context {
         if shared.store_check().comparison() == Comparison::Done {
             return Ok(());
         }
+
         replica.check_leads(&self.broker)?;
         if shared.write_state().writer != Writer::Clients {
             // The source decides which record an offset has, so a copy cannot reuse one.
@@ -93,6 +96,7 @@ impl Context {
             shared.advance_store_check(CheckEvent::Compared);
             return Ok(());
         }
+
         let compared = self.compare(replica).await;
         if shared.store_check().comparison() == Comparison::Behind {
             shared.advance_store_check(CheckEvent::Required);
@@ -111,6 +115,7 @@ impl Context {
         self.check_owner().await?;
         let saved_end = self.saved_end(replica).await?;
         let unknown = self.list_unknown(replica).await?.0;
+
         let shared = replica.shared();
         let reader = shared.reader();
         let ends = reader.ends();
@@ -122,6 +127,7 @@ impl Context {
         let records_end =
             segments.iter().filter(|segment| !segment.is_gap()).map(|segment| segment.end).max();
         segments.retain(|segment| Some(segment.end) <= records_end);
+
         for segment in segments.iter().filter(|segment| !segment.is_gap()) {
             let offset = last_shared(segment);
             let is_local = offset >= segment.start.max(ends.local_log_start);
@@ -134,6 +140,7 @@ impl Context {
                 });
             }
         }
+
         // Continuing after the store discards the local log, so the earlier segments are needed too.
         if records_end <= Some(ends.log_end) {
             segments.clear();
@@ -144,7 +151,8 @@ impl Context {
         Ok(Later { segments, saved_end })
     }
 
-    /// Returns whether the log and the segment have different batches at `offset`. A header has the batch's checksum.
+    /// Returns whether the log and the segment have different batches at `offset`. Comparing the headers is enough,
+    /// because a header has the batch's checksum.
     async fn differs(
         &self,
         replica: &Replica,
@@ -154,7 +162,7 @@ impl Context {
         let (indexes, prefix) = (self.download_indexes(segment).await?, &self.tiers.settings.key_prefix);
         let stored = indexes.download_from(&*self.tiers.store, prefix, offset, HEADER_SEARCH_BYTES).await?;
         let read = replica.shared().reader().read(offset, Offset(i64::MAX), 1, true);
-        // Retention has just deleted the batch, or its directory has failed.
+        // The read fails if retention has just deleted the batch, or if its directory has failed.
         let local = read.ok().and_then(|read| read.records?.to_bytes().ok()).ok_or(Failure::Obsolete)?;
         Ok(stored.get(..BATCH_HEADER_SIZE).is_some_and(|header| !local.starts_with(header)))
     }
@@ -164,6 +172,7 @@ impl Context {
         if replica.shared().reader().ends().log_end >= end {
             return Ok(());
         }
+
         let (own, broker) = (replica.clone(), self.broker.clone());
         let skip = move |log: &mut Log, now| {
             let from = log.staged_end();

@@ -6,7 +6,7 @@
 //!  a corrupt local batch ─► patched from the store
 //! ```
 //! A damaged segment counts as not uploaded. So local retention keeps its records, and the leader uploads them again.
-//! Its objects are deleted only once another segment has its offsets.
+//! A damaged segment's objects are deleted only once another segment has its offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::repair_state::Repair;
 
 /// About the size of an entry of a listing, without its key.
 const LISTING_ENTRY_BYTES: u64 = 250;
-/// A download may be corrupt although the object is intact. So many must fail in a row.
+/// A download may be corrupt although the object is intact, so this many must fail in a row.
 pub(super) const ATTEMPTS: usize = 3;
 /// The largest damaged range of a local segment that is patched.
 const PATCH_BYTES: u64 = 64 << 20;
@@ -46,7 +46,7 @@ pub(super) struct Scrubbed {
 pub(super) struct Suspect {
     /// The chunk that could not be read.
     pub(super) chunk: Option<u32>,
-    /// What is wrong with it; `None` until that is confirmed.
+    /// What is wrong with the segment, or `None` until damage is confirmed.
     damage: Option<String>,
 }
 
@@ -72,11 +72,11 @@ impl TieredStorage {
         if !self.partitions.has_suspects(partition) {
             return Some(listed);
         }
+
         let mut intact = RemoteLog::clone(&listed);
-        listed
-            .after(Offset::ZERO)
-            .filter(|segment| self.damage_of(segment).is_some())
-            .for_each(|segment| intact.remove(segment));
+        for segment in listed.after(Offset::ZERO).filter(|segment| self.damage_of(segment).is_some()) {
+            intact.remove(segment);
+        }
         Some(Arc::new(intact))
     }
 }
@@ -86,12 +86,14 @@ impl Context {
     pub(super) async fn scrub(&self, replica: &Replica, scope: Scope) -> Result<Scrubbed, Failure> {
         let _permit = self.housekeeping_permit().await;
         self.check_owner().await?;
+
         let (shared, prefix) = (replica.shared(), &self.tiers.settings.key_prefix);
         let (history, log_start) = (shared.reader().history(), shared.reader().ends().log_start);
         let listed = self.listed_log(shared)?;
         let is_needed =
             |segment: &&Arc<RemoteSegment>| history.agrees_until(segment) > segment.start.max(log_start);
         let segments: Vec<_> = listed.after(log_start).filter(is_needed).cloned().collect();
+
         let objects = self.tiers.store.list(&replica.partition().folder(prefix)).await?;
         let sizes: BTreeMap<_, _> = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
         let suspects = self
@@ -101,6 +103,7 @@ impl Context {
             .unwrap_or_default();
         let sample =
             (scope == Scope::SuspectsAndSample).then(|| self.random_below(segments.len() as u64) as usize);
+
         let mut found = Suspects::new();
         let mut scrubbed = Scrubbed {
             downloaded_bytes: objects
@@ -109,6 +112,8 @@ impl Context {
                 .sum(),
             has_new_damage: false,
         };
+
+        // The listing shows missing and truncated objects. Only suspects and the sample are downloaded.
         for (place, segment) in segments.iter().enumerate() {
             let [log, indexes, manifest] = ObjectKind::ALL.map(|kind| segment.key(prefix, kind));
             let suspect = suspects.get(&segment.id);
@@ -132,7 +137,9 @@ impl Context {
                 damage.map(|damage| (segment.id, Suspect { chunk, damage: Some(damage.to_string()) })),
             );
         }
-        // Retention may have deleted a segment since the list was made.
+
+        // Damage counts only in segments that still exist, because retention may have deleted one since the list was
+        // made.
         let current = self.listed_log(shared)?;
         let mut damaged = Suspects::new();
         for segment in current.after(shared.reader().ends().log_start) {
@@ -164,6 +171,7 @@ impl Context {
         if segment.size == 0 {
             return Ok((None, None));
         }
+
         let chunk = chunk.filter(|chunk| *chunk < indexes.chunk_count());
         let chunk = chunk.unwrap_or_else(|| self.random_below(indexes.chunk_count().into()) as u32);
         let range = indexes.chunk_range(chunk);
@@ -180,6 +188,8 @@ impl Context {
     ) -> Result<Result<(), StoreError>, Failure> {
         let (shared, store, settings) = (replica.shared(), &*self.tiers.store, &self.tiers.settings);
         let (history, log_start) = (shared.reader().history(), shared.reader().ends().log_start);
+
+        // A rebuild needs the producer state at the segment's start, which the previous segment's indexes have.
         let is_usable = |span: &Span| span.end == span.segment.end && span.end < segment.end;
         let previous = self.remote_log(shared)?.find(&history, segment.start.plus(-1)).filter(is_usable);
         let previous = match &previous {
@@ -189,11 +199,13 @@ impl Context {
         if (previous.is_none() && segment.start > log_start) || history.agrees_until(segment) < segment.end {
             return Ok(Err(damage));
         }
+
         let read = || Rebuilt::from_log(store, settings, segment.clone(), previous.as_ref(), Some(&history));
         let rebuilt = match repeat_if_damaged(read).await? {
             Ok(rebuilt) => rebuilt,
             Err(damage) => return Ok(Err(damage)),
         };
+
         self.check_owner().await?;
         rebuilt.store(store, settings).await?;
         self.tiers.cache.lock().remove_segment(segment.id);
@@ -207,6 +219,7 @@ impl Context {
         let Some(span) = self.remote_log(&shared)?.find(&shared.reader().history(), offset) else {
             return Ok(());
         };
+
         let _permit = self.housekeeping_permit().await;
         let (indexes, prefix) =
             (self.download_indexes(&span.segment).await?, &self.tiers.settings.key_prefix);

@@ -34,7 +34,7 @@ fn pause_ms(interval_ms: i64, downloaded_bytes: u64) -> i64 {
 }
 
 impl Context {
-    /// Follows changes of the configs while it waits.
+    /// Waits for the pause after a scrub. Changes of the configs take effect during the wait.
     async fn pause_scrub(&self, began: MonoTime, downloaded_bytes: u64) {
         loop {
             let config = self.broker.config();
@@ -47,8 +47,8 @@ impl Context {
         }
     }
 
-    /// Takes a led partition with remote segments from those that are `left` of a pass. The order is random, so that
-    /// restarts do not starve the last ones.
+    /// Takes the next led partition with remote segments from those that are `left` in the current pass, and begins a
+    /// new pass if none is. The order is random, so that restarts do not starve the last partitions.
     fn next_to_scrub(&self, left: &mut Vec<TopicIdPartition>) -> Option<Replica> {
         let scrubbable = |(topic, index): TopicIdPartition| {
             let replica = Replica::new(self.broker.led(topic, index).ok()?);
@@ -56,6 +56,7 @@ impl Context {
             let has_segments = self.tiers.remote_log((topic, index))?.newest().is_some();
             (has_segments && !replica.is_closed()).then_some(replica)
         };
+
         if left.is_empty() {
             left.extend(self.broker.partitions().iter().map(|handle| handle.shared.replica()));
             left.retain(|partition| scrubbable(*partition).is_some());

@@ -15,7 +15,7 @@ pub(super) enum Observed {
     /// The leader is new.
     #[default]
     Never,
-    /// The store has all of its records, if there are any.
+    /// The store has all records of the active segment, if there are any.
     Uploaded,
     Pending(ActiveSegment),
 }
@@ -25,7 +25,7 @@ pub(super) enum Observed {
 pub(super) struct ActiveSegment {
     start: Offset,
     first_seen: MonoTime,
-    /// Its age at that time.
+    /// The segment's age at `first_seen`.
     earlier_ms: i64,
 }
 
@@ -36,6 +36,7 @@ impl Context {
         if age_ms_max == 0 || tiering.is_none_or(|tiering| tiering.is_copy_disabled) {
             return Ok(());
         }
+
         let observed = self.observe_active_segment(replica)?;
         self.tiers.partitions.update(replica.shared().replica(), |state| state.set_active_segment(observed));
         let Observed::Pending(active) = observed else { return Ok(()) };
@@ -53,16 +54,18 @@ impl Context {
         let Some(active) = segments.last().filter(|segment| segment.is_active) else {
             return Ok(Observed::Uploaded);
         };
+
         // An earlier leader may have uploaded these records.
         let start = active.start.max(reader.ends().log_start);
         if self.remote_log(shared)?.covered_end(&reader.history(), start) >= active.end {
             return Ok(Observed::Uploaded);
         }
+
         let before = self.tiers.partitions.read(shared.replica(), PartitionState::active_segment);
         let earlier_ms = match before.unwrap_or_default() {
             Observed::Pending(known) if known.start == active.start => return Ok(Observed::Pending(known)),
             Observed::Pending(_) | Observed::Uploaded => 0,
-            // A new leader has only the timestamps.
+            // A new leader has not seen the segment begin, so it can only go by the records' timestamps.
             Observed::Never => {
                 reader.active_age_ms(active, self.now()).map_err(|error| replica.local_failure(error))?.max(0)
             }

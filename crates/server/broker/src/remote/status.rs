@@ -46,16 +46,14 @@ impl PartitionShared {
     /// Returns this replica's current tiered storage failures, one sentence each.
     pub fn tier_failures(&self) -> Vec<String> {
         let Some(tiers) = self.tiers.get() else {
-            return self
-                .reader()
-                .tiering()
-                .iter()
-                .map(|_| {
-                    "the topic is tiered, but this broker lacks remote.log.storage.system.enable=true"
-                        .to_owned()
-                })
-                .collect();
+            if self.reader().tiering().is_none() {
+                return Vec::new();
+            }
+            return vec![
+                "the topic is tiered, but this broker lacks remote.log.storage.system.enable=true".to_owned(),
+            ];
         };
+
         let describe = |lost: Range<Offset>| {
             let listed = tiers.remote_log(self.replica());
             let span = listed.and_then(|listed| listed.find(&self.reader().history(), lost.start));
@@ -67,8 +65,10 @@ impl PartitionShared {
                 reason.as_deref().unwrap_or("the store has no segment with them")
             )
         };
-        // A follower's list of segments may be older than its log start offset.
+        // Only the leader reports lost offsets, because a follower's list of segments may be older than its log start
+        // offset.
         let lost: Vec<_> = self.lost_offsets().into_iter().filter(|_| self.leads()).map(describe).collect();
+
         let failures = tiers.partitions.read(self.replica(), |state| state.failures().clone());
         let own = failures
             .into_iter()
@@ -79,7 +79,7 @@ impl PartitionShared {
 
     /// Returns the offsets that neither the local log nor an intact segment in the store has.
     pub(super) fn lost_offsets(&self) -> Vec<Range<Offset>> {
-        // The offsets come first: a local segment is deleted only after its copy is listed.
+        // The offsets are read before the segments, because a local segment is deleted only after its copy is listed.
         let (ends, history) = (self.reader().ends(), self.reader().history());
         let is_open = self.reader().tiering().is_some_and(|tiering| !tiering.is_restoring);
         let intact = self.tiers.get().filter(|_| is_open).and_then(|tiers| tiers.intact_log(self.replica()));
@@ -89,16 +89,18 @@ impl PartitionShared {
         holes
     }
 
-    /// Returns `None` for a replica that is not tiered. This reads file metadata.
+    /// Returns the replica's tiering status, or `None` if it is not tiered. This reads file metadata.
     pub fn tier_status(&self, now: Now) -> Option<TierStatus> {
-        // This comes first, so that an open partition is not reported with offsets from before it opened.
+        // The write state is read first, so that an open partition is not reported with offsets from before it opened.
         let state = self.write_state();
         let (reader, tiers) = (self.reader(), self.tiers.get());
         let (tiering, ends) = (reader.tiering()?, reader.ends());
+
         let remote = tiers.and_then(|tiers| tiers.intact_log(self.replica()));
         let uploaded_end = remote.as_ref().map_or(ends.local_log_start, |remote| {
             remote.covered_end(&reader.history(), ends.local_log_start)
         });
+
         let closed = remote
             .as_ref()
             .and_then(|remote| reader.pending_uploads(remote, &tiering, now).ok())
@@ -108,6 +110,8 @@ impl PartitionShared {
             .filter(|(_, is_due)| *is_due && !tiering.is_copy_disabled)
             .map(|(segment, _)| segment)
             .collect();
+
+        // Each stored segment has its size here, and whether it is kept or is still to be deleted.
         let sizes: Vec<(u64, bool)> = tiers.map_or_else(Vec::new, |tiers| {
             let catalog = tiers.catalog.lock();
             let stored =
@@ -119,10 +123,11 @@ impl PartitionShared {
                 .collect()
         });
         let kept = || sizes.iter().filter(|(_, is_kept)| *is_kept).map(|(size, _)| size);
-        let is_closed = || {
+
+        let has_closed_segments_to_upload = || {
             reader
                 .local_segments()
-                .is_ok_and(|all| all.iter().any(|one| !one.is_active && one.end > uploaded_end))
+                .is_ok_and(|all| all.iter().any(|segment| !segment.is_active && segment.end > uploaded_end))
         };
         let reason = match () {
             () if state.is(Closed::Restoring) => "the topic is being restored",
@@ -134,10 +139,11 @@ impl PartitionShared {
             () if !closed.is_empty() => {
                 "closed segments wait for remote.copy.lag.ms or remote.copy.lag.bytes"
             }
-            () if !is_closed() => "the rest is in the active segment",
+            () if !has_closed_segments_to_upload() => "the rest is in the active segment",
             () if ends.last_stable < ends.high_watermark => "a transaction is open",
             () => "records are not committed yet",
         };
+
         Some(TierStatus {
             ends,
             uploaded_end,

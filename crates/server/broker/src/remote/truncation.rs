@@ -23,7 +23,7 @@ use super::{Activity, Context, Failure, Kind, Replica, TieredStorage};
 use crate::partition::PartitionHandle;
 use crate::shard::MirrorError;
 
-/// The folder with the `.log` objects of truncated segments. Only an operator deletes them.
+/// The folder with the `.log` objects of truncated segments. Only an operator deletes these objects.
 const QUARANTINE_FOLDER: &str = "ottla-quarantine/";
 
 /// Where a tiered log is truncated.
@@ -63,7 +63,8 @@ impl TieredStorage {
         self.between_uploads(Replica { handle, epoch }, task).await
     }
 
-    /// Runs a task in the place of the partition's upload, which could otherwise store truncated records after it.
+    /// Runs a task in the place of the partition's upload activity, because a concurrent upload could store truncated
+    /// records after the task.
     async fn between_uploads<T: Send + 'static, F: Future<Output = Result<T, Failure>> + Send + 'static>(
         &self,
         replica: Replica,
@@ -94,6 +95,7 @@ impl Context {
         if !self.has_metadata_topic() {
             return Ok(Cut { offset, start: None });
         }
+
         self.catch_up_on(replica.shared().replica()).await?;
         let reader = replica.shared().reader();
         let ends = reader.ends();
@@ -102,11 +104,14 @@ impl Context {
         let history = reader.history();
         let spans: Vec<Span> =
             remote.spans(&history, ends.log_start).take_while(|span| span.start < offset).collect();
+
         let splits_segment = spans.iter().any(|span| span.segment.end > offset);
         let is_local = |offset: Offset| offset > ends.local_log_start || offset == ends.log_end;
         if !splits_segment && is_local(offset) {
             return Ok(Cut { offset, start: None });
         }
+
+        // The cut moves back to the end of a whole segment.
         let Some(last) = last_whole_segment(&spans, offset) else {
             return Ok(Cut { offset: offset.min(ends.log_start), start: None });
         };
@@ -127,6 +132,7 @@ impl Context {
         if self.plan_cut(replica, log_end).await?.offset < log_end {
             return Err(Failure::Other("a former leader has uploaded truncated records".to_owned()));
         }
+
         let listed = self.select(replica.shared().replica(), |segment, _| segment.end > log_end);
         let mut segments: Vec<_> = listed.into_iter().map(|(segment, _)| segment).collect();
         segments.extend(
@@ -137,11 +143,12 @@ impl Context {
         );
         segments.sort_by_key(|segment| (segment.end, segment.id));
         segments.dedup_by_key(|segment| segment.id);
+
         // Newest first, so that an interruption leaves no hole.
         for segment in segments.iter().rev() {
             self.check_owner().await?;
             match self.copy_to_quarantine(segment).await {
-                // Its upload never finished, or an earlier attempt has moved it.
+                // The object is missing if its upload never finished, or if an earlier attempt has moved it.
                 Ok(()) | Err(StoreError::NotFound(_)) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -159,6 +166,7 @@ impl Context {
             "{}{QUARANTINE_FOLDER}{partition}/{}/{:020}.log",
             settings.key_prefix, segment.id, segment.start.0
         );
+
         if segment.size <= settings.part_size {
             store.put(&to, store.get(&from, None).await?).await?;
         } else {
@@ -170,6 +178,7 @@ impl Context {
             }
             upload.finish().await?;
         }
+
         tracing::warn!(
             partition,
             quarantine = to,
@@ -178,32 +187,35 @@ impl Context {
         Ok(())
     }
 
-    /// Returns the creation time of a new segment. The clocks of the nodes differ, and one that is behind must not make
-    /// it look older than its mirror.
+    /// Returns the creation time of a new segment. The clocks of the nodes differ, and a clock that is behind must not
+    /// make the segment look older than its mirror.
     pub(super) fn creation_time(&self, replica: &Replica) -> WallTime {
         let mirror = self.broker.image().topic_mirror(&replica.shared().topic);
         self.now().wall.max(WallTime(mirror.map_or(0, |mirror| mirror.since_ms)))
     }
 
-    /// Deletes the segments of a deleted topic that a mirror has created again, and so with the same id. They may have
-    /// records that were written here.
+    /// Deletes the segments of a deleted topic that a mirror has created again, and so with the same id. Those
+    /// segments may have records that were written in this cluster.
     pub(super) async fn discard_earlier_copy(&self, replica: &Replica) -> Result<(), Failure> {
         let shared = replica.shared();
         self.catch_up_on(shared.replica()).await?;
         let mirror = self.broker.image().topic_mirror(&shared.topic).ok_or(Failure::Obsolete)?;
+
         let proves_earlier_copy = |segment: &RemoteSegment| {
             // A reversed topic is older than its mirror, and a truncation leaves no foreign segment.
             let is_older = mirror.truncation.is_none() && segment.created.0 < mirror.since_ms;
             !segment.is_gap() && (is_older || segment.last_epoch() > replica.epoch)
         };
+
         let local_start = shared.reader().ends().local_log_start;
         let mut segments = self.select(shared.replica(), |segment, _| segment.start >= local_start);
         if segments.iter().any(|(segment, _)| proves_earlier_copy(segment)) {
-            // To a deposed leader, the segments of its successor have too high an epoch too.
+            // The metadata must be current, because to a deposed leader the segments of its successor have too high an
+            // epoch too.
             if !self.has_current_metadata().await {
                 return Err(Failure::Obsolete);
             }
-            // The proof goes last, so that another leader can finish the work.
+            // The segments that prove the earlier copy are deleted last, so that another leader can finish the work.
             segments.sort_by_key(|(segment, _)| proves_earlier_copy(segment));
             for (segment, _) in &segments {
                 self.discard(replica, segment).await?;
@@ -212,18 +224,19 @@ impl Context {
         self.forget_deletions_beyond_log(replica).await
     }
 
-    /// Deletes a segment without a grace period, in which a restore would use it.
+    /// Deletes a segment at once. During a grace period, a restore would use it.
     async fn discard(&self, replica: &Replica, segment: &Arc<RemoteSegment>) -> Result<(), Failure> {
         self.check_owner().await?;
         replica.check_leads(&self.broker)?;
-        // One batch has both, so the segment never passes for an expired one.
+        // The segment and the truncation marker share a batch, so that the segment never passes for an expired one.
         let segments = [segment.clone(), marker_at_log_end(replica)];
         self.record(&segments, &[SegmentState::CopyStarted, SegmentState::DeleteStarted]).await?;
         self.delete_objects(segment).await?;
         self.record(&segments, &[SegmentState::DeleteFinished]).await
     }
 
-    /// A leader would take these deletions for proof that its log is behind, and restart it after them.
+    /// Makes the catalog forget deletions beyond the log end. A leader would take them for proof that its log is
+    /// behind, and restart the log after them.
     async fn forget_deletions_beyond_log(&self, replica: &Replica) -> Result<(), Failure> {
         let marker = marker_at_log_end(replica);
         if self.tiers.deleted_end(replica.shared().replica(), Offset(i64::MAX)) <= marker.start {

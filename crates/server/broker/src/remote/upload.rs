@@ -55,12 +55,14 @@ impl Context {
         Ok(pending.first().filter(|(_, is_due)| *is_due).map(|(segment, _)| *segment))
     }
 
-    /// Returns whether a segment was uploaded.
+    /// Uploads the next segment that is due, or retries `attempt`. Returns whether a segment was uploaded.
     async fn upload_next(&self, replica: &Replica, attempt: &mut Option<Attempt>) -> Result<bool, Failure> {
         self.compare_before_upload(replica).await?;
         if self.next_upload(replica)?.is_none() {
             return Ok(false);
         }
+
+        // The next segment is looked up again after the wait for a permit, because it may have changed meanwhile.
         let _permit = self
             .limits
             .uploads
@@ -68,29 +70,17 @@ impl Context {
             .await;
         self.check_owner().await?;
         let Some(local) = self.next_upload(replica)? else { return Ok(false) };
-        let reader = replica.shared().reader();
-        let current = match attempt.take().filter(|Attempt { segment, .. }| {
+
+        let is_resumable = |Attempt { segment, .. }: &Attempt| {
             segment.start == local.start
                 && self.state_of(segment).is_none_or(|state| state == SegmentState::CopyStarted)
-        }) {
+        };
+        let current = match attempt.take().filter(is_resumable) {
             Some(earlier) => earlier,
-            None => {
-                reader.check_transaction_index(local.start, self.now()).map_err(|error| {
-                    replica.shared().suspect(local.start);
-                    replica.local_failure(error)
-                })?;
-                let described = reader.describe_upload(
-                    &local,
-                    replica.partition(),
-                    (self.broker.fresh_id(), self.broker.node()),
-                    self.now(),
-                );
-                let mut segment = described.map_err(|error| replica.local_failure(error))?;
-                segment.created = self.creation_time(replica);
-                Attempt { segment: Arc::new(segment), descriptions: None }
-            }
+            None => self.new_attempt(replica, &local)?,
         };
         let current = attempt.insert(current);
+
         let segments = [current.segment.clone()];
         if self.state_of(&segments[0]).is_none() {
             self.record(&segments, &[SegmentState::CopyStarted]).await?;
@@ -98,12 +88,32 @@ impl Context {
         self.store_objects(replica, current).await?;
         replica.check_leads(&self.broker)?;
         self.record(&segments, &[SegmentState::CopyFinished]).await?;
+
         *attempt = None;
         if self.state_of(&segments[0]) != Some(SegmentState::CopyFinished) {
             return Err(Failure::Obsolete);
         }
         tracing::debug!(partition = %replica.shared().name(), start = %local.start, end = %local.end, "uploaded a segment");
         self.apply_retention(replica).await.or(Ok(())).map(|()| true)
+    }
+
+    /// Describes a local segment under a new segment id, after checking that its transaction index is intact.
+    fn new_attempt(&self, replica: &Replica, local: &LocalSegment) -> Result<Attempt, Failure> {
+        let reader = replica.shared().reader();
+        reader.check_transaction_index(local.start, self.now()).map_err(|error| {
+            replica.shared().suspect(local.start);
+            replica.local_failure(error)
+        })?;
+
+        let described = reader.describe_upload(
+            local,
+            replica.partition(),
+            (self.broker.fresh_id(), self.broker.node()),
+            self.now(),
+        );
+        let mut segment = described.map_err(|error| replica.local_failure(error))?;
+        segment.created = self.creation_time(replica);
+        Ok(Attempt { segment: Arc::new(segment), descriptions: None })
     }
 
     fn state_of(&self, segment: &RemoteSegment) -> Option<SegmentState> {
@@ -119,6 +129,7 @@ impl Context {
             .reader()
             .begin_upload(segment.clone(), settings.chunk_size, self.now())
             .map_err(|error| replica.local_failure(error))?;
+
         let first = self.next_part(replica, &mut source).await?.unwrap_or_default();
         if first.len() as u64 == segment.size {
             store.put(&key(ObjectKind::Log), first).await?;
@@ -131,9 +142,12 @@ impl Context {
             in_flight.await?;
             upload.finish().await?;
         }
+
         let (indexes, manifest) = descriptions.get_or_insert_with(|| source.finish()).clone();
         store.put(&key(ObjectKind::Indexes), indexes).await?;
-        // A manifest alone makes a segment importable.
+
+        // Ownership and leadership are checked again before the manifest, because the manifest alone makes a segment
+        // importable.
         self.check_owner().await?;
         replica.check_leads(&self.broker)?;
         store.put(&key(ObjectKind::Manifest), manifest).await?;

@@ -34,6 +34,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Applies a topic's configs, and its leader and ISR state, to all its hosted partitions.
     pub(super) fn configure(&self, image: &Image, topic: &Topic) {
         let config = self.partition_config(image, topic);
         for (index, partition) in &topic.partitions {
@@ -58,6 +59,7 @@ impl ReplicaManager {
                     }
                     _ => {}
                 }
+
                 let configure = Op::Configure(handle.slot, config.log.clone());
                 handle.shard.submit(&mut vec![configure, Op::LeaderAndIsr(handle.slot, leader_and_isr)]);
             }
@@ -89,9 +91,13 @@ impl ReplicaManager {
         if is_unclean {
             shared.log_dir().losses.note_unclean_election(shared);
         }
+
         // A mirror's truncation empties a follower's log for a moment, if the rest of it is only in the store.
         let ends = shared.reader().ends();
         let is_empty_copy = is_elected && config.writer != Writer::Clients && ends.log_start == ends.log_end;
+
+        // A replica that may lack records must compare its log with the object store before it leads. An in-sync
+        // follower has its leader's records, and need not.
         if tiers.is_none() {
             shared.advance_store_check(CheckEvent::Waived);
         } else if !partition.isr.contains(&node) || is_unclean || is_empty_copy {
@@ -99,12 +105,14 @@ impl ReplicaManager {
         } else if self.is_registered && ![node, NodeId::NONE].contains(&partition.leader) {
             shared.advance_store_check(CheckEvent::Waived);
         }
-        // The followers then move their partitions between their fetchers.
+
+        // When the replication mode changes, the followers move the partition between their fetchers.
         let changes_mode = shared.is_relayed() != leader_and_isr.is_relayed;
         shared.set_leader_and_isr(&leader_and_isr);
         if is_elected || changes_mode || (leader_and_isr.leads() && !partition.adding_replicas.is_empty()) {
             self.broker.expedite_follower_fetches();
         }
+
         if let Some(tiers) = tiers
             && is_elected
             && shared.write_state().awaits_log_end_check()
@@ -114,13 +122,13 @@ impl ReplicaManager {
         leader_and_isr
     }
 
-    /// Has the deletion of a topic that may have objects recorded in the store.
+    /// Has tiered storage record the deletion of a topic in the store, if the topic may have objects there.
     pub(super) fn record_remote_deletion(&self, before: &Image, topic: &Topic) {
         let Some(tiers) = self.broker.tiered_storage() else { return };
         let config = self.partition_config(before, topic);
         let was_tiered = config.tiering.is_some()
             || before.topic_config(&topic.name).get("remote.log.delete.on.disable").is_some();
-        // The backup has the records of compacted topics. It begins with the first tiered topic.
+        // The backup has the records of compacted topics. Backups begin with the first tiered topic.
         let was_saved = config.log.cleanup_policy.compact
             && before.topic_by_name(base::config::tiered_storage::METADATA_TOPIC).is_some();
         if was_tiered || was_saved {
@@ -144,10 +152,12 @@ impl ReplicaManager {
                 .inspect(|error| tracing::error!(topic = %topic.name, "{error}; the default applies"))
                 .is_none()
         });
+
         let config = self.broker.layers().topic_config(&overrides);
         let mut config = config.expect("the overrides and the node's own configs were checked");
         // The controller rejects compaction on a tiered topic, but the broker default can change afterwards.
         config.cleanup_policy.compact &= !config.remote_storage_enable;
+
         let state = image.topic_mirror(&topic.name).map(|mirror| mirror.state);
         let writer = match state {
             None | Some(State::Stopped) => Writer::Clients,
@@ -160,11 +170,14 @@ impl ReplicaManager {
             config.local_retention_ms = -1;
             config.local_retention_bytes = -1;
         }
+
         let tiering = Tiering::of(&config);
         if writer != Writer::Clients {
-            // A copy follows the source's log start offset, and must not expire while the source is down.
-            (config.retention_ms, config.retention_bytes) = (-1, -1);
+            // A mirrored topic follows the source's log start offset, and must not expire while the source is down.
+            config.retention_ms = -1;
+            config.retention_bytes = -1;
         }
+
         let log = Arc::new(log_config(&config, &self.broker.config()));
         // A mirror may truncate its leader's log within a leader epoch, which would invalidate extents.
         let is_relayed = writer == Writer::Clients

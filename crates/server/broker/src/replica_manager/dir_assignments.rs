@@ -40,7 +40,7 @@ struct AssignmentState {
     pending: BTreeMap<TopicIdPartition, DirectoryId>,
     /// The assignments of the request in flight; empty if there is none.
     in_flight: BTreeMap<TopicIdPartition, DirectoryId>,
-    /// The last request failed.
+    /// Whether the last request has failed. The next `submit` starts the backoff, because only it knows the time.
     has_failed: bool,
     /// The earliest time for the next request.
     next: MonoTime,
@@ -80,11 +80,13 @@ impl Assignments {
             if !is_registered || state.pending.is_empty() || !state.in_flight.is_empty() {
                 return;
             }
+
             let rest = state.pending.keys().nth(REQUEST_MAX).copied();
             let rest = rest.map(|rest| state.pending.split_off(&rest)).unwrap_or_default();
             state.in_flight = std::mem::replace(&mut state.pending, rest);
             request(&self.broker, &state.in_flight)
         };
+
         let state = self.state.clone();
         let on_reply = Box::new(move |result: ControllerResponse| {
             let mut state = state.lock();
@@ -95,12 +97,13 @@ impl Assignments {
                 other => {
                     tracing::warn!(?other, "AssignReplicasToDirs failed; retrying");
                     state.has_failed = true;
-                    in_flight
-                        .into_iter()
-                        .for_each(|(replica, dir)| _ = state.pending.entry(replica).or_insert(dir));
+                    for (replica, dir) in in_flight {
+                        state.pending.entry(replica).or_insert(dir);
+                    }
                 }
             }
         });
+
         let body = ControllerRequestBody::AssignReplicasToDirs(request);
         self.broker.controller().submit(ControllerRequest::internal(body), on_reply);
     }

@@ -44,6 +44,7 @@ impl ReplicaManager {
         }
     }
 
+    /// Starts moving a replica to the log directory `path`. The errors are those of AlterReplicaLogDirs.
     fn try_alter(&mut self, topic: &str, index: i32, path: &str, now: Now) -> Result<(), ErrorCode> {
         let name = TopicPartition::new(topic, index);
         if name.renamed_dir(DirKind::Future, Uuid::ZERO).len() > NAME_MAX {
@@ -56,6 +57,7 @@ impl ReplicaManager {
         if self.broker.is_cordoned(&target) {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         }
+
         let (image, index) = (self.broker.image(), PartitionIndex(index));
         let known = image.topic_by_name(topic).filter(|topic| topic.partition(index).is_some());
         let Some(handle) = known.and_then(|topic| self.broker.hosted(topic.id, index)) else {
@@ -67,6 +69,8 @@ impl ReplicaManager {
         if handle.shared.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
+
+        // A move to another target is superseded.
         if let Some(before) = self.broker.moves().get(handle.shared.replica()) {
             if Arc::ptr_eq(&before.target, &target) {
                 return Ok(());
@@ -74,6 +78,7 @@ impl ReplicaManager {
             before.cancel();
             self.clean_up_move(&before, now);
         }
+
         if Arc::ptr_eq(&handle.shared.log_dir(), &target) {
             return Ok(());
         }
@@ -99,6 +104,7 @@ impl ReplicaManager {
         let name = TopicPartition::new(shared.topic.as_ref(), shared.index.0);
         let image = self.broker.image();
         let topic = image.topic_by_id(shared.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+
         let unique = || Uuid::from_u128((self.random)());
         let future_dir = target.path().join(name.renamed_dir(DirKind::Future, unique()));
         let deleted_path = shared.reader().dir().with_file_name(name.renamed_dir(DirKind::Deleted, unique()));
@@ -114,6 +120,7 @@ impl ReplicaManager {
             target.observe(&error);
             error.code()
         })?;
+
         tracing::info!(partition = %name, to = %target.path().display(), "moving a replica");
         let replica_move = ReplicaMove::new(handle, target, log, deleted_path);
         self.broker.moves().insert(replica_move.replica(), replica_move);
@@ -145,21 +152,23 @@ impl ReplicaManager {
         let shared = &replica_move.handle.shared;
         let name = TopicPartition::new(shared.topic.as_ref(), shared.index.0);
         self.broker.moves().remove(replica_move.replica());
+
         let outcome = replica_move.outcome();
         if outcome == Some(Outcome::Swapped) {
             tracing::info!(partition = %name, to = %replica_move.target.path().display(), "a replica was moved");
             for (dir, by) in [(&replica_move.source, -1), (&replica_move.target, 1)] {
-                let hosted = self.dirs.iter_mut().find(|hosted| Arc::ptr_eq(&hosted.state, dir));
-                hosted
-                    .into_iter()
-                    .for_each(|hosted| hosted.partitions = hosted.partitions.wrapping_add_signed(by));
+                if let Some(hosted) = self.dirs.iter_mut().find(|hosted| Arc::ptr_eq(&hosted.state, dir)) {
+                    hosted.partitions = hosted.partitions.wrapping_add_signed(by);
+                }
             }
             self.has_stale_checkpoints = true;
             self.remove_later(replica_move.deleted_path.clone(), now);
         } else if replica_move.source.is_online() {
-            // If the source directory failed, the future replica may be the only copy left.
+            // The future replica is deleted only while the source directory is online. Otherwise it may be the only
+            // copy left.
             self.rename_log_dir(&name, &replica_move.future, DirKind::Deleted, now);
         }
+
         self.review(&self.broker.image(), &replica_move.handle);
     }
 
@@ -175,6 +184,7 @@ impl ReplicaManager {
         if self.broker.offline_log_dir_count() > 0 {
             return None;
         }
+
         let target = self.dirs[dir].state.clone();
         let is_match = |future: &PartitionDir| {
             future.topic_partition == *name
@@ -183,6 +193,7 @@ impl ReplicaManager {
         };
         let position = self.futures.iter().position(is_match)?;
         let future = self.futures.remove(position);
+
         let path = target.path().join(name.dir_name());
         tracing::warn!(partition = %name, dir = %target.path().display(), "promoting a future replica, because the current one is missing");
         let opened = rename_dir(&*self.disk, &future.path, &path).and_then(|()| {
@@ -207,11 +218,12 @@ impl ReplicaManager {
             let hosted = self
                 .topic_of(&future)
                 .and_then(|topic| self.broker.hosted(topic, future.topic_partition.partition));
+
             if hosted.is_none() && self.broker.offline_log_dir_count() > 0 {
                 continue;
             }
             if hosted.is_none() && self.topic_of(&future).is_some() {
-                // No deletion is recorded, and this may be the only copy.
+                // No deletion is recorded for this partition, and the future replica may be its only copy.
                 let name =
                     future.topic_partition.renamed_dir(DirKind::Stray, Uuid::from_u128((self.random)()));
                 tracing::warn!(partition = %future.topic_partition, "renaming a stray future replica");
@@ -220,6 +232,7 @@ impl ReplicaManager {
                 }
                 continue;
             }
+
             self.remove_future(&future);
             let hosted = hosted.filter(|_| target.is_online());
             if let Some(handle) = hosted.filter(|handle| !Arc::ptr_eq(&handle.shared.log_dir(), &target)) {

@@ -35,6 +35,7 @@ impl ReplicaManager {
         if any_offline && !is_new {
             return None;
         }
+
         let preferred = self.preferred.remove(name);
         let is_online = |dir: &usize| self.dirs[*dir].state.is_online();
         let online = (0..self.dirs.len()).filter(is_online);
@@ -49,6 +50,7 @@ impl ReplicaManager {
         if any_offline && assigned != DirectoryId::UNASSIGNED {
             return None;
         }
+
         let is_open = |dir: &usize| !self.broker.is_cordoned(&self.dirs[*dir].state);
         let fewest = |dirs: &mut dyn Iterator<Item = usize>| {
             dirs.min_by_key(|dir| (self.dirs[*dir].state.is_full(), self.dirs[*dir].partitions))

@@ -32,7 +32,7 @@ pub(super) struct Repairs {
     audit: Option<Arc<Audit>>,
     /// The incomplete replicas, each with the offset from which it must re-fetch.
     incomplete: Offsets,
-    /// `incomplete` differs from its file.
+    /// Whether `incomplete` differs from its file.
     is_dirty: bool,
     /// The hosted incomplete replicas that the metadata does not mark yet.
     unreported: BTreeSet<TopicPartition>,
@@ -61,12 +61,13 @@ impl Repairs {
         self.audit.as_ref().is_some_and(|audit| audit.high_watermarks.contains_key(name))
     }
 
-    /// Gives a log its inventory entry and its repair state. `is_found`: the log existed at startup.
+    /// Gives a log its inventory entry and its repair state. `is_found` says whether the log existed at startup.
     pub(super) fn adopt(&self, shared: &PartitionShared, is_found: bool) {
         let name = shared.name();
         if let Some(from) = self.incomplete.get(&name) {
             shared.advance_repair(Repair::Intact, Repair::Incomplete(*from));
         }
+
         let Some(audit) = &self.audit else { return };
         if audit.without_folder.contains(&name) && self.incomplete.contains_key(&name) {
             tracing::error!(partition = %name, "{LOST_FILES}");
@@ -131,7 +132,8 @@ impl ReplicaManager {
         is_removed && !self.has_new_dir && (self.is_published || partition.replicas.len() == 1)
     }
 
-    /// Reports a replica that awaits its directory. It is not incomplete: its files return with the directory.
+    /// Reports a replica whose directory was removed from `log.dirs`. The replica is not incomplete, because its files
+    /// return with the directory.
     pub(super) fn leave_offline(&mut self, name: &TopicPartition, assigned: DirectoryId) {
         self.repairs.set(name, None);
         tracing::error!(
@@ -162,11 +164,14 @@ impl ReplicaManager {
         };
         let unassigned: Vec<_> =
             self.repairs.incomplete.keys().filter(|name| !is_assigned(name)).cloned().collect();
-        unassigned.iter().for_each(|name| self.repairs.remove(name));
+        for name in &unassigned {
+            self.repairs.remove(name);
+        }
     }
 
     /// Reviews all replicas if a log directory has requested it.
     pub(super) fn review_if_requested(&mut self) {
+        // `count` takes the request of every directory, whereas `any` would stop at the first.
         if self.dirs.iter().filter(|dir| dir.state.take_review_request()).count() > 0 {
             let image = self.broker.image();
             self.broker.partitions().iter().for_each(|handle| self.review(&image, handle));
@@ -183,6 +188,7 @@ impl ReplicaManager {
         if self.is_registered {
             advance(shared, partition, node, can_report);
         }
+
         let repair = shared.repair();
         if repair != Repair::Intact || !self.repairs.incomplete.is_empty() {
             self.repairs.set(&shared.name(), repair.refetch_from());
@@ -191,21 +197,19 @@ impl ReplicaManager {
                 _ => self.repairs.unreported.remove(&shared.name()),
             };
         }
-        let (assigned, dir) = (partition.directory(node), shared.log_dir());
+
+        // A move reports its target directory itself, and that report must not be undone here.
+        let assigned = partition.directory(node);
+        let dir = shared.log_dir();
+        let is_move_target_assigned =
+            || self.broker.moves().get(shared.replica()).is_some_and(|moved| moved.target.id() == assigned);
         let wanted = match repair {
             _ if !can_report => assigned,
             Repair::Incomplete(_) if !self.is_registered => assigned,
             Repair::Incomplete(_) | Repair::Resigning(_) | Repair::Truncating(_) | Repair::Refetching => {
                 Some(DirectoryId::LOST)
             }
-            _ if self
-                .broker
-                .moves()
-                .get(shared.replica())
-                .is_some_and(|moved| moved.target.id() == assigned) =>
-            {
-                assigned
-            }
+            _ if is_move_target_assigned() => assigned,
             _ if dir.is_full() && self.isr_suffices_without_it(image, shared, partition) => {
                 Some(DirectoryId::FULL)
             }
@@ -227,6 +231,8 @@ impl ReplicaManager {
     }
 }
 
+/// Moves a replica to the repair state that the metadata calls for. `can_report` says whether the `metadata.version`
+/// supports directory assignments.
 fn advance(shared: &PartitionShared, partition: &Partition, node: NodeId, can_report: bool) {
     let repair = shared.repair();
     let next = match repair {

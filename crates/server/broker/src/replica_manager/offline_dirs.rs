@@ -31,7 +31,8 @@ impl ReplicaManager {
             handle.shard.submit_one(Op::TakeOffline(handle.slot));
             count += 1;
         }
-        // Its pending deletions happen at the next startup that can read the directory.
+
+        // The directory's pending deletions happen at the next startup that can read it.
         self.removals.retain(|(_, removal)| !removal.starts_with(path));
         tracing::error!(dir = %path.display(), partitions = count, "partitions went offline with their log directory");
     }

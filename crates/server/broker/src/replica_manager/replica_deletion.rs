@@ -47,9 +47,11 @@ impl ReplicaManager {
         if let Some(dir) = self.dir_of(&handle.shared.reader().dir()) {
             self.dirs[dir].partitions -= 1;
         }
+
         self.cancel_move(&handle, now);
         self.assignments.set(handle.shared.replica(), None);
         self.delete_log(&name, handle.shared.reader(), now);
+
         let (shard, slot) = (handle.shard.clone(), handle.slot);
         handle.shard.submit_one(Op::Release(
             slot,
@@ -60,8 +62,8 @@ impl ReplicaManager {
         ));
     }
 
-    /// Marks a hosted log for deletion. Its inventory entry stays until the rename: after a crash in between,
-    /// a log without one would be taken for an operator's copy, and kept as a stray.
+    /// Marks a hosted log for deletion. The log's inventory entry stays until the rename: after a crash in between, a
+    /// log without an entry would be taken for an operator's copy, and kept as a stray.
     pub(super) fn delete_log(&mut self, name: &TopicPartition, reader: &LogReader, now: Now) {
         self.repairs.expect_nothing(name);
         self.rename_log_dir(name, reader, DirKind::Deleted, now);
@@ -82,6 +84,7 @@ impl ReplicaManager {
             // If the directory comes back, the next startup finds the log unclaimed.
             return;
         }
+
         let unique = Uuid::from_u128((self.random)());
         let path = reader.dir().with_file_name(name.renamed_dir(kind, unique));
         if let Err(error) = reader.rename_dir(&path) {

@@ -55,6 +55,7 @@ impl ReplicaManager {
                 None => deleted.contains(&id),
             }
         };
+
         let node = self.broker.node();
         for future in std::mem::take(&mut self.futures) {
             match self
@@ -65,6 +66,7 @@ impl ReplicaManager {
                 false => self.futures.push(future),
             }
         }
+
         for (name, mut logs) in std::mem::take(&mut self.found) {
             let was_hosted = self.repairs.was_hosted(&name);
             // A crash during a log's creation leaves it empty, without an inventory entry or even a topic id.
@@ -103,6 +105,7 @@ impl ReplicaManager {
             tracing::warn!(partition = %name, "renaming a stray log that has another topic id");
             self.rename_log_dir(name, &stray.reader(), DirKind::Stray, now);
         }
+
         let assigned =
             topic.partition(name.partition).and_then(|partition| partition.directory(self.broker.node()));
         let is_assigned =
@@ -113,6 +116,7 @@ impl ReplicaManager {
         };
         let best = (0..own.len()).max_by_key(|index| rank(&own[*index]))?;
         let current = own.swap_remove(best);
+
         for other in own {
             let dir = other.dir();
             let kind = if contains(&current, &other) {

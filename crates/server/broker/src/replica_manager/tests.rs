@@ -587,7 +587,7 @@ fn a_future_replica_is_deleted_only_with_its_topic() {
         node.replica_manager.delete_obsolete(&node.image, || [TopicId(id(deleted))].into(), NOW);
         node.publish([]);
         let left = partitions_in(&node.disk, "/a");
-        assert!(left.len() == kept && left.iter().all(|one| one.ends_with("-stray of 1")), "{left:?}");
+        assert!(left.len() == kept && left.iter().all(|name| name.ends_with("-stray of 1")), "{left:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The check of one batch: obtains its verdict, and turns that into what the producer is told.
+//! The schema check of one batch: obtains the batch's verdict, and turns that into the producer's result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +25,8 @@ pub(crate) struct BatchCheck {
     arrival: Option<LookupNumber>,
 }
 
+/// The stages of a check. Which path it takes depends on whether the topic validates only ids, or the data too.
+///
 /// ```text
 ///   ReadingIds ⇄ AwaitingId         SendingBodies ─► AwaitingBodies
 ///        └───────────┴─────► Done ◄───────┴───────────────┘
@@ -46,7 +48,7 @@ impl BatchCheck {
         Self { topic, stage, looked_up: BTreeMap::new(), arrival: None }
     }
 
-    /// Advances the check. If it is pending, `waker` is woken when it can go on.
+    /// Advances the check. If the result is pending, `waker` is woken when the check can go on.
     pub(crate) fn poll(&mut self, batch: &Bytes, waker: &Waker, now: MonoTime) -> Poll<()> {
         loop {
             self.stage = match &self.stage {
@@ -85,7 +87,7 @@ impl BatchCheck {
         }
     }
 
-    /// Counts the batch's faults, and returns whether it may be appended.
+    /// Counts the batch's faults, and returns whether the batch may be appended.
     pub(crate) fn finish(self, batch: &Bytes, sender: Sender<'_>, now: Now) -> Result<(), AppendRefusal> {
         let Stage::Done(result) = self.stage else {
             unreachable!("a check is ready or given up before it is finished")
@@ -93,10 +95,13 @@ impl BatchCheck {
         if matches!(&result, Ok(BodyVerdict::Checked { bad_records, .. }) if bad_records.is_empty()) {
             return Ok(());
         }
-        // Damage in transit is retriable, so it must not look like an invalid record. The shard verifies the others.
+
+        // Damage in transit is retriable, so it must not look like an invalid record. The shard verifies the CRC of
+        // the batches that pass.
         let Some(batch) = Batch::parse(batch).ok().filter(Batch::is_crc_valid) else {
             return Err(AppendRefusal::of(ErrorCode::CORRUPT_MESSAGE));
         };
+
         let topic = &self.topic;
         let action = topic.rules.action;
         let unchecked = |code, cause: &str| {
@@ -123,6 +128,7 @@ impl BatchCheck {
             ),
             Err(Unavailable(cause)) => unchecked(ErrorCode::NOT_ENOUGH_REPLICAS, &cause),
         };
+
         if topic.statistics.lock().is_log_due(now.mono) {
             tracing::warn!(
                 topic = %topic.name,
@@ -133,6 +139,7 @@ impl BatchCheck {
                 "a batch failed schema validation"
             );
         }
+
         match action {
             ValidationAction::Refuse => Err(refusal),
             ValidationAction::Count => Ok(()),
@@ -140,7 +147,8 @@ impl BatchCheck {
     }
 }
 
-/// Some clients show only the partition's message, so it repeats the first reason.
+/// Returns the refusal of a batch with invalid records. Some clients show only the partition's message, so that
+/// message repeats the first record's reason.
 fn invalid_records(bad_records: &[BadRecord]) -> AppendRefusal {
     let message = format!("a record is invalid: {}", bad_records[0].reason);
     let error = |record: &BadRecord| RecordError {

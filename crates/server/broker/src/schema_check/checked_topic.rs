@@ -1,8 +1,8 @@
 //! A topic with schema validation: its cached verdicts, and its calls to the registry.
 //!
 //! A positive verdict applies until a refresh contradicts it, so producers go on while the registry is down. A
-//! negative one refuses only batches that arrived before its lookup began, so a schema can be used as soon as it is
-//! registered.
+//! negative verdict refuses only batches that arrived before its lookup began, so a schema can be used as soon as it
+//! is registered.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -24,9 +24,10 @@ const REFRESH_MS: i64 = 30_000;
 const COUNTED_VERDICT_MS: i64 = 1_000;
 /// How long a failed call is a problem of the broker's health, if no other call follows.
 const PROBLEM_MS: i64 = 60_000;
-/// Further calls wait.
+/// The maximum number of a topic's calls to the registry in flight. Further calls wait.
 pub(super) const CALLS_IN_FLIGHT_MAX: usize = 64;
-/// Ids without a positive verdict are dropped from the cache after this many lookups. The registry bounds the others.
+/// Ids without a positive verdict are dropped from the cache after this many lookups. The other ids are bounded by
+/// what the registry has.
 const LOOKUPS_PER_SWEEP: u64 = 1_024;
 
 /// A topic with schema validation.
@@ -152,6 +153,7 @@ impl CheckedTopic {
                 return Poll::Ready(last.result.clone());
             }
         }
+
         let outage = self.outage_to_skip(&state);
         if outage.is_none() {
             state.add_waiter(waker);
@@ -161,7 +163,8 @@ impl CheckedTopic {
         outage.map_or(Poll::Pending, |cause| Poll::Ready(Err(cause)))
     }
 
-    /// Sends a batch to the registry, as soon as there is room for another call. Its result wakes `waker`.
+    /// Sends a batch to the registry, as soon as there is room for another call. The arrival of the result wakes
+    /// `waker`.
     pub(super) fn poll_start_body_check(
         self: &Arc<Self>,
         batch: &Bytes,
@@ -171,12 +174,14 @@ impl CheckedTopic {
         let registry = self.registry()?;
         let mut state = self.state.lock();
         let outage = self.outage_to_skip(&state);
-        // During an outage, one call at a time finds out when it ends.
+
+        // During an outage, one call at a time finds out whether it has ended.
         if let Some(cause) = &outage
             && state.calls_in_flight > 0
         {
             return Poll::Ready(Err(cause.clone()));
         }
+
         if state.calls_in_flight >= CALLS_IN_FLIGHT_MAX {
             state.add_waiter(waker);
             return Poll::Pending;
@@ -195,6 +200,7 @@ impl CheckedTopic {
                 waiters.into_iter().chain([waker]).for_each(Waker::wake);
             }
         };
+
         let check = BodyCheck {
             topic: self.name.clone(),
             key: self.rules.key,
@@ -209,13 +215,14 @@ impl CheckedTopic {
         self.registry.get().ok_or_else(|| Unavailable(NO_REGISTRY.to_owned()))
     }
 
-    /// A topic that only counts does not wait for a registry whose last call failed.
+    /// Returns the failure of the last call, if the topic need not wait for the registry because of it. That holds for
+    /// a topic that only counts invalid records.
     fn outage_to_skip(&self, state: &State) -> Option<Unavailable> {
         let (_, cause) = state.failure.as_ref()?;
         (self.rules.action == ValidationAction::Count).then(|| cause.clone())
     }
 
-    /// Does nothing if the id is being looked up, or if there is no room for another call.
+    /// Starts the lookup of an id. Does nothing if the id is being looked up, or if there is no room for another call.
     fn start_lookup(self: &Arc<Self>, used: UsedId, now: MonoTime) {
         let Some(registry) = self.registry.get() else { return };
         let Some(number) = self.state.lock().begin_lookup(used) else { return };
@@ -245,6 +252,7 @@ impl State {
         if is_in_flight || self.calls_in_flight >= CALLS_IN_FLIGHT_MAX {
             return None;
         }
+
         let number = self.next_lookup;
         if number.0.is_multiple_of(LOOKUPS_PER_SWEEP) {
             self.ids.retain(|_, cached| cached.is_in_flight || cached.positive.is_some());
@@ -255,7 +263,7 @@ impl State {
         Some(number)
     }
 
-    /// Returns the connections to wake.
+    /// Stores the result of a lookup. Returns the connections to wake.
     fn end_lookup(&mut self, used: UsedId, lookup: CompletedLookup) -> Vec<Waker> {
         let waiters = self.end_call(lookup.started, lookup.result.as_ref().err());
         let cached = self.ids.get_mut(&used).expect("an id stays cached during its lookup");
@@ -270,7 +278,7 @@ impl State {
         waiters
     }
 
-    /// Returns the connections to wake.
+    /// Notes the end of a call to the registry. Returns the connections to wake.
     fn end_call(&mut self, started: MonoTime, failure: Option<&Unavailable>) -> Vec<Waker> {
         self.calls_in_flight -= 1;
         self.failure = failure.map(|cause| (started, cause.clone()));

@@ -18,7 +18,7 @@ use super::checked_topic::{CheckedTopic, UsedId};
 use super::registry::{BAD_RECORDS_MAX, BadRecord, BodyVerdict, DECOMPRESSED_BYTES_MAX, Fault, IdVerdict};
 
 thread_local! {
-    /// Codec contexts. They keep no state between batches.
+    /// This thread's codec contexts, which keep no state between batches.
     static DECOMPRESSORS: RefCell<Decompressors> = RefCell::default();
 }
 
@@ -63,6 +63,7 @@ impl<'a> IdScan<'a> {
             Err(RecordsError::Decompress(DecompressError::TooLarge(_))) => return Ok(BodyVerdict::TooLarge),
             Err(_) => return Ok(BodyVerdict::Unreadable),
         };
+
         for (index, record) in (0..).zip(records) {
             let Ok(record) = record else { return Ok(BodyVerdict::Unreadable) };
             if self.passes(index, &record, Part::Key)? {
@@ -81,6 +82,7 @@ impl<'a> IdScan<'a> {
             Part::Value => &record.value,
         };
         let Some(data) = data else { return Ok(true) };
+
         let header =
             if record.headers.is_empty() { None } else { record.headers.last(part.header_name()).flatten() };
         let frame = match Frame::parse(data, header.as_deref()) {
@@ -93,6 +95,7 @@ impl<'a> IdScan<'a> {
                 return Ok(false);
             }
         };
+
         let used = UsedId { part, id: frame.id };
         match self.looked_up.get(&used) {
             Some(verdict) if allows(verdict, &frame) => Ok(true),

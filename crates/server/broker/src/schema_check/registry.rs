@@ -1,4 +1,4 @@
-//! What the broker asks a schema registry. The `ottla` binary implements it, and so does the simulator.
+//! What the broker asks a schema registry. The `ottla` binary implements this interface, and so does the simulator.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ pub type Callback<T> = Box<dyn FnOnce(Result<T, Unavailable>) + Send>;
 
 /// A schema registry.
 ///
-/// Its methods run on network threads, so they must not block. Each calls `done` exactly once, within a few seconds.
-/// A negative verdict must reflect every registration that completed before the call.
+/// The methods run on network threads, so they must not block. Each calls `done` exactly once, within a few seconds. A
+/// negative verdict must reflect every registration that completed before the call.
 pub trait SchemaRegistry: Send + Sync {
     /// Finds out whether a schema is a live version of its subject.
     fn look_up(&self, lookup: IdLookup, done: Callback<IdVerdict>);
@@ -28,7 +28,7 @@ pub trait SchemaRegistry: Send + Sync {
     fn check_bodies(&self, check: BodyCheck, done: Callback<BodyVerdict>);
 }
 
-/// The registry gave no verdict, for this reason. Producers and operators read it, so it has no secret.
+/// The registry gave no verdict, for this reason. Producers and operators read the reason, so it must have no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unavailable(pub String);
 
@@ -50,11 +50,11 @@ pub struct IdLookup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IdVerdict {
-    /// They may.
+    /// Records may have this id.
     Registered,
     /// The schema is Protobuf, and only the messages with these indexes have it in their subjects.
     RegisteredMessages(Arc<[Vec<u32>]>),
-    /// They may not. The reason names the id and the subject.
+    /// Records may not have this id. The reason names the id and the subject.
     NotRegistered(Arc<str>),
 }
 
@@ -95,11 +95,11 @@ pub enum BodyVerdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BadRecord {
-    /// Its index in the batch.
+    /// The record's index in the batch.
     pub index: i32,
     /// The kind of fault.
     pub fault: Fault,
-    /// A sentence that names the subject. It is logged, so it quotes no data.
+    /// A sentence that names the subject. The sentence is logged, so it quotes no data.
     pub reason: Arc<str>,
 }
 

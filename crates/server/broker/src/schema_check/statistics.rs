@@ -10,7 +10,8 @@ use security::Principal;
 use super::registry::{BadRecord, Fault};
 
 const RECENT_MAX: usize = 10;
-/// Clients choose these texts, and the report must fit into one string of the protocol.
+/// The maximum size of a reason, client id or principal. Clients choose these texts, and the report must fit into one
+/// string of the protocol.
 const TEXT_BYTES_MAX: usize = 400;
 const LOG_INTERVAL_MS: i64 = 60_000;
 /// How long `ottla status` shows an invalid record.
@@ -26,7 +27,7 @@ pub(crate) struct Sender<'a> {
 #[derive(Default)]
 pub(super) struct Statistics {
     counts: BTreeMap<(ValidationAction, Fault), u64>,
-    /// Newest first, each cause once.
+    /// The latest incidents, newest first, with each cause once.
     recent: VecDeque<Incident>,
     next_log: MonoTime,
 }
@@ -41,7 +42,7 @@ impl Statistics {
         sender: Sender<'_>,
         now: WallTime,
     ) {
-        let mut runs = bad_records.chunk_by(|one, next| one.reason == next.reason).peekable();
+        let mut runs = bad_records.chunk_by(|record, next| record.reason == next.reason).peekable();
         while let Some(run) = runs.next() {
             let further = if runs.peek().is_none() { omitted } else { 0 };
             self.add(
@@ -66,6 +67,7 @@ impl Statistics {
     fn add(&mut self, cause: Cause, records: u64, now: WallTime) {
         let total = self.counts.entry((cause.action, cause.fault)).or_default();
         *total = total.saturating_add(records);
+
         let position = self.recent.iter().position(|incident| incident.cause == cause);
         let earlier = position.and_then(|position| self.recent.remove(position));
         let records = records.saturating_add(earlier.map_or(0, |incident| incident.records));
@@ -73,7 +75,7 @@ impl Statistics {
         self.recent.truncate(RECENT_MAX);
     }
 
-    /// Returns true at most once a minute.
+    /// Returns whether a failed batch should be logged, which is true at most once a minute.
     pub(super) fn is_log_due(&mut self, now: MonoTime) -> bool {
         let is_due = self.next_log <= now;
         if is_due {
@@ -94,6 +96,7 @@ impl Statistics {
         if now.0.saturating_sub(last.time_ms) > NOTICE_MS {
             return None;
         }
+
         let Cause { action, message, client_id, .. } = &last.cause;
         let invalid = self
             .counts()

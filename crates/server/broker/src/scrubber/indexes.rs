@@ -25,7 +25,8 @@ pub(super) fn check(handle: &PartitionHandle, offset: Offset, now: Now) {
     }
 }
 
-/// Runs on the shard, which confirms the damage first.
+/// Rebuilds the indexes of the segment that contains `offset`, if they are damaged. This runs on the shard, which
+/// confirms the damage first.
 pub(crate) fn rebuild_indexes(log: &mut Log, offset: Offset, now: Now) -> Result<(), Error> {
     match log.rebuild_indexes(offset, now) {
         Ok(true) => {

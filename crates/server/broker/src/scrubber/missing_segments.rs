@@ -27,6 +27,7 @@ impl MissingSegments {
         if now.mono < self.next_check {
             return;
         }
+
         let before = std::mem::take(&mut self.missing);
         let mut pause_ms = broker.config().ottla_scrub_interval_ms.max(CONFIRM_MS);
         for shared in sorted_partitions(broker)
@@ -40,10 +41,12 @@ impl MissingSegments {
                 shared.has_removed_segment.store(false, Ordering::Relaxed);
                 continue;
             };
+
             if before.get(&shared.replica()) != Some(&path) {
                 pause_ms = CONFIRM_MS;
             } else if is_active {
-                // Appends would be acknowledged and then lost with the descriptor.
+                // A missing active segment fails the directory, because appends would be acknowledged and then lost
+                // with the descriptor.
                 shared.observe(&storage::Error::Io {
                     action: "find",
                     path: path.clone(),

@@ -36,7 +36,9 @@ struct Attempt {
 pub(super) fn begin(broker: &Arc<Broker>, handle: &PartitionHandle, offset: Offset) {
     let image = broker.image();
     let Some(partition) = image.partition(handle.shared.topic_id, handle.shared.index) else { return };
-    // The end of the previous repair has not reached the metadata yet.
+
+    // A replica that is still marked as lost does not resign again: the end of its previous repair has not reached the
+    // metadata yet.
     let may_resign = !partition.is_lost(broker.node());
     let others = partition
         .replicas
@@ -44,6 +46,7 @@ pub(super) fn begin(broker: &Arc<Broker>, handle: &PartitionHandle, offset: Offs
         .filter(|id| **id != broker.node() && image.broker(**id).is_some_and(|other| !other.fenced));
     let sources = others.map(|id| (*id, may_resign && partition.isr.contains(id))).collect();
     let can_refetch = may_resign && offset >= handle.shared.reader().ends().high_watermark;
+
     let attempt = Attempt { broker: broker.clone(), handle: handle.clone(), offset, sources, can_refetch };
     attempt.on_shard(Attempt::confirm);
 }
@@ -76,6 +79,7 @@ impl Attempt {
             }
             return;
         };
+
         let (broker, request) = (self.broker.clone(), Request::Fetch(self.request()));
         let on_response =
             Box::new(move |response: Result<Response, _>| match response.ok().and_then(records) {

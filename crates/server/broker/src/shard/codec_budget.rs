@@ -1,7 +1,8 @@
 //! Makes a connection whose batches take long to decompress or compress yield to the others.
 //!
-//! Once it has used its budget of a run, each replica that it writes to is parked, and resumes in a later run. So a run does
-//! at most that much work for a connection, and one batch more (`a_request_that_expands_holds_up_no_other` in `ottla`).
+//! Once a connection has used its budget for a run, each replica that it writes to is parked, and resumes in a later
+//! run. So a run does at most that much work for a connection, and one batch more (see the test
+//! `a_request_that_expands_holds_up_no_other` in `ottla`).
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ pub(super) struct Sender(usize);
 
 #[derive(Default)]
 pub(super) struct CodecBudget {
-    /// In the current run.
+    /// The bytes that each connection has had decompressed or compressed in the current run.
     used_bytes: HashMap<Sender, u64>,
     /// The replicas whose next batch waits for the budget of its sender.
     waiting: VecDeque<(Sender, Box<HostedReplica>)>,
@@ -66,7 +67,8 @@ impl Shard {
         self.codec_budget.waiting.push_back((sender, Box::new(replica)));
     }
 
-    /// Spends what the new operations of this run have left, and renews the budgets.
+    /// Resumes the waiting replicas whose senders have budget left after the new operations of this run, and then
+    /// renews the budgets.
     #[inline]
     pub(super) fn resume_within_budget(&mut self, now: Now, effects: &mut Effects) {
         for _ in 0..self.codec_budget.waiting.len() {

@@ -17,7 +17,7 @@ use crate::partition::Slot;
 
 type Work = Box<dyn FnOnce(&mut HostedReplica, &mut Effects) + Send>;
 
-/// The work on a parked replica's files. It may run on any thread.
+/// The work on a parked replica's files. The job may run on any thread.
 #[must_use = "the partition is parked until this has run"]
 pub struct FileJob {
     replica: Box<HostedReplica>,
@@ -33,7 +33,7 @@ pub struct Resumed {
 
 /// What has arrived for a parked replica.
 pub(super) enum Deferred {
-    /// The batch for which it was parked. It comes first.
+    /// The batch for which the replica was parked. This is always the first entry.
     Stage(Append),
     Op(Op),
     Sweep(Sweep),
@@ -45,7 +45,7 @@ impl FileJob {
         let Self { mut replica, work, now } = self;
         let mut effects = Effects::default();
         work(&mut replica, &mut effects);
-        // What the work has staged may need files too.
+        // The replica is settled here, because what the work has staged may need files too.
         replica.settle(replica.slot(), now, &mut effects);
         replica.adjust_preallocation(now);
         Op::Resume(Box::new(Resumed { replica, effects }))
@@ -53,7 +53,8 @@ impl FileJob {
 }
 
 impl Shard {
-    /// Hands a hosted replica to a [`FileJob`]. The appends that were staged before do not wait for it.
+    /// Hands a hosted replica to a [`FileJob`]. The replica is settled first, so that the appends that were staged
+    /// before do not wait for the job.
     pub(super) fn park(
         &mut self,
         slot: Slot,
@@ -91,6 +92,7 @@ impl Shard {
         replica.is_touched = false;
         self.slots[slot.index as usize] = Some(replica);
         self.touch(slot);
+
         for deferred in deferred {
             match deferred {
                 Deferred::Stage(append) => self.stage(append, now, effects),

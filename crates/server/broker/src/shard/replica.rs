@@ -1,5 +1,5 @@
-//! One replica in its shard: its log, and the appends that wait for acknowledgement. It has the role of
-//! Kafka's `Partition`.
+//! One replica in its shard: its log, and the appends that wait for acknowledgement. This has the role of Kafka's
+//! `Partition`.
 //!
 //! ```text
 //!  stage ─► stage ─► settle: write ─► advance the high watermark ─► acknowledge ─► start an fsync if due
@@ -67,12 +67,14 @@ pub(super) struct HostedReplica {
     shared: Arc<PartitionShared>,
     leader_and_isr: LeaderAndIsr,
     durability: Durability,
-    /// The log is treated as durable until it is synced up to here, because a transaction on a durable topic needs that.
+    /// The log must be fsynced up to this offset whatever `durability` says, because a transaction on a durable topic
+    /// depends on those records.
     sync_end: Offset,
     /// What the next write consists of.
     staged: Option<Content>,
-    /// The replica is in its shard's list of partitions to settle.
+    /// Whether the replica is in its shard's list of partitions to settle.
     pub(super) is_touched: bool,
+    /// Whether an fsync job is queued or running.
     syncing: bool,
     /// The pending appends: first those that need only the leader's log, then those with acks=all.
     waiting: [VecDeque<PendingAppend>; 2],
@@ -93,14 +95,14 @@ pub(super) struct HostedReplica {
     recorded: RecordedExtent,
     /// The log's directory, cached from `shared`.
     dir: Arc<LogDirState>,
-    /// The topic is internal, so its writes may use the disk's reserve.
+    /// Whether the topic is internal, so that its writes may use the disk's reserve.
     is_internal: bool,
-    /// The topic was being restored when the shard last applied its config.
+    /// Whether the topic was being restored when the shard last applied its config.
     is_restoring: bool,
-    /// At most one for each follower.
+    /// The fetch offsets that followers have repeated, at most one for each follower.
     repeated_fetches: Vec<RepeatedFetch>,
     preallocation: Preallocation,
-    /// Set while this node leads a partition whose records travel through the store.
+    /// The progress through the object store, while this node leads a partition that replicates that way.
     relayed: Option<Arc<RelayedLog>>,
     /// The offsets that the partition's fetches were last told of.
     announced: Ends,
@@ -110,9 +112,9 @@ pub(super) struct HostedReplica {
 
 /// The result of [`HostedReplica::stage_in_place`].
 pub(super) enum Staging {
-    /// The replica must be settled.
+    /// The batch is staged, and the replica must be settled.
     Staged,
-    /// The appender has its error.
+    /// The batch was refused, and the appender has its error.
     Refused,
     /// Nothing has happened, because the batch needs a new segment or another file.
     NeedsFiles(Append),
@@ -130,6 +132,7 @@ impl HostedReplica {
     pub(super) fn new(adopt: Adopt, now: Now) -> Self {
         let durability = durability_of(&adopt.config);
         adopt.shared.set_durability(durability);
+
         let mut hosted = Self {
             recorded: RecordedExtent::unknown(&adopt.shared),
             dir: adopt.shared.log_dir(),
@@ -163,6 +166,7 @@ impl HostedReplica {
             alter_partition_manager: adopt.alter_partition_manager,
             followed: None,
         };
+
         hosted.use_journal();
         hosted.become_leader(now);
         hosted.update_relay();
@@ -232,6 +236,7 @@ impl HostedReplica {
             append.appender.refuse(refusal, effects);
             return Staging::Refused;
         }
+
         let epoch = self.leader_and_isr.epoch;
         let staged = append
             .appender
@@ -271,6 +276,7 @@ impl HostedReplica {
         }
     }
 
+    /// Reports a refusal, or queues a staged batch for its acknowledgement.
     fn on_staged(
         &mut self,
         append: Append,
@@ -289,6 +295,7 @@ impl HostedReplica {
                 {
                     part.await_relay();
                 }
+
                 self.staged = match appender {
                     Appender::Marker(_) => self.staged.or(Some(Content::Markers)),
                     _ => Some(Content::Records),
@@ -342,17 +349,22 @@ impl HostedReplica {
         if self.log.is_offline() {
             return self.fail(&Error::Offline(self.log.dir().to_path_buf()), effects);
         }
+
         let committed = self.log.ends().high_watermark;
         self.advance_high_watermark();
+
+        // The inventory is written before any acknowledgement, so that the next startup knows what the log must have.
         if let Err(error) = self.record_extent(now) {
             return self.fail(&error, effects);
         }
         self.announce_other_changes();
         self.publish_producer_count();
         self.track_stall(committed, now);
+
         self.acknowledge(effects);
         self.complete_log_start_waiters(now);
         self.notify_fetcher();
+
         if !self.syncing {
             let job = if self.wants_sync(now) { self.log.sync_job() } else { self.log.background_sync_job() };
             if let Some(job) = job {
@@ -375,12 +387,14 @@ impl HostedReplica {
         if ends.log_start != announced.log_start {
             self.report_log_start();
         }
+
         // No fetch waits for the appends of a follower.
         let has_other_end = if self.leader_and_isr.leads() {
             ends.log_end != announced.log_end
         } else {
             ends.log_end < announced.log_end
         };
+
         if has_other_end
             || ends.log_start != announced.log_start
             || ends.high_watermark != announced.high_watermark
@@ -421,10 +435,11 @@ impl HostedReplica {
         if leader_and_isr.partition_epoch > self.leader_and_isr.partition_epoch {
             self.proposed_isr = None;
         }
+
         let is_new_epoch = leader_and_isr.epoch > self.leader_and_isr.epoch || !self.leader_and_isr.leads();
         self.leader_and_isr = leader_and_isr;
         if self.leader_and_isr.writer == Writer::Mirror {
-            // After a reversal, the records that they wait for are truncated.
+            // After a mirror's reversal, the records that pending appends wait for are truncated.
             self.fail_waiters(effects);
         }
         if !self.leader_and_isr.leads() {
@@ -435,6 +450,7 @@ impl HostedReplica {
         } else {
             self.maybe_expand_isr();
         }
+
         self.update_relay();
         self.shared.wake_all();
     }
@@ -453,11 +469,12 @@ impl HostedReplica {
     }
 
     fn fail_waiters(&mut self, effects: &mut Effects) {
-        let all = self.waiting.iter_mut().flat_map(|queue| queue.drain(..));
-        all.for_each(|waiting| waiting.appender.reject_not_leader(effects));
-        self.log_start_waiters
-            .drain(..)
-            .for_each(|(.., callback)| callback(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
+        for waiting in self.waiting.iter_mut().flat_map(|queue| queue.drain(..)) {
+            waiting.appender.reject_not_leader(effects);
+        }
+        for (.., callback) in self.log_start_waiters.drain(..) {
+            callback(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
     }
 
     pub(super) fn with_log(&mut self, operation: LogOperation, now: Now, effects: &mut Effects) {
@@ -465,12 +482,14 @@ impl HostedReplica {
         if let Err(error) = self.with_lowered_extent(LOG_END, now, |this| operation(&mut this.log, now)) {
             self.fail(&error, effects);
         }
+
         if self.relayed.is_some() && self.ends().log_end != end_before {
             // The log was restarted, so the relay's offsets no longer apply.
             self.close_relay();
             self.update_relay();
             self.shared.wake_all();
         }
+
         self.dir = self.shared.log_dir();
         self.use_journal();
     }
@@ -483,7 +502,7 @@ impl HostedReplica {
 
     /// Returns whether segments have expired, or preallocated blocks must be released.
     pub(super) fn has_space_to_reclaim(&self, now: Now) -> bool {
-        // Retention reports the error.
+        // An error counts as expired segments, so that retention runs and reports it.
         let has_expired =
             || self.log.count_expired_segments(self.dir.retention_time(now)).map_or(true, |count| count > 0);
         let must_give_up = || self.dir.is_full() && self.log.count_segments_to_give_up() > 0;
@@ -505,7 +524,7 @@ impl HostedReplica {
         }
     }
 
-    /// Closes the files that were unused since the last call. On a full disk, it also removes deleted segments.
+    /// Closes the files that were unused since the last call. On a full disk, also removes deleted segments at once.
     pub(super) fn release_idle(&mut self, now: Now, effects: &mut Effects) {
         if self.dir.is_full() {
             // Space matters more now than `file.delete.delay.ms`.
@@ -570,10 +589,12 @@ impl HostedReplica {
         must_fsync || self.log.flush_due(now)
     }
 
+    /// Acknowledges the pending appends that have reached their `acks` level.
     fn acknowledge(&mut self, effects: &mut Effects) {
         if self.waiting.iter().all(VecDeque::is_empty) {
             return;
         }
+
         let durability = self.durability();
         let ends = self.ends();
         let ends = ReplicaEnds {
@@ -597,19 +618,21 @@ impl HostedReplica {
         }
     }
 
+    /// Reports a failure of the log, and fails everything that waits for it with KAFKA_STORAGE_ERROR.
     fn fail(&mut self, error: &Error, effects: &mut Effects) {
         let reason = error.to_string();
         if self.shared.observe(error) && !self.shared.is_offline() {
             self.shared.set_offline();
             effects.failures.push(format!("{}: {reason}", self.log.topic_partition()));
         }
+
         for waiting in self.waiting.iter_mut().flat_map(|queue| queue.drain(..)) {
             waiting.appender.refuse(AppendRefusal::new(ErrorCode::KAFKA_STORAGE_ERROR, &reason), effects);
         }
         self.refuse_followed();
-        self.log_start_waiters
-            .drain(..)
-            .for_each(|(.., callback)| callback(Err(ErrorCode::KAFKA_STORAGE_ERROR)));
+        for (.., callback) in self.log_start_waiters.drain(..) {
+            callback(Err(ErrorCode::KAFKA_STORAGE_ERROR));
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 //!      └──► it has none: verify ─► its later batches queue behind it ─► result: staged or rejected
 //! ```
 //! Invariants, for the batches of one producer id and partition that reach this module:
-//! - They are staged or rejected in arrival order.
+//! - The batches are staged or rejected in arrival order.
 //! - If this leader appends the marker that ends a transaction while a batch of it awaits verification, that
 //!   batch is rejected. It would otherwise start a hanging transaction. If the marker bumps the producer
 //!   epoch, the log's epoch check rejects the batch; otherwise it gets INVALID_TXN_STATE.
@@ -41,11 +41,11 @@ pub struct Verification {
     pub producer: Producer,
     /// The sequence number of the batch's first record.
     pub base_sequence: Sequence,
-    /// Transaction version 2 is in use, so a producer without state in this partition must start at sequence
-    /// 0.
+    /// Whether transaction version 2 is in use, so that a producer without state in this partition must start at
+    /// sequence 0.
     pub begins_at_zero: bool,
     /// Sends the request to the coordinator.
-    pub ask: Box<dyn FnOnce() + Send>,
+    pub send_request: Box<dyn FnOnce() + Send>,
 }
 
 /// The batches that await verification, by partition and producer id.
@@ -55,7 +55,8 @@ pub(super) struct Verifications(HashMap<(Slot, ProducerId), PendingVerification>
 struct PendingVerification {
     /// The producer epoch that is being verified.
     verifying: Producer,
-    /// A marker arrived after the request was sent, so its result may describe a transaction that has ended.
+    /// Whether a marker arrived after the request was sent, so that its result may describe a transaction that has
+    /// ended.
     has_ended: bool,
     batches: VecDeque<(Append, Verification)>,
 }
@@ -93,8 +94,8 @@ impl Shard {
 
     fn start_verification(&mut self, append: Append, mut verification: Verification, effects: &mut Effects) {
         let (slot, verifying) = (append.slot, verification.producer);
-        let ask = std::mem::replace(&mut verification.ask, Box::new(|| {}));
-        effects.wakes.push(super::Woken::Then(ask));
+        let send_request = std::mem::replace(&mut verification.send_request, Box::new(|| {}));
+        effects.wakes.push(super::Woken::Then(send_request));
         let waiting = PendingVerification {
             verifying,
             has_ended: false,
@@ -118,6 +119,9 @@ impl Shard {
             true => Err(AppendRefusal::of(ErrorCode::INVALID_TXN_STATE)),
             false => result,
         };
+
+        // A transaction of an earlier epoch must be aborted before the new one's batches are staged. If the abort
+        // parks the replica, the result is handled again when the replica returns.
         if result.is_ok() {
             self.abort_earlier_epoch(slot, producer, now, effects);
         }
@@ -125,6 +129,8 @@ impl Shard {
             self.verifications.0.insert((slot, producer.id), waiting);
             return self.handle(Op::Verified(slot, producer, result), now, effects);
         }
+
+        // If the abort was refused, the batches get a retriable error.
         let is_still_open =
             self.get(slot).is_some_and(|replica| replica.abort_of_earlier_epoch(producer).is_some());
         let result = result.and(if is_still_open {
@@ -132,6 +138,7 @@ impl Shard {
         } else {
             Ok(())
         });
+
         while let Some((append, verification)) =
             waiting.batches.pop_front_if(|(_, verification)| verification.producer == producer)
         {
@@ -155,14 +162,16 @@ impl Shard {
                 return self.handle(Op::Verified(slot, producer, result), now, effects);
             }
         }
+
         // Batches of another producer epoch need their own verification.
         for (append, verification) in waiting.batches {
             self.handle(Op::AppendInTransaction(append, Box::new(verification)), now, effects);
         }
     }
 
-    /// The coordinator has begun a transaction in a later epoch, so it will send no marker for one that is still open here.
-    /// Without an abort, the new transaction's commit would include those records.
+    /// Aborts a transaction that is still open here from an earlier epoch of the producer. The coordinator has begun a
+    /// transaction in a later epoch, so it will send no marker for the old one. Without an abort, the new
+    /// transaction's commit would include the old records.
     fn abort_earlier_epoch(&mut self, slot: Slot, producer: Producer, now: Now, effects: &mut Effects) {
         let Some(replica) = self.get(slot) else { return };
         let Some(marker) = replica.abort_of_earlier_epoch(producer) else { return };

@@ -1,12 +1,12 @@
 //! Why a partition takes no writes. Appends, the tier status, the health checks and the tasks of tiered storage all
-//! ask a [`WriteState`]. This module is pure.
+//! ask a [`WriteState`]. This module does no I/O and takes no locks.
 //!
 //! Several reasons can hold at once. An append is refused for the first [`Closed`] that applies to it.
 //!
 //! The role, the writer and the restore are copies of the metadata. The shard applies them in order with its appends,
 //! so other threads see them earlier. The [`StoreCheck`] is the broker's own state, and only [`StoreCheck::after`]
-//! changes it. It does not wait in the shard's queue: it must close a partition before its leadership is published,
-//! or an upload could start from an unchecked log. These are its usual paths:
+//! changes it. A change of the check does not wait in the shard's queue, because it must close a partition before its
+//! leadership is published, or an upload could start from an unchecked log. These are the check's usual paths:
 //!
 //! ```text
 //!  LogEnd:      any ─Required─► Unchecked ─Continued, with lost markers─► Aborting
@@ -61,7 +61,7 @@ pub(crate) struct WriteState {
 
 /// What a replica knows about its log in relation to the object store. By default there is nothing to check.
 ///
-/// Every combination occurs: a leader opens without its comparison if the store is unavailable.
+/// Every combination of the two fields occurs: a leader opens without its comparison if the store is unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoreCheck {
     log_end: LogEnd,
@@ -115,15 +115,16 @@ impl Closed {
         Self::Restoring,
     ];
 
-    /// Returns `None` if this reason admits the batch.
+    /// Returns the refusal that this reason gives a batch, or `None` if it admits the batch.
     fn refusal(self, batch: BatchKind) -> Option<AppendRefusal> {
         match (self, batch) {
             (Self::AbortingTransactions | Self::Restoring, BatchKind::TransactionMarker) => None,
             (Self::NotLeader | Self::CheckingLogEnd | Self::AbortingTransactions, _) => {
                 Some(AppendRefusal::of(ErrorCode::NOT_LEADER_OR_FOLLOWER))
             }
-            // The transaction began before a reversal. Its records are quarantined, or the source has ended it. Any
-            // error would make its coordinator retry forever.
+            // The marker is dropped and reported as written, because any error would make its coordinator retry
+            // forever. Its transaction began before the mirror's reversal, so the records are quarantined, or the
+            // source has ended it.
             (Self::Mirrored | Self::StoppingMirror, BatchKind::TransactionMarker) => {
                 Some(AppendRefusal::of(ErrorCode::NONE))
             }

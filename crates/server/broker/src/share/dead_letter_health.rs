@@ -21,7 +21,7 @@ const WAITING_MAX_MS: i64 = 5_000;
 /// The dead letters that wait or were lost.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetterHealth {
-    /// By partition of the state topic.
+    /// The waiting dead letters of each share partition, by partition of the state topic.
     waiting: Arc<Mutex<BTreeMap<PartitionIndex, BTreeMap<Key, Waiting>>>>,
     /// The records of each group that were deleted from the log while they waited.
     lost: Mutex<BTreeMap<Arc<str>, i64>>,
@@ -31,7 +31,7 @@ pub(crate) struct DeadLetterHealth {
 struct Waiting {
     first_offset: i64,
     count: i64,
-    /// Since when `first_offset` has been the first.
+    /// Since when `first_offset` has been the first waiting offset.
     since: MonoTime,
     is_overdue: bool,
 }
@@ -42,6 +42,7 @@ impl DeadLetterHealth {
         let Some(shares) = broker.shares() else { return };
         let partitions = shares.coordinators.partitions();
         self.waiting.lock().retain(|partition, _| partitions.contains(partition));
+
         for partition in partitions {
             let waiting = self.waiting.clone();
             shares.coordinators.read_partition(partition, move |shard| {
@@ -62,12 +63,14 @@ impl DeadLetterHealth {
 
     /// Returns a sentence for each group that has overdue dead letters, or has lost some and still cannot write any.
     pub(crate) fn problems(&self, broker: &Broker) -> Vec<String> {
-        let (image, mut overdue) = (broker.image(), BTreeMap::<Arc<str>, i64>::new());
+        let image = broker.image();
+        let mut overdue = BTreeMap::<Arc<str>, i64>::new();
         for (key, waiting) in self.waiting.lock().values().flatten() {
             if waiting.is_overdue && image.topic_by_id(key.topic).is_some() {
                 *overdue.entry(key.group.clone()).or_default() += waiting.count;
             }
         }
+
         let waiting = overdue.into_iter().filter_map(|(group, count)| {
             let topic = dead_letter_topic(broker, &group)?;
             let cause = destination(broker, &topic)

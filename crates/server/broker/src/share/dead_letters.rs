@@ -40,10 +40,10 @@ use crate::shard::OnWritten;
 
 /// The maximum number of dead letters in one write.
 const RECORDS_MAX: usize = 1_000;
-/// The maximum size of a batch of several dead letters, in bytes. A single one may be as large as its topic
-/// allows.
+/// The maximum size of a batch of several dead letters, in bytes. A batch with a single one may be as large as its
+/// topic allows.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// The header of a dead letter whose original is too large to copy. Its value says why.
+/// The header of a dead letter whose original is too large to copy. The header's value says why.
 const OMITTED_HEADER: &str = "__dlq.errors.omitted";
 
 /// A batch of dead letters and its destination.
@@ -51,7 +51,7 @@ pub(super) struct Write {
     topic: (TopicId, String),
     partition: PartitionIndex,
     batch: Bytes,
-    /// The source offsets that it covers.
+    /// The offsets of the source partition that the batch covers.
     pub(super) offsets: Vec<Range<i64>>,
 }
 
@@ -74,7 +74,9 @@ impl Write {
         let count = image.topic_by_id(topic).map_or(1, |topic| topic.partitions.len().max(1));
         let partition = PartitionIndex(key.partition.0 % count as i32);
         let topic_limit = usize::try_from(config.max_message_bytes).unwrap_or(0);
-        let (mut batch, mut offsets) = (BatchBuilder::new(Compression::None), Vec::<Range<i64>>::new());
+
+        let mut batch = BatchBuilder::new(Compression::None);
+        let mut offsets = Vec::<Range<i64>>::new();
         let mut originals = Originals { log, decompressors, read_to: 0, records: BTreeMap::new() };
         let letters = source
             .dead_letters()
@@ -89,6 +91,8 @@ impl Write {
             let copy = original.map(|record| {
                 (record.key, record.value, record.headers.iter().chain(context.clone()).collect::<Vec<_>>())
             });
+
+            // A letter that does not fit ends the batch. If it is the first, it is written without its key and value.
             let max_bytes = if batch.is_empty() { topic_limit } else { topic_limit.min(BATCH_BYTES_MAX) };
             let fits = |(key, value, headers): &(Option<Bytes>, Option<Bytes>, Vec<_>)| {
                 batch.size_with(now.wall.0, key.as_deref(), value.as_deref(), headers) <= max_bytes
@@ -105,6 +109,7 @@ impl Write {
                     (None, None, context.into_iter().chain([omitted]).collect())
                 }
             };
+
             batch.append(now.wall.0, key.as_deref(), value.as_deref(), &headers);
             match offsets.last_mut().filter(|last| last.end == offset) {
                 Some(last) => last.end += 1,
@@ -127,6 +132,7 @@ pub(super) fn destination(broker: &Broker, name: &str) -> Result<(TopicId, Topic
     let (image, config) = (broker.image(), broker.config());
     check_dead_letter_topic(name, &config.errors_deadletterqueue_topic_name_prefix)
         .map_err(|error| error.to_string())?;
+
     let Some(topic) = image.topic_by_name(name) else {
         if !config.errors_deadletterqueue_auto_create_topics_enable {
             return Err(format!("topic {name} does not exist; create it with {OPT_IN}=true"));
@@ -141,6 +147,7 @@ pub(super) fn destination(broker: &Broker, name: &str) -> Result<(TopicId, Topic
         });
         return Err(format!("topic {name} is being created"));
     };
+
     let overrides: Properties =
         image.topic_config(name).iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     match broker.layers().topic_config(&overrides) {
@@ -171,10 +178,12 @@ fn context_headers(
         RecordHeader::new("__dlq.errors.group", key.group.to_string()),
         RecordHeader::new("__dlq.errors.delivery.count", letters.deliveries.to_string()),
         RecordHeader::new("__dlq.errors.message", message),
-        // Not in KIP-1191. It distinguishes the source from a later topic of the same name.
+        // This header is not in KIP-1191. It distinguishes the source from a later topic of the same name.
         RecordHeader::new("__dlq.errors.topic.id", key.topic_partition().0.to_string()),
     ];
-    // Nor is this one. It distinguishes the record from one that takes its offset after a truncation.
+
+    // This header is not in KIP-1191 either. It distinguishes the record from one that takes its offset after a
+    // truncation.
     let epoch = log.reader().epoch_of(Offset(offset));
     headers.extend(epoch.map(|epoch| RecordHeader::new("__dlq.errors.leader.epoch", epoch.to_string())));
     headers
@@ -198,8 +207,8 @@ impl Originals<'_> {
             let batch = batch.map_err(|error| unreadable(self.log, offset, &error))?;
             let records = records_of(&piece, &batch, self.decompressors)
                 .map_err(|error| unreadable(self.log, offset, &error))?;
-            (self.read_to, self.records) =
-                (batch.end_offset, records.map(|record| (record.offset.0, record)).collect());
+            self.read_to = batch.end_offset;
+            self.records = records.map(|record| (record.offset.0, record)).collect();
         }
         Ok(self.records.remove(&offset))
     }

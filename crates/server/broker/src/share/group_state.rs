@@ -19,8 +19,7 @@ use crate::gather::gather;
 use crate::handler_context::Call;
 use crate::partition::TopicIdPartition;
 
-/// How long an administrative request waits for the share coordinators. It is below the clients' request
-/// timeout.
+/// How long an administrative request waits for the share coordinators. This is below the clients' request timeout.
 pub(crate) const ADMIN_TIMEOUT_MS: i32 = 15_000;
 
 pub(crate) type Outcomes = BTreeMap<TopicIdPartition, Outcome>;
@@ -86,6 +85,7 @@ impl ShareGroup {
         let parts = gather(partitions.iter().map(unavailable).collect(), |outcomes| {
             then(outcomes.into_iter().collect())
         });
+
         let calls = partitions.into_iter().zip(parts).map(|(partition, part)| {
             let on_outcome: OnOutcome = Box::new(move |outcome| part.complete((partition, outcome)));
             (Key::new(self.id.clone(), partition), operation(partition), on_outcome)
@@ -109,6 +109,7 @@ impl ShareGroup {
             state_epoch,
             start_offset: start_offsets.get(&partition).copied().unwrap_or(NO_START_OFFSET),
         };
+
         let mut added = initialization.added.clone();
         added.retain(|partition| !start_offsets.contains_key(partition));
         self.run(initialization.partitions.clone(), operation, timeout_ms, move |mut outcomes| {
@@ -116,8 +117,9 @@ impl ShareGroup {
             if added.is_empty() {
                 return group.initialized(initialization, outcomes, then);
             }
-            // A write never moves the start offset back. A late duplicate of an initialization with an offset
-            // would.
+
+            // The added partitions start at offset 0. That is set by a write, which never moves the start offset back,
+            // whereas a late duplicate of an initialization with an offset would.
             let from_start =
                 |_| Operation::Write(::share::state::State::new(state_epoch, -1, 0, 0, Vec::new()));
             group.clone().run(added, from_start, timeout_ms, move |written| {
@@ -127,6 +129,7 @@ impl ShareGroup {
         });
     }
 
+    /// Tells the group coordinator which partitions were initialized.
     fn initialized(
         &self,
         mut done: Initialization,
@@ -165,6 +168,7 @@ impl ShareGroup {
                         let error = topics.entry(topic).or_default();
                         *error = error.take().or(outcome.err());
                     }
+
                     let deleted =
                         topics.iter().filter(|(_, error)| error.is_none()).map(|(topic, _)| *topic).collect();
                     group.submit(Client::default(), ShareGroupRequest::Deleted(deleted), |reply| {

@@ -48,18 +48,23 @@ const CALL_TIMEOUT_MS: i32 = 10_000;
 /// The backoff after a WriteShareGroupState that failed with a non-retriable error.
 const WRITE_BACKOFF_MS: i64 = 1_000;
 const DEAD_LETTER_BACKOFF_MS: Range<i64> = 50..5_000;
-/// Failed dead-letter writes are logged from this attempt on, because a new topic or leader takes a few.
+/// Failed dead-letter writes are logged from this attempt on, because a new topic or leader takes a few attempts.
 const DEAD_LETTER_QUIET_ATTEMPTS: u32 = 4;
 const WARNING_INTERVAL_MS: i64 = 60_000;
 
 /// The completion of an asynchronous operation that a [`Delivery`] started.
 pub(super) enum Completion {
+    /// The summary of the stored state was read, which has the previous leader's epoch.
     Summarized(Outcome),
     /// The state was read in the stored leader epoch, which changes nothing.
     Inspected(Outcome),
+    /// The state was read in this leader's epoch, which fences earlier leaders.
     Loaded(Outcome),
+    /// A start offset was stored that is lower than before, because the log has lost records.
     Lowered(Outcome),
+    /// A WriteShareGroupState has ended.
     Written(Outcome),
+    /// The dead letters of these offsets were written, or their write has failed.
     DeadLettered(Vec<Range<i64>>, ErrorCode),
     /// The log's high watermark or leadership changed.
     LogChanged,
@@ -70,7 +75,7 @@ pub(super) enum Completion {
 struct Address {
     queue: Arc<ShareQueue>,
     key: Key,
-    /// Distinguishes successive deliveries of one key.
+    /// Distinguishes successive deliveries of one share partition.
     generation: u64,
 }
 
@@ -94,12 +99,13 @@ pub(super) struct Services<'a> {
     pub(super) now: Now,
 }
 
+/// One share partition on its leader: its records in flight, and the reads and writes of its stored state.
 pub(super) struct Delivery {
     address: Arc<Address>,
     pub(super) log: Arc<PartitionShared>,
     leader_epoch: LeaderEpoch,
     settings: Arc<Settings>,
-    /// `None` while the state is being read.
+    /// The share partition, or `None` while its state is being read.
     pub(super) partition: Option<SharePartition>,
     is_start_stored: bool,
     /// The state epoch that an earlier leader stored, and the offset at which that leader's log ends in this one.
@@ -123,7 +129,7 @@ pub(super) struct Delivery {
     lost_dead_letters: i64,
     watch: Option<Arc<ShareWaiter>>,
     warn_after: MonoTime,
-    /// The time at which the worker has a timer for it.
+    /// The time at which the worker has a timer for this delivery.
     pub(super) timer: Option<MonoTime>,
 }
 
@@ -159,7 +165,8 @@ impl Delivery {
             warn_after: MonoTime(0),
             timer: None,
         };
-        // Only the summary has the previous leader epoch, which a read replaces.
+
+        // The summary is read first, because only it has the previous leader epoch, which a full read replaces.
         delivery.call(state_client, Operation::ReadSummary, Completion::Summarized);
         delivery
     }
@@ -170,7 +177,8 @@ impl Delivery {
 
     pub(super) fn configure(&mut self, settings: Arc<Settings>) {
         self.partition.iter_mut().for_each(|partition| partition.configure(settings.clone()));
-        (self.settings, self.dead_letter_after) = (settings, None);
+        self.settings = settings;
+        self.dead_letter_after = None;
     }
 
     /// Fails the delivery if this broker no longer leads the partition in the epoch in which it was loaded.
@@ -185,7 +193,7 @@ impl Delivery {
         }
     }
 
-    /// Registers for the next change of the log. Call it before reading the log, so that no append is missed.
+    /// Registers for the next change of the log. Call this before reading the log, so that no append is missed.
     pub(super) fn watch_log(&mut self) {
         if self.watch.as_ref().is_none_or(|watch| watch.is_done()) {
             self.watch = Some(self.log.wait_as_share_partition(Waker::from(self.address.clone())));
@@ -220,19 +228,7 @@ impl Delivery {
     pub(super) fn complete(&mut self, completion: Completion, services: &mut Services<'_>) -> Vec<u64> {
         let now = services.now;
         match completion {
-            Completion::Summarized(Ok(summary)) => {
-                let (reader, previous) = (self.log.reader(), summary.leader_epoch);
-                self.common_end = (0..self.leader_epoch.0).contains(&previous).then(|| {
-                    let end = reader.ends().log_end;
-                    (summary.state_epoch, reader.start_of_epoch(LeaderEpoch(previous + 1)).unwrap_or(end).0)
-                });
-                match self.common_end {
-                    Some(_) => {
-                        self.call(services.state_client, Operation::Read(previous), Completion::Inspected)
-                    }
-                    None => self.read_as_leader(services.state_client),
-                }
-            }
+            Completion::Summarized(Ok(summary)) => self.on_summarized(&summary, services.state_client),
             Completion::Summarized(Err(refusal)) | Completion::Inspected(Err(refusal))
                 if is_retriable(refusal.code) =>
             {
@@ -253,20 +249,7 @@ impl Delivery {
             Completion::Inspected(Ok(_)) | Completion::Lowered(Ok(_)) => {
                 self.read_as_leader(services.state_client)
             }
-            Completion::Loaded(Ok(stored)) => {
-                services.broker.health().lost_share_state.on_loaded(&self.address.key, now.mono);
-                let Some(state) =
-                    self.lowered.take().filter(|lowered| lowered.state_epoch == stored.state_epoch)
-                else {
-                    self.load(&stored, now);
-                    return Vec::new();
-                };
-                let detail = format!("it continues at offset {}", state.start_offset);
-                self.warn(now, "the log has lost records that a share group had received", &detail);
-                self.load(&state, now);
-                // The initialization has stored only the start offset.
-                self.partition.iter_mut().for_each(|partition| partition.restore_update(state.clone()));
-            }
+            Completion::Loaded(Ok(stored)) => self.on_loaded(&stored, services),
             Completion::Lowered(Err(refusal)) if is_retriable(refusal.code) => {
                 self.store_lowered(services.state_client)
             }
@@ -287,9 +270,12 @@ impl Delivery {
             | Completion::Lowered(Err(refusal)) => self.failure = Some(for_client(refusal)),
             Completion::Written(outcome) => return self.written(outcome, now),
             Completion::DeadLettered(offsets, ErrorCode::NONE) => {
-                (self.is_dead_lettering, self.dead_letter_failures) = (false, 0);
+                self.is_dead_lettering = false;
+                self.dead_letter_failures = 0;
                 if let Some(partition) = &mut self.partition {
-                    offsets.into_iter().for_each(|offsets| partition.archive_dead_letters(offsets));
+                    for offsets in offsets {
+                        partition.archive_dead_letters(offsets);
+                    }
                 }
             }
             Completion::DeadLettered(_, code) => self.dead_letters_failed(&code.to_string(), now),
@@ -298,12 +284,49 @@ impl Delivery {
         Vec::new()
     }
 
+    /// Continues the load. State of an earlier leader epoch is first read in that epoch, to compare it with the log.
+    fn on_summarized(&mut self, summary: &State, state_client: &mut StateClient) {
+        let reader = self.log.reader();
+        let previous = summary.leader_epoch;
+        self.common_end = (0..self.leader_epoch.0).contains(&previous).then(|| {
+            let end = reader.ends().log_end;
+            (summary.state_epoch, reader.start_of_epoch(LeaderEpoch(previous + 1)).unwrap_or(end).0)
+        });
+
+        match self.common_end {
+            Some(_) => self.call(state_client, Operation::Read(previous), Completion::Inspected),
+            None => self.read_as_leader(state_client),
+        }
+    }
+
+    /// Ends the load, with the stored state or with the state that was lowered to match the log.
+    fn on_loaded(&mut self, stored: &State, services: &Services<'_>) {
+        let now = services.now;
+        services.broker.health().lost_share_state.on_loaded(&self.address.key, now.mono);
+
+        let Some(state) = self.lowered.take().filter(|lowered| lowered.state_epoch == stored.state_epoch)
+        else {
+            return self.load(stored, now);
+        };
+        let detail = format!("it continues at offset {}", state.start_offset);
+        self.warn(now, "the log has lost records that a share group had received", &detail);
+        self.load(&state, now);
+
+        // The initialization has stored only the start offset, so the rest of the state must still be written.
+        if let Some(partition) = &mut self.partition {
+            partition.restore_update(state.clone());
+        }
+    }
+
     /// Expires acquisition locks and drops records below the log start offset.
     pub(super) fn advance(&mut self, now: Now) {
         let Some(partition) = &mut self.partition else { return };
         partition.expire(now.mono);
+
         let log_start = self.log.reader().ends().log_start.0;
-        let passed = partition.dead_letters().map(|one| one.offsets.end.min(log_start) - one.offsets.start);
+        let passed = partition
+            .dead_letters()
+            .map(|letters| letters.offsets.end.min(log_start) - letters.offsets.start);
         self.lost_dead_letters += passed.take_while(|count| *count > 0).sum::<i64>();
         if let lost @ 1.. = partition.truncate_below(log_start) {
             self.warn(
@@ -320,15 +343,18 @@ impl Delivery {
         if let lost @ 1.. = std::mem::take(&mut self.lost_dead_letters) {
             services.broker.health().dead_letters.add_lost(&self.address.key.group, lost);
         }
+
         for after in [&mut self.write_after, &mut self.dead_letter_after] {
             after.take_if(|after| *after <= now.mono);
         }
+
         let Some(partition) = &mut self.partition else { return };
         if self.writing.is_none() && self.write_after.is_none() && partition.has_update() {
             let update = partition.take_update();
             self.writing = Some((update.clone(), std::mem::take(&mut self.unwritten)));
             self.call(services.state_client, Operation::Write(update), Completion::Written);
         }
+
         let may_write = !self.is_dead_lettering && self.dead_letter_after.is_none();
         let Some(partition) = self
             .partition
@@ -412,13 +438,14 @@ impl Delivery {
         state.truncated_to(end)
     }
 
-    /// Stores the lowered start offset. A WriteShareGroupState cannot lower it.
+    /// Stores the lowered start offset by an initialization, because a WriteShareGroupState cannot lower it.
     fn store_lowered(&self, state_client: &mut StateClient) {
         if let Some(State { state_epoch, start_offset, .. }) = self.lowered {
             self.call(state_client, Operation::Initialize { state_epoch, start_offset }, Completion::Lowered);
         }
     }
 
+    /// Creates the share partition from `state`. If that has no start offset, `share.auto.offset.reset` chooses one.
     fn load(&mut self, state: &State, now: Now) {
         self.is_start_stored = state.start_offset > NO_START_OFFSET;
         let start = match self.is_start_stored {
@@ -430,6 +457,7 @@ impl Delivery {
                 now,
             ),
         };
+
         match start {
             Ok(start) => {
                 self.partition = Some(SharePartition::load(
@@ -442,6 +470,7 @@ impl Delivery {
             }
             Err(code) => self.failure = Some(Refusal::of(code)),
         }
+
         let log_end = self.log.reader().ends().log_end.0;
         if state.start_offset > log_end {
             let detail = format!("start offset {}, log end offset {log_end}", state.start_offset);
@@ -453,12 +482,14 @@ impl Delivery {
         }
     }
 
+    /// Handles the result of a WriteShareGroupState. Returns the requests whose acknowledgements are now stored.
     fn written(&mut self, outcome: Outcome, now: Now) -> Vec<u64> {
         let Some((update, requests)) = self.writing.take() else { return Vec::new() };
         let Err(refusal) = outcome else {
             self.is_start_stored = true;
             return requests;
         };
+
         self.unwritten.extend(requests);
         if matches!(
             refusal.code,
@@ -476,7 +507,8 @@ impl Delivery {
     fn dead_letters_failed(&mut self, reason: &str, now: Now) {
         let backoff_ms = (DEAD_LETTER_BACKOFF_MS.start << self.dead_letter_failures.min(10))
             .min(DEAD_LETTER_BACKOFF_MS.end);
-        (self.is_dead_lettering, self.dead_letter_after) = (false, Some(now.mono.plus_ms(backoff_ms)));
+        self.is_dead_lettering = false;
+        self.dead_letter_after = Some(now.mono.plus_ms(backoff_ms));
         self.dead_letter_failures = self.dead_letter_failures.saturating_add(1);
         if self.dead_letter_failures >= DEAD_LETTER_QUIET_ATTEMPTS {
             self.warn(
@@ -487,6 +519,7 @@ impl Delivery {
         }
     }
 
+    /// Logs a warning about this share partition, at most once a minute.
     fn warn(&mut self, now: Now, what: &str, detail: &str) {
         if self.warn_after <= now.mono {
             self.warn_after = now.mono.plus_ms(WARNING_INTERVAL_MS);

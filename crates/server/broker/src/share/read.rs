@@ -29,7 +29,7 @@ use crate::remote::RemoteSearch;
 const UNUSED_BYTES_MAX: usize = 64 << 10;
 /// The largest decompressed batch whose records are inspected.
 const BATCH_LIMIT: usize = 256 << 20;
-/// Delays are checked against the wall clock at least this often.
+/// The longest delay of a record. After it, the record's delivery time is compared with the wall clock again.
 const DELAY_MAX_MS: i64 = 3_600_000;
 
 /// Returns the offset below which a group may read.
@@ -105,11 +105,13 @@ pub(super) fn read(
             return Err(log.read_failed(&error));
         }
     };
+
     let aborted = match records.as_ref().filter(|_| with_aborted) {
         Some(records) => log.aborted_transactions(from, up_to, records.len())?,
         None => Vec::new(),
     };
-    // Checked last: local retention may have deleted a transaction index meanwhile.
+
+    // The tier is checked last, because local retention may have deleted a transaction index meanwhile.
     if log.is_remote(from) {
         let Ok(read) = log.read_remote(from, up_to, (max_bytes, min_one_batch), with_aborted, now.mono)
         else {
@@ -139,8 +141,8 @@ fn verified(piece: &Piece, batch: &LogBatch) -> io::Result<Bytes> {
     }
 }
 
-/// Returns the records of a batch. One that cannot be decoded has none: consumers get it unchanged and report
-/// the error.
+/// Returns the records of a batch. A batch that cannot be decoded has none: consumers get it unchanged and report the
+/// error.
 pub(super) fn records_of(
     piece: &Piece,
     batch: &LogBatch,
@@ -159,7 +161,7 @@ pub(super) struct ShareRead<'a> {
 }
 
 impl ShareRead<'_> {
-    /// Returns the batches that contain the acquired records, if there are any.
+    /// Acquires records for a fetch. Returns the batches that contain the acquired records, if there are any.
     pub(super) fn acquire(
         &mut self,
         acquisition: &mut Acquisition,
@@ -170,15 +172,22 @@ impl ShareRead<'_> {
         let Some(mut cursor) = self.partition.next_offset(0).filter(|from| *from < end) else {
             return Ok(None);
         };
+
         let with_aborted = self.partition.settings().is_read_committed;
         let Read::Records(piece, aborted) =
             read(self.log, cursor..end, (max_bytes, min_one_batch), with_aborted, self.now)?
         else {
             return Ok(None);
         };
-        // The offset of each marker, by producer id and first offset.
-        let aborted: BTreeMap<(i64, i64), i64> =
-            aborted.iter().map(|one| ((one.producer_id.0, one.first_offset.0), one.last_offset.0)).collect();
+
+        // The offset of each abort marker, by the producer id and first offset of its transaction.
+        let aborted: BTreeMap<(i64, i64), i64> = aborted
+            .iter()
+            .map(|transaction| {
+                ((transaction.producer_id.0, transaction.first_offset.0), transaction.last_offset.0)
+            })
+            .collect();
+
         let mut used: Option<Range<usize>> = None;
         for batch in LogBatches::new(&piece) {
             let offered = batch.and_then(|batch| {
@@ -197,6 +206,7 @@ impl ShareRead<'_> {
                 )?;
                 Ok((batch, is_acquired))
             });
+
             let (batch, is_acquired) = match offered {
                 Ok(offered) => offered,
                 Err(_) if used.is_some() => break,
@@ -205,6 +215,7 @@ impl ShareRead<'_> {
             if is_acquired {
                 used = Some(used.map_or(batch.bytes.start, |used| used.start)..batch.bytes.end);
             }
+
             cursor = cursor.max(batch.end_offset);
             let is_wasteful = used.as_ref().is_some_and(|used| batch.bytes.end - used.end > UNUSED_BYTES_MAX);
             if acquisition.is_full() || is_wasteful || self.partition.next_offset(cursor).is_none() {
@@ -223,9 +234,11 @@ impl ShareRead<'_> {
         is_aborted: bool,
         acquisition: &mut Acquisition,
     ) -> io::Result<bool> {
+        // The checksum is verified only for a batch with records that can be delivered.
         if self.partition.next_offset(cursor).is_some_and(|next| next < batch.end_offset) {
             verified(piece, batch)?;
         }
+
         let first = batch.first_offset.unwrap_or(cursor).max(cursor);
         self.partition.skip(cursor..first);
         if batch.has_no_data || is_aborted {
@@ -233,6 +246,7 @@ impl ShareRead<'_> {
             return Ok(false);
         }
         let offsets = self.partition.admit(first..batch.end_offset);
+
         if let Some(header) = self.partition.settings().time_header.clone()
             && self.partition.has_undelivered(offsets.clone())
         {
@@ -247,6 +261,7 @@ impl ShareRead<'_> {
                 }
             }
         }
+
         Ok(self.partition.acquire(offsets, acquisition, self.now.mono))
     }
 }

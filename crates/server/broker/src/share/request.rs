@@ -49,7 +49,7 @@ pub(crate) struct Fetch {
     pub(crate) max_bytes: i32,
     pub(crate) max_records: i32,
     pub(crate) batch_size: i32,
-    /// `record_limit` mode: never more than `max_records`.
+    /// Whether the acquire mode is `record_limit`, which never acquires more than `max_records`.
     pub(crate) is_exact: bool,
     pub(crate) forgotten: Vec<TopicIdPartition>,
 }
@@ -94,9 +94,10 @@ pub(crate) fn acknowledgements(
     is_renewing: bool,
 ) -> Acknowledgements {
     let mut joined: BTreeMap<TopicIdPartition, Vec<Acknowledgement>> = BTreeMap::new();
-    partitions.for_each(|(topic, index, batches)| {
-        joined.entry((TopicId(topic), PartitionIndex(index))).or_default().extend(batches)
-    });
+    for (topic, index, batches) in partitions {
+        joined.entry((TopicId(topic), PartitionIndex(index))).or_default().extend(batches);
+    }
+
     joined
         .into_iter()
         .map(|(partition, batches)| (partition, validate(&batches, is_renewing).map(|()| batches)))

@@ -24,7 +24,7 @@ pub(super) struct StateCall {
     key: Key,
     operation: Operation,
     timeout_ms: i32,
-    /// Set at the first attempt.
+    /// When the retries end. This is set at the first attempt.
     deadline: Option<MonoTime>,
     failures: u32,
     on_outcome: OnOutcome,
@@ -46,8 +46,8 @@ impl StateCall {
     }
 }
 
-/// UNKNOWN_TOPIC_OR_PARTITION is retriable, because the partition may be newer than the coordinator's
-/// metadata.
+/// Returns whether a call is retried after this error. UNKNOWN_TOPIC_OR_PARTITION is retriable, because the partition
+/// may be newer than the coordinator's metadata.
 pub(super) fn is_retriable(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -79,6 +79,7 @@ impl StateClient {
             let is_moving = refusal.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
             return (call.on_outcome)(Err(if is_moving { unavailable() } else { refusal }));
         }
+
         let backoff_ms = (BACKOFF_MS << call.failures.min(8)).min(BACKOFF_MAX_MS);
         call.failures += 1;
         self.backing_off.entry(now.plus_ms(backoff_ms)).or_default().push(call);
@@ -99,11 +100,14 @@ impl StateClient {
         if !is_state_stored(&broker.config()) {
             return self.ready.drain(..).for_each(|call| (call.on_outcome)(Ok(State::default())));
         }
+
         let image = broker.image();
         let topic = image.topic_by_name(STATE_TOPIC);
         if topic.is_none() {
             broker.create_missing_topics(BTreeSet::from([STATE_TOPIC.to_owned()]));
         }
+
+        // Local calls run at once. Remote ones are grouped by leader, group, API and occurrence of their partition.
         let mut remote: BTreeMap<(NodeId, Arc<str>, i16, usize), Vec<StateCall>> = BTreeMap::new();
         let mut occurrences: BTreeMap<Key, usize> = BTreeMap::new();
         for mut call in std::mem::take(&mut self.ready) {
@@ -125,7 +129,8 @@ impl StateClient {
                     );
                 }
                 node => {
-                    // A response has one result for each partition, so a request names each once.
+                    // A response has one result for each partition, so a second call for a partition goes into another
+                    // request.
                     let occurrence =
                         *occurrences.entry(call.key.clone()).and_modify(|count| *count += 1).or_default();
                     remote
@@ -140,6 +145,7 @@ impl StateClient {
                 }
             }
         }
+
         for ((node, group, api, _), mut calls) in remote {
             calls.sort_by(|a, b| a.key.cmp(&b.key));
             let request = state_rpc::encode_request(

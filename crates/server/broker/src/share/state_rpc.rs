@@ -49,6 +49,7 @@ pub(super) fn encode_request<'a>(
             Request::$api($module::$request { group_id: group.to_owned(), topics })
         }};
     }
+
     match api {
         ApiKey::INITIALIZE_SHARE_GROUP_STATE => request!(
             InitializeShareGroupState, initialize::{InitializeShareGroupStateRequest, InitializeStateData},
@@ -98,6 +99,7 @@ pub(crate) fn decode_request(request: &Request) -> Option<Vec<(Key, Operation)>>
             )
         }};
     }
+
     match request {
         Request::InitializeShareGroupState(request) => {
             operations!(request, data => Operation::Initialize { state_epoch: data.state_epoch, start_offset: data.start_offset })
@@ -131,6 +133,7 @@ pub(crate) fn encode_response(
             Response::$api($module::$response { results })
         }};
     }
+
     match api {
         ApiKey::INITIALIZE_SHARE_GROUP_STATE => {
             response!(InitializeShareGroupState, initialized::{InitializeShareGroupStateResponse, InitializeStateResult}, _ => {})
@@ -175,6 +178,7 @@ pub(super) fn decode_response(response: &Response) -> BTreeMap<TopicIdPartition,
             outcomes.collect()
         }};
     }
+
     match response {
         Response::InitializeShareGroupState(response) => outcomes!(response, result => State::default()),
         Response::WriteShareGroupState(response) => outcomes!(response, result => State::default()),

@@ -1,5 +1,5 @@
-//! The share worker's event loop. Each run handles its events, then serves the fetches of the share
-//! partitions that they touched, and then starts the writes of all that changed.
+//! The share worker's event loop. Each run handles its events, then serves the fetches of the share partitions that
+//! those events touched, and then starts the writes of all partitions that changed.
 
 mod requests;
 
@@ -122,17 +122,25 @@ impl ShareWorker {
             (self.timers, self.state_client) = Default::default();
             return events.clear();
         };
-        events.drain(..).for_each(|Event(message)| self.handle(&broker, message, now));
+
+        for Event(message) in events.drain(..) {
+            self.handle(&broker, message, now);
+        }
+
         while self.timers.first().is_some_and(|(at, _)| *at <= now.mono) {
             match self.timers.pop_first() {
                 Some((_, Timer::Request(id))) => self.time_out(&broker, id, now),
                 Some((_, Timer::Delivery(key))) => {
-                    self.deliveries.get_mut(&key).into_iter().for_each(|delivery| delivery.timer = None);
+                    if let Some(delivery) = self.deliveries.get_mut(&key) {
+                        delivery.timer = None;
+                    }
                     self.touched.insert(key);
                 }
                 None => {}
             }
         }
+
+        // Serving can change a delivery, and flushing can touch one again, so this repeats until both sets are empty.
         while !(self.touched.is_empty() && self.changed.is_empty()) {
             while let Some(key) = self.touched.pop_first() {
                 self.serve(&broker, &key, now);
@@ -142,6 +150,7 @@ impl ShareWorker {
                 self.flush(&broker, key, now);
             }
         }
+
         if let Some(shares) = broker.shares() {
             self.state_client.send(&broker, shares, now.mono);
         }
@@ -158,7 +167,9 @@ impl ShareWorker {
             Message::Disconnected(connection) => self.disconnect(connection, now),
             Message::Metadata(_, has_new_configs) => {
                 if has_new_configs {
-                    self.groups.iter_mut().for_each(|(id, group)| group.settings = settings(broker, id));
+                    for (id, group) in &mut self.groups {
+                        group.settings = settings(broker, id);
+                    }
                 }
                 for (key, delivery) in &mut self.deliveries {
                     delivery.check_leadership(broker);
@@ -193,6 +204,7 @@ impl ShareWorker {
         }
     }
 
+    /// Returns a group's cached settings. Forgets the groups without a loaded share partition if there are too many.
     fn settings(&mut self, broker: &Broker, group: &Arc<str>) -> Arc<Settings> {
         if !self.groups.contains_key(group) && self.groups.len() >= self.deliveries.len() + IDLE_GROUPS_MAX {
             let loaded: BTreeSet<&Arc<str>> = self.deliveries.keys().map(|key| &key.group).collect();
@@ -210,6 +222,7 @@ impl ShareWorker {
         if !delivery.fetches.is_empty() {
             delivery.watch_log();
         }
+
         let mut from = 0;
         while let Some(delivery) = self
             .deliveries
@@ -222,6 +235,7 @@ impl ShareWorker {
         }
     }
 
+    /// Starts a delivery's writes and updates its timer, or removes the delivery if it has failed or is unused.
     fn flush(&mut self, broker: &Broker, key: Key, now: Now) {
         let Some(delivery) = self.deliveries.get_mut(&key) else { return };
         if delivery.failure.is_none() {
@@ -236,22 +250,27 @@ impl ShareWorker {
             self.touched.insert(key);
             return;
         }
+
         if let (Some(partition), Some(group)) = (&mut delivery.partition, self.groups.get_mut(&key.group)) {
             group.counts += partition.take_counts();
         }
-        // A later member must load the state again, because the group's offsets may be reset while it has no
-        // members.
+
+        // An unused delivery is removed so that a later member loads the state again, because the group's offsets may
+        // be reset while it has no members.
         let is_over = delivery.failure.is_some()
             || (delivery.is_idle()
                 && !self.sessions.is_fetched(&key.group, key.topic_partition())
                 && is_state_stored(&broker.config()));
-        // A timer that is too early costs less than moving it for each acknowledgement.
+
+        // An existing timer is never postponed: one that fires too early costs less than moving it for each
+        // acknowledgement.
         let timer = delivery.next_timeout().into_iter().chain(delivery.timer).min().filter(|_| !is_over);
         if timer != delivery.timer {
             std::mem::replace(&mut delivery.timer, timer)
                 .map(|at| self.timers.remove(&(at, Timer::Delivery(key.clone()))));
             self.timers.extend(timer.map(|at| (at, Timer::Delivery(key.clone()))));
         }
+
         if is_over && let Some(mut delivery) = self.deliveries.remove(&key) {
             let failure = delivery.failure.take();
             for request in delivery.close() {

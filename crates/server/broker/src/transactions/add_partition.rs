@@ -1,5 +1,5 @@
-//! Adds a partition to a transaction, or verifies that it is in it, before a transactional write (KIP-890).
-//! It has the role of Kafka's `AddPartitionsToTxnManager`.
+//! Adds a partition to a transaction, or verifies that it is in it, before a transactional write (KIP-890). This has
+//! the role of Kafka's `AddPartitionsToTxnManager`.
 
 use std::sync::Arc;
 
@@ -45,6 +45,7 @@ impl AddPartitionRequest {
         if coordinator == NodeId::NONE {
             return on_response(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
+
         let note_writes = self.note_writes(broker);
         if coordinator != broker.node() {
             let request = Request::AddPartitionsToTxn(self.request());
@@ -58,6 +59,7 @@ impl AddPartitionRequest {
                 on_response,
             });
         }
+
         let Self { id, producer, partition, adds } = self;
         let operation = match adds {
             true => TransactionRequest::AddPartitions {
@@ -71,6 +73,7 @@ impl AddPartitionRequest {
                 TransactionRequest::VerifyPartitions { id: id.clone(), producer, partitions: vec![partition] }
             }
         };
+
         let durable_topics = broker.durable_topics.clone();
         let on_reply = Box::new(move |reply| {
             note_writes(durable_topics.is_ordinary(producer.id));

@@ -1,11 +1,14 @@
-//! Finds the batches of internal topics that a transaction on a durable topic depends on.
+//! Finds the batches of internal topics that a transaction on a durable topic depends on. A *durable* topic has
+//! `flush.messages=1`, and any other topic is *ordinary*.
 //!
-//! Such a transaction's records and markers are synced like any others of the topic. It stays atomic through a power loss
-//! only if its coordinator's records and its offsets are synced too, by the leader and by each follower.
+//! Such a transaction's records and markers are synced like any others of the topic. The transaction stays atomic
+//! through a power loss only if its coordinator's records and its offsets are synced too, by the leader and by each
+//! follower.
 //!
-//! A durable partition may join a transaction after its offsets, so those are synced unless the producer is known to write only
-//! ordinary topics. For such a producer, offsets that outlive its output would make it skip input. Its transaction coordinator
-//! tells the group's coordinator, which tells its followers with [`UNSYNCED_HEADER`].
+//! A durable partition may join a transaction after its offsets, so offsets are synced unless the producer is known to
+//! write only ordinary topics. For such a producer, offsets that outlive its output would make it skip input. The
+//! producer's transaction coordinator tells the group's coordinator, which tells its followers with
+//! [`UNSYNCED_HEADER`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +30,8 @@ const PRODUCERS_MAX: usize = 100_000;
 /// Marks the records of `__consumer_offsets` whose transaction needs no sync. Other versions, and Apache Kafka, ignore it.
 pub(crate) const UNSYNCED_HEADER: &str = "ottla.unsynced";
 
-/// The topics that set `flush.messages=1`. As a broker's default, that applies to the internal topics by itself.
+/// The topics that set `flush.messages=1` themselves. As a broker's default, that setting needs no tracking, because
+/// it then applies to the internal topics too.
 #[derive(Debug, Default)]
 pub(crate) struct DurableTopics {
     names: RwLock<BTreeSet<Arc<str>>>,
@@ -39,7 +43,7 @@ pub(crate) struct DurableTopics {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Writes {
-    /// It has committed a transaction, and none has had a durable partition.
+    /// The producer has committed a transaction, and none of its transactions has had a durable partition.
     OrdinaryTopics,
     DurableTopics,
 }
@@ -55,6 +59,7 @@ impl DurableTopics {
         for name in delta.topics_deleted.values() {
             names.remove(&**name);
         }
+
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
         let configured = delta.configs_changed.iter().filter(|resource| resource.kind == ResourceType::Topic);
         for topic in created.chain(configured.filter_map(|resource| image.topic_by_name(&resource.name))) {
@@ -78,6 +83,7 @@ impl DurableTopics {
         if self.is_empty() {
             return false;
         }
+
         let mut must_sync = false;
         let mut position = 0;
         for batch in Batches::new(batches).map_while(Result::ok) {
@@ -115,11 +121,14 @@ impl DurableTopics {
         self.unsynced_offsets.lock().contains(&(index, producer))
     }
 
+    /// Returns whether a transactional batch of `__consumer_offsets` must be synced. A marker is treated like the
+    /// offsets that it ends.
     fn offsets_require_sync(&self, index: PartitionIndex, batch: &Batch<'_>, bytes: &Bytes) -> bool {
         let producer = batch.producer_id();
         if batch.attributes().is_control() {
             return !self.are_offsets_unsynced(index, producer) && !self.is_ordinary(producer);
         }
+
         let records = Records::new(bytes, &mut Decompressors::default(), BATCH_LIMIT);
         let first = records.ok().and_then(|mut records| records.next()?.ok());
         let are_unsynced = first.is_some_and(|record| record.headers.last(UNSYNCED_HEADER).is_some());
@@ -132,11 +141,13 @@ impl DurableTopics {
         let Ok(records) = Records::new(batch, &mut Decompressors::default(), BATCH_LIMIT) else {
             return true;
         };
+
         let names = self.names.read();
         let mut producers = self.producers.lock();
         if producers.len() >= PRODUCERS_MAX {
             producers.clear();
         }
+
         let mut has_durable = false;
         for record in records.map_while(Result::ok) {
             let Some(Ok(Some(Record { value: Some(value), .. }))) =
@@ -145,7 +156,12 @@ impl DurableTopics {
                 continue;
             };
             let producer = ProducerId(value.producer_id);
-            if value.transaction_partitions.iter().flatten().any(|one| names.contains(&*one.topic)) {
+            if value
+                .transaction_partitions
+                .iter()
+                .flatten()
+                .any(|partition| names.contains(&*partition.topic))
+            {
                 producers.insert(producer, Writes::DurableTopics);
                 has_durable = true;
             } else if value.transaction_status == State::PrepareCommit as i8 {

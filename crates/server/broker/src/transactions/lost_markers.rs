@@ -42,12 +42,12 @@ type PartitionId = (TopicId, PartitionIndex);
 pub(crate) struct LostMarkers {
     /// The last stable offsets of the previous round, where they were below the high watermark.
     last_stable: Mutex<BTreeMap<PartitionId, Offset>>,
-    suspects: Mutex<BTreeMap<Open, Suspect>>,
+    suspects: Mutex<BTreeMap<OpenInPartition, Suspect>>,
 }
 
 /// A transaction that is open in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Open {
+struct OpenInPartition {
     partition: PartitionId,
     first_offset: Offset,
     producer: Producer,
@@ -57,7 +57,7 @@ struct Open {
 #[derive(Clone, Copy, Debug)]
 struct Suspect {
     seen_at: MonoTime,
-    /// That of the last round; `None` if a coordinator did not respond.
+    /// The verdict of the last round, or `None` if a coordinator did not respond.
     verdict: Option<Verdict>,
     denied_since: Option<MonoTime>,
 }
@@ -67,10 +67,11 @@ impl LostMarkers {
     pub(crate) fn check(broker: &Arc<Broker>, now: Now) {
         let stuck = broker.lost_markers().stuck_partitions(broker);
         let owner = broker.clone();
-        let parts = gather(vec![Vec::new(); stuck.len()], move |lists: Vec<Vec<Open>>| {
-            let undecided = owner.lost_markers().act(&owner, lists.concat(), now);
+        let parts = gather(vec![Vec::new(); stuck.len()], move |lists: Vec<Vec<OpenInPartition>>| {
+            let undecided = owner.lost_markers().act_on_verdicts(&owner, lists.concat(), now);
             ask_coordinators(&owner, undecided, now.mono);
         });
+
         for (handle, part) in stuck.into_iter().zip(parts) {
             let partition = handle.shared.replica();
             let list = move |log: &mut Log, _| {
@@ -95,28 +96,36 @@ impl LostMarkers {
             .suspects
             .lock()
             .iter()
-            .filter(|(_, one)| is_hanging(one))
+            .filter(|(_, suspect)| is_hanging(suspect))
             .map(|(open, _)| open.partition)
             .collect();
+
         let partitions = broker.partitions();
         let names = |applies: &dyn Fn(&PartitionHandle) -> bool| {
-            partitions.iter().filter(|one| applies(one)).map(|one| one.shared.name().to_string()).collect()
+            partitions
+                .iter()
+                .filter(|handle| applies(handle))
+                .map(|handle| handle.shared.name().to_string())
+                .collect()
         };
         let hanging = name_examples(
-            names(&|one| hanging.contains(&one.shared.replica())),
+            names(&|handle| hanging.contains(&handle.shared.replica())),
             "a transaction that no coordinator knows blocks read_committed consumers",
         );
         let aborted = name_examples(
-            names(&|one| {
-                one.shared.unknown_abort_at.lock().is_some_and(|at| now < at.plus_ms(ABORT_REPORTED_MS))
+            names(&|handle| {
+                handle.shared.unknown_abort_at.lock().is_some_and(|at| now < at.plus_ms(ABORT_REPORTED_MS))
             }),
             "a transaction whose outcome was lost has been aborted; its producer may have committed it",
         );
+
         let hanging = hanging.map(|cause| broker_finding(broker.node(), Code::TransactionHanging, cause));
         let aborted = aborted.map(|cause| broker_finding(broker.node(), Code::TransactionAborted, cause));
         hanging.into_iter().chain(aborted).collect()
     }
 
+    /// Returns the led partitions whose last stable offset is below the high watermark, and has not moved since the
+    /// last round.
     fn stuck_partitions(&self, broker: &Broker) -> Vec<PartitionHandle> {
         let mut last_stable = self.last_stable.lock();
         let before = std::mem::take(&mut *last_stable);
@@ -141,12 +150,13 @@ impl LostMarkers {
     }
 
     /// Writes the markers that the last round's verdicts call for. Returns the other transactions.
-    fn act(&self, broker: &Broker, open: Vec<Open>, now: Now) -> Vec<Open> {
+    fn act_on_verdicts(&self, broker: &Broker, open: Vec<OpenInPartition>, now: Now) -> Vec<OpenInPartition> {
         let mut suspects = self.suspects.lock();
         let unseen = Suspect { seen_at: now.mono, verdict: None, denied_since: None };
         *suspects = open.iter().map(|open| (*open, suspects.get(open).copied().unwrap_or(unseen))).collect();
         let current = suspects.clone();
         drop(suspects);
+
         let timeout_ms = i64::from(broker.config().transaction_max_timeout_ms);
         let mut undecided = Vec::new();
         for (open, suspect) in current {
@@ -161,18 +171,20 @@ impl LostMarkers {
         undecided
     }
 
+    /// Stores the coordinators' verdicts. `partitions` is the partition count of `__transaction_state`.
     fn on_responses(
         &self,
-        asked: &[Open],
+        asked: &[OpenInPartition],
         partitions: usize,
         responses: &[ListTransactionsResponse],
         now: MonoTime,
     ) {
-        let responded: BTreeSet<_> = responses.iter().flat_map(|one| &one.coordinated_partitions).collect();
+        let responded: BTreeSet<_> =
+            responses.iter().flat_map(|response| &response.coordinated_partitions).collect();
         let mut suspects = self.suspects.lock();
         for (position, open) in asked.iter().enumerate() {
             let Some(suspect) = suspects.get_mut(open) else { continue };
-            let verdicts = responses.iter().filter_map(|one| one.verdicts.get(position));
+            let verdicts = responses.iter().filter_map(|response| response.verdicts.get(position));
             let verdict =
                 verdicts.map(|number| Verdict::from_number(*number)).max().unwrap_or(Verdict::Denied);
             suspect.verdict =
@@ -186,9 +198,9 @@ impl LostMarkers {
     }
 }
 
-fn open_transactions(partition: PartitionId, log: &Log) -> Vec<Open> {
+fn open_transactions(partition: PartitionId, log: &Log) -> Vec<OpenInPartition> {
     let open = log.producers().entries().filter_map(|(id, entry)| {
-        Some(Open {
+        Some(OpenInPartition {
             partition,
             first_offset: entry.transaction_start()?,
             producer: Producer { id, epoch: entry.epoch() },
@@ -198,13 +210,14 @@ fn open_transactions(partition: PartitionId, log: &Log) -> Vec<Open> {
     open.collect()
 }
 
-fn end(broker: &Broker, open: Open, verdict: Verdict, now: Now) {
+/// Writes the marker that `verdict` calls for. A transaction that all coordinators deny is aborted.
+fn end(broker: &Broker, open: OpenInPartition, verdict: Verdict, now: Now) {
     let image = broker.image();
     let (topic, index) = open.partition;
     let Some((topic, handle)) = image.topic_by_id(topic).zip(broker.hosted(topic, index)) else { return };
     let is_known = verdict != Verdict::Denied;
     let marker = Marker {
-        // The coordinator's own marker had the next epoch.
+        // A marker that repeats a known outcome has the next epoch, as the coordinator's own marker had.
         producer: Producer {
             epoch: ProducerEpoch(open.producer.epoch.0 + i16::from(is_known)),
             ..open.producer
@@ -213,6 +226,7 @@ fn end(broker: &Broker, open: Open, verdict: Verdict, now: Now) {
         committed: verdict == Verdict::Committed,
         is_epoch_new: is_known,
     };
+
     let on_written = Box::new(move |code: base::error_code::ErrorCode| match (code.is_none(), is_known) {
         (false, _) => {}
         (true, false) => handle.shared.note_unknown_abort(open.producer, now.mono),
@@ -225,13 +239,14 @@ fn end(broker: &Broker, open: Open, verdict: Verdict, now: Now) {
     ops.submit();
 }
 
-fn ask_coordinators(broker: &Arc<Broker>, mut asked: Vec<Open>, now: MonoTime) {
+fn ask_coordinators(broker: &Arc<Broker>, mut asked: Vec<OpenInPartition>, now: MonoTime) {
     let image = broker.image();
     asked.retain(|open| image.topic_by_id(open.partition.0).is_some());
     if asked.is_empty() {
         return;
     }
-    let describe = |open: &Open| {
+
+    let describe = |open: &OpenInPartition| {
         Some(OpenTransaction {
             producer_id: open.producer.id.0,
             producer_epoch: open.producer.epoch.0,
@@ -240,6 +255,7 @@ fn ask_coordinators(broker: &Arc<Broker>, mut asked: Vec<Open>, now: MonoTime) {
         })
     };
     let open_transactions: Vec<_> = asked.iter().filter_map(describe).collect();
+
     let partitions =
         image.topic_by_name(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| topic.partitions.values());
     let mut leaders: Vec<_> = partitions.map(|partition| partition.leader).collect();
@@ -247,6 +263,7 @@ fn ask_coordinators(broker: &Arc<Broker>, mut asked: Vec<Open>, now: MonoTime) {
     leaders.retain(|leader| *leader != NodeId::NONE);
     leaders.sort();
     leaders.dedup();
+
     let owner = broker.clone();
     let parts = gather(vec![ListTransactionsResponse::default(); leaders.len()], move |responses| {
         owner.lost_markers().on_responses(&asked, partition_count, &responses, now);
@@ -257,7 +274,7 @@ fn ask_coordinators(broker: &Arc<Broker>, mut asked: Vec<Open>, now: MonoTime) {
             continue;
         }
         let request = Request::ListTransactions(ListTransactionsRequest {
-            // Apache Kafka ignores the question, and would list all its transactions.
+            // Apache Kafka ignores `open_transactions`, and without this filter would list all its transactions.
             producer_id_filters: open_transactions.iter().map(|open| open.producer_id).collect(),
             open_transactions: open_transactions.clone(),
             ..Default::default()

@@ -40,6 +40,7 @@ pub(super) fn write(
     let (marker, owner) = (marker_of(&ending), broker.clone());
     let (partitions, producer, coordinator_epoch) =
         (remaining.clone(), ending.producer, ending.coordinator_epoch);
+
     // A dropped part counts as not written.
     let fallback = remaining.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
     let parts = gather(fallback, move |codes: Vec<ErrorCode>| {
@@ -57,6 +58,7 @@ pub(super) fn write(
         };
         owner.transactions().queue.submit_one(Event::Decide(coordinator, operation, Box::new(|_| {})));
     });
+
     let image = broker.image();
     let mut by_leader: BTreeMap<NodeId, Vec<(TopicPartition, Part<ErrorCode>)>> = BTreeMap::new();
     let mut ops = ShardOps::default();
@@ -76,6 +78,7 @@ pub(super) fn write(
             Some((_, found)) => by_leader.entry(found.leader).or_default().push((partition, part)),
         }
     }
+
     ops.submit();
     for (node, partitions) in by_leader {
         send_markers(broker, node, &ending, partitions);
@@ -129,6 +132,7 @@ fn send_markers(
                 .push(WritableTxnMarkerTopic { name: topic.to_string(), partition_indexes: vec![*index] }),
         }
     }
+
     let marker = WritableTxnMarker {
         producer_id: ending.producer.id.0,
         producer_epoch: ending.producer.epoch.0,
@@ -138,13 +142,15 @@ fn send_markers(
         transaction_version: ending.version as i8,
     };
     let request = Request::WriteTxnMarkers(WriteTxnMarkersRequest { markers: vec![marker] });
+
     let on_response = Box::new(move |result: Result<Response, _>| {
         let Ok(Response::WriteTxnMarkers(response)) = result else { return };
         let topics = response.markers.iter().flat_map(|marker| &marker.topics);
         let codes: BTreeMap<(&str, i32), ErrorCode> = topics
             .flat_map(|topic| {
                 let partitions = topic.partitions.iter();
-                partitions.map(|one| ((topic.name.as_str(), one.partition_index), one.error_code))
+                partitions
+                    .map(|partition| ((topic.name.as_str(), partition.partition_index), partition.error_code))
             })
             .collect();
         for ((topic, index), part) in partitions {

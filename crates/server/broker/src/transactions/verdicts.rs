@@ -10,14 +10,14 @@ use transactions::{EPOCH_A_TRANSACTION, State, Transaction, Transactions};
 use crate::broker::Broker;
 use crate::gather::gather;
 
-/// A coordinator's answer. Of several, the greatest counts.
+/// A coordinator's answer about an open transaction. Of several answers, the greatest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Verdict {
-    /// It will send no marker, and does not know the outcome.
+    /// The coordinator will send no marker, and does not know the outcome.
     Denied = 0,
     Aborted = 1,
     Committed = 2,
-    /// It may still send a marker.
+    /// The coordinator may still send a marker.
     Pending = 3,
 }
 
@@ -25,11 +25,12 @@ impl Verdict {
     pub(crate) fn from_number(number: i8) -> Self {
         [Self::Denied, Self::Aborted, Self::Committed]
             .into_iter()
-            .find(|one| *one as i8 == number)
+            .find(|verdict| *verdict as i8 == number)
             .unwrap_or(Self::Pending)
     }
 
-    /// `transaction` has, or has just had, the producer id of `open`.
+    /// Returns the verdict on `open`, given the coordinator's `transaction` that has, or has just had, its producer
+    /// id.
     fn of(transaction: &Transaction, open: &OpenTransaction) -> Self {
         let has_partition = transaction
             .partitions
@@ -48,7 +49,8 @@ impl Verdict {
     }
 }
 
-/// Asks all coordinators of this broker. The response lists those that are loaded.
+/// Asks all coordinators of this broker for their verdicts. The response lists the coordinator partitions that are
+/// loaded.
 pub(crate) fn collect(
     broker: &Broker,
     open: Vec<OpenTransaction>,
@@ -66,6 +68,7 @@ pub(crate) fn collect(
         }
         respond(response);
     });
+
     let open = Arc::new(open);
     for (partition, part) in partitions.into_iter().zip(parts) {
         let open = open.clone();
@@ -77,14 +80,16 @@ pub(crate) fn collect(
 
 fn judge(transactions: &Transactions, open: &[OpenTransaction]) -> Vec<Verdict> {
     let mut by_producer: BTreeMap<i64, Option<&Transaction>> =
-        open.iter().map(|one| (one.producer_id, None)).collect();
+        open.iter().map(|transaction| (transaction.producer_id, None)).collect();
     for (_, transaction) in transactions.iter() {
         for id in [transaction.producer.id, transaction.previous_id] {
             by_producer.entry(id.0).and_modify(|found| *found = Some(transaction));
         }
     }
-    let verdict = |one: &OpenTransaction| {
-        by_producer[&one.producer_id].map_or(Verdict::Denied, |found| Verdict::of(found, one))
+
+    let verdict = |open_transaction: &OpenTransaction| {
+        by_producer[&open_transaction.producer_id]
+            .map_or(Verdict::Denied, |found| Verdict::of(found, open_transaction))
     };
     open.iter().map(verdict).collect()
 }

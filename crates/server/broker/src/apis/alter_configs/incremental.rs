@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs (44).
+//! IncrementalAlterConfigs: sets, deletes, appends to and subtracts from single configs of a resource.
 
 use base::refusal::told;
 use metadata::controller::{ControllerReply, ControllerRequestBody};
@@ -22,10 +22,13 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let local_results = preprocess_all(&call, &request);
     let rows: Vec<_> = request.resources.iter().zip(&local_results).map(row).collect();
     retain_forwarded(&mut request.resources, &local_results);
+
     if request.resources.is_empty() {
-        return call.answer(&IncrementalAlterConfigsResponse { responses: rows, ..Default::default() });
+        return call
+            .send_response(&IncrementalAlterConfigsResponse { responses: rows, ..Default::default() });
     }
-    call.decide(ControllerRequestBody::IncrementalAlterConfigs(request), move |result| {
+
+    call.forward_to_controller(ControllerRequestBody::IncrementalAlterConfigs(request), move |result| {
         let controller_results = match result {
             Ok(ControllerReply::IncrementalAlterConfigs(response)) => Ok(response.responses),
             Ok(other) => return Err(other),
@@ -41,8 +44,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 /// Returns each resource's local result, or `None` for a resource that goes to the controller.
 fn preprocess_all(call: &Call<'_>, request: &IncrementalAlterConfigsRequest) -> Vec<Option<Outcome>> {
     let key = |resource: &AlterConfigsResource| (resource.resource_type, resource.resource_name.clone());
-    let (rights, mut occurrences) = (call.rights(), std::collections::BTreeMap::<_, usize>::new());
-    request.resources.iter().for_each(|resource| *occurrences.entry(key(resource)).or_default() += 1);
+    let rights = call.rights();
+    let mut occurrences = std::collections::BTreeMap::<_, usize>::new();
+    for resource in &request.resources {
+        *occurrences.entry(key(resource)).or_default() += 1;
+    }
+
     let check = |resource: &AlterConfigsResource| {
         if let Err(denial) =
             rights.configs(Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
@@ -73,6 +80,7 @@ fn preprocess_resource(
         name: &resource.resource_name,
         changes: changes.collect(),
     };
+
     preprocess::check_keys(&resource_changes.changes)?;
     match ResourceType::from_number(resource_changes.kind) {
         Some(ResourceType::Broker) => preprocess::check_broker(call, &resource_changes)?,

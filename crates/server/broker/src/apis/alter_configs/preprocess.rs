@@ -48,6 +48,7 @@ pub(super) fn check_keys(changes: &[ConfigChange<'_>]) -> Outcome {
     if !changes.iter().all(|change| seen.insert(change.name)) {
         return Err(invalid("Error due to duplicate config keys"));
     }
+
     let without_value = changes.iter().filter(|change| change.operation != DELETE && change.value.is_none());
     let without_value: Vec<_> = without_value.map(|change| change.name).collect();
     if without_value.is_empty() {
@@ -72,6 +73,7 @@ pub(super) fn check_broker(call: &Call<'_>, resource: &ResourceChanges<'_>) -> O
         broker.image().visible_config(&Resource { kind: ResourceType::Broker, name: resource.name.into() });
     let mut proposed: Properties =
         overrides.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect();
+
     if let Some(unknown) =
         resource.changes.iter().find(|change| !(SET..=SUBTRACT).contains(&change.operation))
     {
@@ -92,6 +94,8 @@ pub(super) fn check_broker_replacement(call: &Call<'_>, resource: &ResourceChang
     check_proposed(broker, resource.name, &proposed, scope)
 }
 
+/// Checks the dynamic configs that the broker resource `name` would have after the change. This node can check them
+/// against its own static configs only if they apply to it. For another node, it checks the values alone.
 fn check_proposed(broker: &Broker, name: &str, proposed: &Properties, scope: Scope) -> Outcome {
     warn_of_unknown_added(broker, name, proposed);
     let checked = if scope == Scope::AllBrokers || name.parse() == Ok(broker.node().0) {
@@ -108,7 +112,8 @@ fn check_proposed(broker: &Broker, name: &str, proposed: &Properties, scope: Sco
     checked.map_err(|error: ConfigError| invalid(error.to_string()))
 }
 
-/// Kafka stores unknown configs for its plugins. No plugin reads one that starts with `ottla.`, so it has no effect.
+/// Logs each new config that starts with `ottla.` and is unknown. Unknown configs are accepted, because Kafka stores
+/// them for its plugins, but no plugin reads these.
 fn warn_of_unknown_added(broker: &Broker, name: &str, proposed: &Properties) {
     let current = broker.image().config(&Resource::broker(name));
     let unknown = proposed.keys().filter(|key| {
@@ -122,7 +127,8 @@ fn warn_of_unknown_added(broker: &Broker, name: &str, proposed: &Properties) {
     }
 }
 
-/// A controller does not know another broker's directories, so it can only uncordon them.
+/// Refuses to add entries to `cordoned.log.dirs`. A controller does not know another broker's directories, so it can
+/// only uncordon them.
 fn check_cordoned_not_added(broker: &Broker, name: &str, proposed: &Properties) -> Outcome {
     const CORDONED: &str = "cordoned.log.dirs";
     let current = broker.image().config(&Resource::broker(name));
@@ -147,6 +153,7 @@ fn scope(call: &Call<'_>, name: &str) -> Result<Scope, Refusal> {
     }
 }
 
+/// Applies one SET, DELETE, APPEND or SUBTRACT operation to the proposed configs.
 fn apply(proposed: &mut Properties, change: &ConfigChange<'_>) -> Outcome {
     let value = change.value.unwrap_or_default();
     match change.operation {
@@ -161,6 +168,7 @@ fn apply(proposed: &mut Properties, change: &ConfigChange<'_>) -> Outcome {
                 let word = if operation == APPEND { "append" } else { "subtract" };
                 return refuse(format!("Config value {word} is not allowed for config key: {}", change.name));
             }
+
             let default = || definition.default_value().map(|value| value.to_string());
             let old = proposed.get(change.name).cloned().or_else(default).unwrap_or_default();
             let mut entries: Vec<&str> = old.split(',').filter(|entry| !entry.is_empty()).collect();
@@ -213,6 +221,7 @@ pub(super) fn alter_loggers(broker: &Broker, resource: &ResourceChanges<'_>, val
             }
         }
     }
+
     if !validate_only {
         loggers.apply(changes);
     }

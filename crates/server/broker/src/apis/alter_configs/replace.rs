@@ -1,4 +1,4 @@
-//! AlterConfigs (33): replaces all dynamic configs of a resource.
+//! AlterConfigs: replaces all dynamic configs of a resource.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +19,12 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let local_results = preprocess_all(&call, &request)?;
     let rows: Vec<_> = request.resources.iter().zip(&local_results).map(row).collect();
     retain_forwarded(&mut request.resources, &local_results);
+
     if request.resources.is_empty() {
-        return call.answer(&AlterConfigsResponse { responses: rows, ..Default::default() });
+        return call.send_response(&AlterConfigsResponse { responses: rows, ..Default::default() });
     }
-    call.decide(ControllerRequestBody::AlterConfigs(request), move |result| {
+
+    call.forward_to_controller(ControllerRequestBody::AlterConfigs(request), move |result| {
         let controller_results = match result {
             Ok(ControllerReply::AlterConfigs(response)) => Ok(response.responses),
             Ok(other) => return Err(other),
@@ -46,6 +48,7 @@ fn preprocess_all(call: &Call<'_>, request: &AlterConfigsRequest) -> Result<Vec<
             return Err(Close(format!("AlterConfigs names {} twice", resource.resource_name)));
         }
     }
+
     let rights = call.rights();
     let check = |resource: &AlterConfigsResource| {
         rights
@@ -65,6 +68,7 @@ fn preprocess_resource(call: &Call<'_>, resource: &AlterConfigsResource) -> Outc
         name: &resource.resource_name,
         changes: changes.collect(),
     };
+
     preprocess::check_keys(&resource_changes.changes)?;
     match ResourceType::from_number(resource_changes.kind) {
         Some(ResourceType::Broker) => preprocess::check_broker_replacement(call, &resource_changes),

@@ -1,4 +1,4 @@
-//! Decides what happens to the batch of one partition of a Produce request. It changes nothing.
+//! Decides what happens to the batch of one partition of a Produce request. The decision has no side effects.
 
 #[cfg(test)]
 mod tests;
@@ -37,7 +37,7 @@ pub(super) struct RequestFacts<'a> {
     pub(super) context: &'a RequestContext,
     pub(super) rights: &'a Rights,
     pub(super) transactional_id: Option<&'a Arc<str>>,
-    /// `None` if the value is invalid.
+    /// The request's `acks`, or `None` if the value is invalid.
     pub(super) acks: Option<Acks>,
     /// The error of a malformed batch that every partition gets.
     pub(super) error: Option<&'a Refused>,
@@ -45,11 +45,11 @@ pub(super) struct RequestFacts<'a> {
 
 /// What all partitions of one topic in a request share.
 pub(super) struct TopicFacts {
-    /// An error if the topic is unknown, or the producer may not write to it.
+    /// The topic's id, or an error if the topic is unknown or the producer may not write to it.
     pub(super) id: Result<TopicId, ErrorCode>,
-    /// The ACLs forbid the write.
+    /// Whether the ACLs forbid the write.
     pub(super) is_denied: bool,
-    /// Present if the topic has schema validation.
+    /// The topic's schema validation, if it has any.
     pub(super) schema_check: Option<Arc<CheckedTopic>>,
 }
 
@@ -57,9 +57,9 @@ pub(super) struct TopicFacts {
 pub(super) enum Admission<'a> {
     /// The partition's response has this error.
     Refuse(AppendRefusal),
-    /// It waits for the schema validation of this topic.
+    /// The batch waits for the schema validation of this topic.
     Hold(ValidatedBatch, &'a Arc<CheckedTopic>),
-    /// It goes to its shard.
+    /// The batch goes to its partition's shard.
     Submit(ValidatedBatch),
 }
 
@@ -93,17 +93,20 @@ fn validate(
     let Some(requested_acks) = request.acks else {
         return Err(AppendRefusal::of(ErrorCode::INVALID_REQUIRED_ACKS));
     };
+
     let topic_id = topic.id.map_err(AppendRefusal::of)?;
     let handle = request.broker.led(topic_id, PartitionIndex(data.index)).map_err(AppendRefusal::of)?;
     let is_internal = Broker::is_internal(&handle.shared.topic);
     if is_internal && request.context.header.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(AppendRefusal::of(ErrorCode::INVALID_TOPIC_EXCEPTION));
     }
+
     let Some(Piece::Memory(batch)) = data.records else {
         return Err(AppendRefusal::new(ErrorCode::INVALID_RECORD, "the partition has no records"));
     };
     let header = only_batch(&batch, request.context.header.api_version)
         .map_err(|refused| AppendRefusal::from(*refused))?;
+
     let verification = match (header.attributes().is_transactional(), request.transactional_id) {
         (false, _) => None,
         (true, None) => return Err(AppendRefusal::of(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)),
@@ -112,9 +115,11 @@ fn validate(
             new_verification(request, &handle, id.clone(), producer, header.base_sequence())
         }
     };
+
     let records = header.record_count();
     let is_relayed = handle.shared.is_relayed();
-    // Otherwise each leader change would lose the acknowledged records of an interval.
+    // A partition that replicates through the object store treats acks=1 as acks=all. Otherwise each leader change
+    // would lose the acknowledged records of one upload interval.
     let acks = if is_relayed && requested_acks == Acks::Leader { Acks::All } else { requested_acks };
     Ok(ValidatedBatch { handle, batch, verification, records, acks, is_relayed })
 }
@@ -133,16 +138,17 @@ fn new_verification(
     if !adds && !request.broker.config().transaction_partition_verification_enable {
         return None;
     }
+
     let partition = (handle.shared.topic.clone(), handle.shared.index.0);
     let add_partition = AddPartitionRequest { id, producer, partition, adds };
     let (broker, shard, slot) = (request.broker.clone(), handle.shard.clone(), handle.slot);
-    let ask = Box::new(move || {
+    let send_request = Box::new(move || {
         let on_response = Box::new(move |code| {
             shard.submit_one(Op::Verified(slot, producer, verification_result(code, version)));
         });
         add_partition.send(&broker, on_response);
     });
-    Some(Verification { producer, base_sequence, begins_at_zero: adds, ask })
+    Some(Verification { producer, base_sequence, begins_at_zero: adds, send_request })
 }
 
 /// Maps the transaction coordinator's verification result to the error that the producer gets.
@@ -161,7 +167,7 @@ fn verification_result(code: ErrorCode, version: i16) -> VerificationResult {
             let message = "Partition was not added to the transaction";
             Err(AppendRefusal::new(ErrorCode::INVALID_TXN_STATE, message))
         }
-        // Reported as NOT_ENOUGH_REPLICAS, which clients retry without refreshing metadata.
+        // These errors are reported as NOT_ENOUGH_REPLICAS, which clients retry without refreshing metadata.
         ErrorCode::NETWORK_EXCEPTION
         | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
         | ErrorCode::COORDINATOR_NOT_AVAILABLE

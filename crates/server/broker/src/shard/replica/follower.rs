@@ -82,7 +82,7 @@ pub trait FollowListener: Send + Sync {
 pub struct OnFollowed {
     /// The listener of the whole response.
     pub listener: Arc<dyn FollowListener>,
-    /// The partition's position in it.
+    /// The partition's position in the response.
     pub position: usize,
 }
 
@@ -111,6 +111,7 @@ impl HostedReplica {
         if self.leader_and_isr.leads() || self.leader_and_isr.epoch != epoch || self.log.is_offline() {
             return on_followed.report(Followed::Refused);
         }
+
         let followed = match follow {
             Follow::Append { batches, high_watermark, log_start } => {
                 self.replicate(batches, high_watermark, log_start, &on_followed, now)
@@ -135,6 +136,7 @@ impl HostedReplica {
                 .map(|()| Followed::Truncated)
             }
         };
+
         match followed {
             Ok(followed) => {
                 // If a response lists a partition twice, the first result is reported now, so that none is lost.
@@ -149,6 +151,7 @@ impl HostedReplica {
         }
     }
 
+    /// Appends the leader's batches, and follows its high watermark and log start offset.
     fn replicate(
         &mut self,
         batches: Bytes,
@@ -162,7 +165,8 @@ impl HostedReplica {
         {
             return Ok(followed);
         }
-        // Without space the log start still advances, which frees some.
+
+        // Without space, the batches are not appended, but the log start offset still advances, which frees some.
         let has_space = batches.is_empty() || self.dir.admits(batches.len(), self.is_internal);
         let must_sync = has_space && self.is_internal && self.shared.is_of_durable_transaction(&batches);
         let is_moved = has_space && self.log.begin_with(&batches, now)?;
@@ -178,6 +182,7 @@ impl HostedReplica {
         if must_sync {
             self.sync_end = self.ends().log_end;
         }
+
         let committed = high_watermark.min(self.ends().log_end);
         if committed > self.ends().high_watermark {
             self.commit(committed);
@@ -186,6 +191,7 @@ impl HostedReplica {
             // The first batch has brought deleted records back. The next Fetch may put this replica in the ISR.
             self.log.restore_log_start(log_start.min(self.ends().high_watermark))?;
         }
+
         let ends = self.ends();
         if ends.log_end >= high_watermark && self.shared.advance_repair(Repair::Refetching, Repair::Intact) {
             tracing::info!(partition = %self.log.topic_partition(), "the replica is repaired");
@@ -194,6 +200,7 @@ impl HostedReplica {
             self.log.request_log_start(log_start);
             self.awaits_log_start = Some(on_followed.listener.clone());
         }
+
         Ok(match (has_space, is_moved) {
             (false, _) => Followed::Refused,
             (true, true) => Followed::Truncated,
@@ -201,7 +208,8 @@ impl HostedReplica {
         })
     }
 
-    /// Returns `None` if there is nothing to truncate, so that the leader's response still applies.
+    /// Truncates a replica that is under repair. Returns `None` if there is nothing to truncate, so that the leader's
+    /// response still applies.
     fn truncate_for_repair(
         &mut self,
         offset: Offset,
@@ -210,7 +218,7 @@ impl HostedReplica {
     ) -> Result<Option<Followed>, Error> {
         let ends = self.ends();
         let lacks_oldest = offset < ends.local_log_start && of_leader.start < ends.local_log_start;
-        // The leader has compared the two logs, or it would have asked for a truncation.
+        // The two logs agree so far: the leader has compared them, and would otherwise have asked for a truncation.
         if lacks_oldest
             && self.known_high_watermark() <= of_leader.end
             && !self.shared.precedes_unclean_election()
@@ -220,6 +228,7 @@ impl HostedReplica {
             self.shared.advance_repair(Repair::Truncating(offset), Repair::Refetching);
             return Ok(Some(Followed::Truncated));
         }
+
         let followed = (offset < self.ends().log_end).then(|| self.truncate(offset, now)).transpose()?;
         if followed != Some(Followed::Refused) {
             self.shared.advance_repair(Repair::Truncating(offset), Repair::Refetching);
@@ -231,7 +240,8 @@ impl HostedReplica {
     pub(super) fn truncate(&mut self, offset: Offset, now: Now) -> Result<Followed, Error> {
         let offset = self.log.before_gap(offset)?;
         let (partition, high_watermark) = (self.shared.name(), self.known_high_watermark());
-        // A power loss leaves an old high watermark.
+        // After an unclean election any record may have been committed, because a power loss leaves an old high
+        // watermark.
         let committed_max =
             if self.shared.precedes_unclean_election() { self.ends().log_end } else { high_watermark };
         if offset.max(self.ends().log_start) >= committed_max {
@@ -241,6 +251,7 @@ impl HostedReplica {
             self.with_lowered_extent(Offset::ZERO, now, |this| this.log.truncate_to(offset, now))?;
             return Ok(Followed::Truncated);
         }
+
         if !self.dir.has_spare(self.log.quarantine_copy_bytes(offset)) {
             tracing::error!(%partition, %offset, "cannot truncate committed records: no disk space to quarantine them");
             return Ok(Followed::Refused);

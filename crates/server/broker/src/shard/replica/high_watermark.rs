@@ -1,5 +1,5 @@
-//! Advances a leader's high watermark. It does not advance while the ISR in the metadata is smaller than
-//! `min.insync.replicas`, which is capped at the number of replicas.
+//! Advances a leader's high watermark. The high watermark does not advance while the ISR in the metadata is smaller
+//! than `min.insync.replicas`, which is capped at the number of replicas.
 //!
 //! Invariant: a leader advances the high watermark only to an offset that its own log and the last recorded
 //! fetch offset of every follower in the maximal ISR have reached. The maximal ISR is the ISR in the

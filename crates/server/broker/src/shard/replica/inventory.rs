@@ -1,7 +1,7 @@
-//! Keeps a replica's entry in the [`storage::inventory`] current. The entry records the log end offset, the
-//! size of the closed segments and the high watermark. The next startup uses it to detect data loss, but only
-//! after a clean shutdown or a process crash. It proves nothing after a power loss, because it is fsynced
-//! only at a clean shutdown.
+//! Keeps a replica's entry in the [`storage::inventory`] current. The entry records the log end offset, the size of
+//! the closed segments and the high watermark. The next startup uses the entry to detect data loss, but only after a
+//! clean shutdown or a process crash. The entry proves nothing after a power loss, because it is fsynced only at a
+//! clean shutdown.
 //!
 //! Invariants:
 //! - `HostedReplica::settle` writes the new log end offset to the entry, without an fsync, before it
@@ -35,7 +35,7 @@ pub(super) struct RecordedExtent {
 }
 
 impl RecordedExtent {
-    /// Differs from every real extent, so that the first update is written.
+    /// Returns an extent that differs from every real one, so that the first update is written.
     pub(super) fn unknown(shared: &PartitionShared) -> Self {
         let high_watermark = shared.inventory.get().map_or(Offset::ZERO, |(_, known)| *known);
         Self { extent: Extent::new(Offset::NONE, u64::MAX, high_watermark), segments: 0, due: None }
@@ -49,12 +49,15 @@ impl HostedReplica {
         self.recorded.extent.high_watermark.max(ends.high_watermark).min(ends.log_end)
     }
 
+    /// Writes the log's current extent to its inventory entry.
     pub(super) fn record_extent(&mut self, now: Now) -> Result<(), Error> {
         let (before, reader) = (self.recorded.extent, self.shared.reader());
         let segments = reader.segment_count();
         let has_rolled = std::mem::replace(&mut self.recorded.segments, segments) != segments;
         let closed_bytes = if has_rolled { reader.closed_bytes() } else { before.closed_bytes };
         let extent = Extent::new(self.log.ends().log_end, closed_bytes, self.known_high_watermark());
+
+        // If only the high watermark has moved, the write is delayed.
         if extent != before && (extent.log_end, closed_bytes) == (before.log_end, before.closed_bytes) {
             let due = MonoTime(now.mono.0.next_multiple_of(HIGH_WATERMARK_DELAY_NS));
             if now.mono < *self.recorded.due.get_or_insert(due) {
@@ -64,7 +67,7 @@ impl HostedReplica {
         self.write_extent(extent)
     }
 
-    /// Writes a high watermark whose delay has passed. That needs no whole [`HostedReplica::settle`].
+    /// Writes a high watermark whose delay has passed, without the cost of a whole [`HostedReplica::settle`].
     pub(in crate::shard) fn record_delayed_high_watermark(&mut self, now: Now, effects: &mut Effects) {
         let is_due = self.recorded.due.is_some_and(|due| due <= now.mono);
         if is_due

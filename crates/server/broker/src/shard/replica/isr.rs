@@ -18,7 +18,7 @@ const STUCK_MS: i64 = 200;
 pub(super) struct RepeatedFetch {
     node: NodeId,
     offset: Offset,
-    /// `None` once it was reported.
+    /// When the batch at `offset` becomes suspect, or `None` once it was reported.
     suspect_at: Option<MonoTime>,
 }
 
@@ -39,18 +39,21 @@ impl HostedReplica {
             if is_behind && previous == Some(fetched.offset) {
                 self.on_repeated_fetch(fetched.node, fetched.offset, now);
             }
+
             if previous.is_some_and(|previous| fetched.offset < previous) {
-                // It may be a late request of another connection. The follower's current session would not report
-                // an idle partition again.
+                // An offset that goes back may come from a late request on another connection. The follower's current
+                // session would not report an idle partition again, so it is asked to.
                 self.shared.request_follower_positions();
             }
+
             self.followers.fetched(fetched, released, now);
             self.maybe_expand_isr();
         }
     }
 
-    /// A follower that stays at an offset may have rejected a corrupt batch, so the scrubber checks that one. A
-    /// single repeat is normal: the follower was at the log end offset when it last fetched.
+    /// Notes that a follower has fetched at the same offset again. A follower that stays at an offset may have
+    /// rejected a corrupt batch, so the scrubber checks that batch. A single repeat is normal: the follower was at the
+    /// log end offset when it last fetched.
     fn on_repeated_fetch(&mut self, node: NodeId, offset: Offset, now: Now) {
         match self.repeated_fetches.iter_mut().find(|first| (first.node, first.offset) == (node, offset)) {
             Some(first) => {
@@ -66,7 +69,7 @@ impl HostedReplica {
         }
     }
 
-    /// Handles a follower becoming active in the metadata. It may have caught up already, with its fetch now
+    /// Handles a follower becoming active in the metadata. The follower may have caught up already, with its fetch now
     /// parked.
     pub(in crate::shard) fn on_broker_active(&mut self, node: NodeId, epoch: BrokerEpoch) {
         if self.followers.is_alive(node, epoch) {
@@ -82,13 +85,14 @@ impl HostedReplica {
         self.expand_isr_without_rejected();
     }
 
-    /// Like [`HostedReplica::maybe_expand_isr`], but skips followers that the controller rejected. Two of
-    /// them would otherwise be proposed alternately without a backoff.
+    /// Like [`HostedReplica::maybe_expand_isr`], but skips followers that the controller rejected. Two such followers
+    /// would otherwise be proposed alternately without a backoff.
     fn expand_isr_without_rejected(&mut self) {
         let Role::Leader { in_sync, replicas } = &self.leader_and_isr.role else { return };
         if self.proposed_isr.is_some() || in_sync.len() == replicas.len() {
             return;
         }
+
         let committed = self.ends().high_watermark;
         let may_join = |node: &&NodeId| {
             !in_sync.contains(node)
@@ -113,6 +117,7 @@ impl HostedReplica {
         if self.proposed_isr.is_some() {
             return;
         }
+
         let released = self.released_end();
         let lags = |node: &NodeId| self.followers.lags(*node, released, self.leader_since, lag_ms, now);
         let (out, remaining): (Vec<_>, Vec<_>) = in_sync.iter().copied().partition(lags);
@@ -158,7 +163,7 @@ impl HostedReplica {
         assert!(self.leader_and_isr.leads(), "only a leader proposes an ISR");
         assert!(self.proposed_isr.is_none(), "at most one ISR change is proposed at a time");
         let epochs = in_sync.iter().map(|node| (*node, self.followers.epoch_of(*node))).collect();
-        self.alter_partition_manager.ask(InSyncChange {
+        self.alter_partition_manager.enqueue(InSyncChange {
             replica: self.shared.replica(),
             leader_epoch: self.leader_and_isr.epoch,
             partition_epoch: self.leader_and_isr.partition_epoch,

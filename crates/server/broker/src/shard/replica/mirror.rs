@@ -18,10 +18,10 @@ use crate::relay::Content;
 use crate::remote::Cut;
 use crate::shard::Effects;
 
-/// An operation of a mirror on a leader's log. Each can be repeated.
+/// An operation of a mirror on a leader's log. Each operation can safely be repeated.
 #[non_exhaustive]
 pub enum MirrorOp {
-    /// Restarts a log that ends below this offset there.
+    /// Restarts the log at this offset, if it ends below it.
     Begin(Offset),
     /// Quarantines the records from this offset on.
     Truncate(Offset),
@@ -42,15 +42,15 @@ pub enum MirrorOp {
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Mirrored {
-    /// The log was truncated or restarted. The checkpoints must be written before anything is appended.
+    /// Whether the log was truncated or restarted. The checkpoints must then be written before anything is appended.
     pub is_cut: bool,
-    /// A transaction has no marker yet.
+    /// Whether a transaction has no marker yet.
     pub has_open_transaction: bool,
-    /// Every in-sync replica has confirmed in this leader epoch that it has exactly this log.
+    /// Whether every in-sync replica has confirmed in this leader epoch that it has exactly this log.
     pub is_committed: bool,
-    /// So has every other replica.
+    /// Whether every replica, in sync or not, has confirmed that.
     pub is_on_all_replicas: bool,
-    /// `delete.retention.ms`.
+    /// The topic's `delete.retention.ms`.
     pub delete_retention_ms: i64,
 }
 
@@ -102,6 +102,7 @@ impl HostedReplica {
         if self.write_state().awaits_log_end_check() {
             return Err(MirrorError::Tiering("the log end is being compared with the store".to_owned()));
         }
+
         let is_cut = match op {
             MirrorOp::Begin(offset) => self.begin_copy(offset, now),
             MirrorOp::Truncate(offset) => self.truncate_copy(offset, now),
@@ -112,6 +113,7 @@ impl HostedReplica {
         if let Err(MirrorError::Storage(error)) = &is_cut {
             self.fail(error, effects);
         }
+
         let (end, Role::Leader { replicas, .. }) = (self.log.staged_end(), &self.leader_and_isr.role) else {
             unreachable!("it leads")
         };
@@ -138,19 +140,23 @@ impl HostedReplica {
     fn truncate_copy(&mut self, offset: Offset, now: Now) -> Result<bool, MirrorError> {
         self.log.write_staged(now)?;
         let ends = self.ends();
-        // Offset 0 stands for the whole log. Below any other, the source's history continues where this log has none.
+        // Offset 0 stands for the whole log. Any other offset is kept even if it is below the log start, because the
+        // source's history continues there, where this log has none.
         let offset = if offset == Offset::ZERO { ends.log_start } else { offset };
         if offset >= ends.log_end {
             // This only removes leader epochs without records.
             return Ok(self.log.truncate_to(ends.log_end, now).map(|()| false)?);
         }
-        // A new leader's high watermark may lag, and the records above it must be quarantined too.
+
+        // The high watermark is raised for the truncation, because a new leader's may lag, and the records above it
+        // must be quarantined too.
         self.log.set_high_watermark(ends.log_end);
         let truncated = self.truncate(offset, now);
         self.log.set_high_watermark(ends.high_watermark);
         if truncated? == Followed::Refused {
             return Err(MirrorError::NoSpace);
         }
+
         self.become_leader(now);
         self.shared.wake_all();
         Ok(true)
@@ -171,13 +177,14 @@ impl HostedReplica {
 
     fn append_copy(&mut self, batches: Bytes, log_start: Offset, now: Now) -> Result<bool, MirrorError> {
         let before = self.ends();
-        // This comes first, because it frees space.
+        // The log start offset advances first, because that frees space.
         if log_start.min(before.high_watermark) > before.log_start {
             self.log.advance_log_start(log_start.min(before.high_watermark))?;
             self.shared
                 .note_deletion_from(before.log_start, || "the mirror's source has deleted them".to_owned());
             self.shared.wake_all();
         }
+
         if batches.is_empty() {
             return Ok(false);
         }
@@ -187,6 +194,7 @@ impl HostedReplica {
         if !self.dir.admits(batches.len(), false) {
             return Err(MirrorError::NoSpace);
         }
+
         let is_moved = self.log.begin_with(&batches, now)?;
         self.stage_unchanged(LeaderEpoch(self.leader_and_isr.epoch.0 - 1), batches, now)?;
         if is_moved {
@@ -212,8 +220,10 @@ impl HostedReplica {
             .map_err(|refusal| MirrorError::Invalid(refusal.reason))
     }
 
+    /// Stages the abort markers of [`MirrorOp::EndProducers`].
     fn end_producers(&mut self, skipped: &Range<i64>, now: Now) -> Result<(), MirrorError> {
-        let (mut markers, mut offset) = (Vec::new(), self.log.staged_end());
+        let mut markers = Vec::new();
+        let mut offset = self.log.staged_end();
         for (id, entry) in self.log.producers().entries() {
             for epoch in marker_epochs(entry, !skipped.contains(&id.0)) {
                 let marker = end_txn_batch(
@@ -230,6 +240,7 @@ impl HostedReplica {
                 offset = offset.next();
             }
         }
+
         if markers.is_empty() {
             Ok(())
         } else {

@@ -12,7 +12,7 @@ const SAMPLE_BYTES: u64 = 4 << 20;
 const AHEAD_MS: u64 = 8000;
 /// Blocks that are unused after this long are released.
 const LIFETIME_MS: i64 = 30_000;
-/// A preallocation is at most this many times the sample, so that a short burst reserves little.
+/// A preallocation is at most this many times the sampled bytes, so that a short burst reserves little.
 const GROWTH_MAX: u64 = 8;
 /// More is allocated when this much is left.
 const LOW_BYTES: u64 = 1 << 20;
@@ -64,10 +64,12 @@ impl HostedReplica {
             self.log.release_preallocation();
             self.preallocation.reservation = None;
         }
+
         let wanted = self.wanted_preallocation(now).min(self.log.preallocatable_bytes());
         if wanted == 0 {
             return;
         }
+
         self.preallocation.sample = self.sample(now);
         // The earlier blocks are nearly used up, and no longer count against the budget.
         self.preallocation.reservation = None;
@@ -83,7 +85,8 @@ impl HostedReplica {
         }
     }
 
-    /// On a full disk, this includes the blocks that the file system has added by itself.
+    /// Returns whether preallocated blocks must be released. On a full disk, this includes the blocks that the file
+    /// system has preallocated unasked.
     pub(super) fn has_blocks_to_release(&self, now: Now) -> bool {
         self.must_release_preallocation(now) || (self.dir.is_full() && self.log.may_have_unused_blocks())
     }
@@ -94,7 +97,7 @@ impl HostedReplica {
 
     fn wanted_preallocation(&mut self, now: Now) -> u64 {
         let sample = self.sample(now);
-        // A log that has moved to another directory counts from 0 again.
+        // The difference is absolute, because a log that has moved to another directory counts from 0 again.
         let is_measured =
             sample.appended_bytes.abs_diff(self.preallocation.sample.appended_bytes) >= SAMPLE_BYTES;
         if !is_measured
@@ -104,6 +107,7 @@ impl HostedReplica {
         {
             return 0;
         }
+
         let wanted = self.preallocation.sample.wanted_bytes(sample);
         if wanted == 0 {
             self.preallocation.sample = sample;

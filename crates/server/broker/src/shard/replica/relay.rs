@@ -9,7 +9,8 @@ use super::HostedReplica;
 use crate::relay::{Available, Content, RelayedLog, TIMEOUT_MS};
 
 impl HostedReplica {
-    /// Follows the role, the leader epoch and the topic's mode. The caller wakes the followers.
+    /// Opens or closes the relayed log, to match the role, the leader epoch and the topic's mode. The caller wakes the
+    /// followers.
     pub(super) fn update_relay(&mut self) {
         let state = &self.leader_and_isr;
         let wanted_epoch = (state.leads() && state.is_relayed).then_some(state.epoch);
@@ -31,7 +32,7 @@ impl HostedReplica {
         }
     }
 
-    /// Returns the end of what every follower may fetch. One that has reached it is caught up.
+    /// Returns the end of what every follower may fetch. A follower that has reached this offset is caught up.
     pub(super) fn released_end(&self) -> Offset {
         match &self.relayed {
             Some(log) => log.released(),

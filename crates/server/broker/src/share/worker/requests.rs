@@ -31,7 +31,7 @@ use crate::share::partition_persistence::Delivery;
 use crate::share::read::ShareRead;
 use crate::share::request::{Fetch, ShareRequest, ShareResponse};
 
-/// How long acknowledgements wait for the share coordinator. It is below the clients' request timeout.
+/// How long acknowledgements wait for the share coordinator. This is below the clients' request timeout.
 const ACKNOWLEDGE_TIMEOUT_MS: i64 = 15_000;
 
 pub(super) struct PendingRequest {
@@ -39,7 +39,7 @@ pub(super) struct PendingRequest {
     response: Result<ShareResponse, ErrorCode>,
     /// The partitions whose acknowledgements are not stored yet.
     unconfirmed: BTreeSet<TopicIdPartition>,
-    /// The share partitions whose records it waits for.
+    /// The share partitions whose records the request waits for.
     fetching: Vec<Key>,
     /// When the fetch stops waiting for records.
     deadline: MonoTime,
@@ -57,6 +57,7 @@ impl ShareRequest {
 }
 
 impl ShareWorker {
+    /// Starts a request: checks its session and applies its acknowledgements. The fetch starts once those are stored.
     pub(super) fn begin(&mut self, broker: &Broker, mut request: ShareRequest, now: Now) {
         let id = self.take_id();
         let deadline = now.mono.plus_ms(request.fetch.as_ref().map_or(0, |fetch| fetch.max_wait_ms).into());
@@ -73,12 +74,14 @@ impl ShareWorker {
             deadline,
             timer: None,
         };
+
         let response = match &mut pending.response {
             Ok(response) => response,
             // The delay keeps clients from retrying in a tight loop.
             Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED) => return self.park(id, pending, deadline),
             Err(_) => return (pending.request.on_response)(pending.response),
         };
+
         let request = &pending.request;
         for (partition, batches) in partitions {
             if request.fetch.is_some() && batches.as_ref().is_ok_and(Vec::is_empty) {
@@ -87,12 +90,16 @@ impl ShareWorker {
             let result = batches
                 .map_err(Refusal::of)
                 .and_then(|batches| self.acknowledge(broker, id, request, partition, &batches, now));
-            pending.unconfirmed.extend((result == Ok(true)).then_some(partition));
+            if result == Ok(true) {
+                pending.unconfirmed.insert(partition);
+            }
             response.partitions.entry(partition).or_default().acknowledge_error = result.err();
         }
+
         if request.session_epoch == FINAL_EPOCH {
             self.close_session(&request.session(), now);
         }
+
         if pending.unconfirmed.is_empty() {
             return self.start_fetch(broker, id, pending, now);
         }
@@ -112,9 +119,10 @@ impl ShareWorker {
         if !pending.unconfirmed.remove(&partition) {
             return;
         }
-        pending.response.iter_mut().for_each(|response| {
-            response.partitions.entry(partition).or_default().acknowledge_error = error.clone()
-        });
+
+        if let Ok(response) = &mut pending.response {
+            response.partitions.entry(partition).or_default().acknowledge_error = error;
+        }
         if pending.unconfirmed.is_empty()
             && let Some(pending) = self.take(id)
         {
@@ -160,6 +168,7 @@ impl ShareWorker {
             }
             _ => false,
         };
+
         self.pending.insert(id, pending);
         if (is_done || is_expired)
             && let Some(pending) = self.take(id)
@@ -187,6 +196,7 @@ impl ShareWorker {
                 delivery.fetches.remove(&id);
             }
         }
+
         // Without a session, nothing else would drop deliveries that only this fetch kept.
         if self.sessions.get_mut(&pending.request.session()).is_none() {
             self.changed.extend(pending.fetching.iter().cloned());
@@ -194,6 +204,7 @@ impl ShareWorker {
         Some(pending)
     }
 
+    /// Opens or advances the request's share session, and applies the partitions that the request adds and forgets.
     fn enter_session(&mut self, broker: &Broker, request: &ShareRequest) -> Result<(), ErrorCode> {
         let key = request.session();
         let session = match (request.session_epoch, &request.fetch) {
@@ -210,11 +221,11 @@ impl ShareWorker {
             }
             (epoch, _) => self.sessions.advance(&key, epoch)?,
         };
+
         if let Some(fetch) = request.fetch.as_ref().filter(|_| request.session_epoch != FINAL_EPOCH) {
-            request
-                .partitions
-                .keys()
-                .for_each(|partition| _ = session.partitions.entry(*partition).or_insert(true));
+            for partition in request.partitions.keys() {
+                session.partitions.entry(*partition).or_insert(true);
+            }
             let forgotten =
                 fetch.forgotten.iter().filter(|partition| session.partitions.remove(partition).is_some());
             self.changed.extend(forgotten.map(|partition| request.key(*partition)));
@@ -232,6 +243,7 @@ impl ShareWorker {
             delivery.partition.iter_mut().for_each(|partition| partition.release_member(member, now.mono));
             self.touched.insert(key.clone());
         }
+
         // A member that got SHARE_SESSION_LIMIT_REACHED can now retry.
         let refused = self.pending.iter().find(|(_, pending)| pending.response.is_err()).map(|(id, _)| *id);
         if let Some(pending) = refused.and_then(|id| self.take(id)) {
@@ -239,7 +251,7 @@ impl ShareWorker {
         }
     }
 
-    /// Returns whether the request must wait for a write.
+    /// Applies one partition's acknowledgements. Returns whether the request must wait for a write of the state.
     fn acknowledge(
         &mut self,
         broker: &Broker,
@@ -258,6 +270,7 @@ impl ShareWorker {
         if batches.is_empty() {
             return Ok(false);
         }
+
         let (key, not_loaded) =
             (request.key(partition), || Refusal::of(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         let delivery = self.deliveries.get_mut(&key).ok_or_else(not_loaded)?;
@@ -282,10 +295,12 @@ impl ShareWorker {
         else {
             return self.respond(pending);
         };
+
         let mut partitions: Vec<TopicIdPartition> = session.partitions.keys().copied().collect();
         // `max_records` and `max_bytes` favor the first partition, so the order rotates with each request.
         let first = usize::try_from(request.session_epoch).unwrap_or(0) % partitions.len().max(1);
         partitions.rotate_left(first);
+
         let mut has_moved = false;
         for partition in partitions {
             let key = request.key(partition);
@@ -305,6 +320,7 @@ impl ShareWorker {
                 }
             }
         }
+
         if has_moved || pending.fetching.is_empty() {
             pending.deadline = now.mono;
         }
@@ -313,6 +329,7 @@ impl ShareWorker {
         self.poll(broker, id, now);
     }
 
+    /// Returns the delivery of a share partition, and starts to load it if there is none.
     fn delivery(&mut self, broker: &Broker, key: &Key) -> Result<&mut Delivery, ErrorCode> {
         if !self.deliveries.contains_key(key) {
             let (handle, settings) =
@@ -330,7 +347,7 @@ impl ShareWorker {
         self.deliveries.get_mut(key).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)
     }
 
-    /// Fills the response with records and errors. Returns whether it has any.
+    /// Fills the response with records and errors. Returns whether the response has any.
     fn acquire(
         &mut self,
         broker: &Broker,
@@ -340,19 +357,26 @@ impl ShareWorker {
         is_expired: bool,
         now: Now,
     ) -> bool {
-        // Another broker may lead by now, and its members may have completed these records.
+        // Nothing is acquired once this broker's session has expired: another broker may lead by now, and its members
+        // may have completed these records.
         let session_ms = broker.config().broker_session_timeout_ms.into();
         if broker.controller().last_heartbeat().is_some_and(|at| at.plus_ms(session_ms) < now.mono) {
             // Waiting for the deadline keeps clients from retrying in a tight loop.
             let is_over = is_expired
-                || keys.iter().filter_map(|key| self.deliveries.get(key)).any(|one| one.failure.is_some());
+                || keys
+                    .iter()
+                    .filter_map(|key| self.deliveries.get(key))
+                    .any(|delivery| delivery.failure.is_some());
             for key in keys.iter().filter(|_| is_over) {
                 response.partitions.entry(key.topic_partition()).or_default().fetch_error =
                     Some(Refusal::of(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             return is_over;
         }
-        let (mut has_failure, mut available_bytes) = (false, 0);
+
+        // Nothing is acquired before `min_bytes` are available or the deadline has passed.
+        let mut has_failure = false;
+        let mut available_bytes = 0;
         for key in keys {
             let Some(delivery) = self.deliveries.get_mut(key) else { continue };
             delivery.watch_log();
@@ -368,8 +392,25 @@ impl ShareWorker {
         if fetch.min_bytes > 1 && !is_expired && available_bytes < fetch.min_bytes as u64 {
             return has_failure;
         }
-        let (mut records_left, mut bytes_left) = (i64::from(fetch.max_records), fetch.max_bytes as usize);
+
+        let has_records_or_errors = self.acquire_records(broker, (request, fetch), keys, response, now);
+        has_failure || has_records_or_errors
+    }
+
+    /// Acquires records from each partition in turn, within the fetch's limits. Returns whether that has added records
+    /// or an error to the response.
+    fn acquire_records(
+        &mut self,
+        broker: &Broker,
+        (request, fetch): (&ShareRequest, &Fetch),
+        keys: &[Key],
+        response: &mut ShareResponse,
+        now: Now,
+    ) -> bool {
+        let mut records_left = i64::from(fetch.max_records);
+        let mut bytes_left = fetch.max_bytes as usize;
         let mut is_empty = true;
+        let mut has_failure = false;
         for key in keys {
             let Some(delivery) = self
                 .deliveries
@@ -381,27 +422,31 @@ impl ShareWorker {
             delivery.advance(now);
             self.changed.insert(key.clone());
             let Some(partition) = &mut delivery.partition else { continue };
-            let (before, mut acquisition) = (
-                partition.next_offset(0),
-                Acquisition::new(
-                    request.member.id.clone(),
-                    records_left,
-                    fetch.is_exact,
-                    fetch.batch_size.into(),
-                ),
+
+            let before = partition.next_offset(0);
+            let mut acquisition = Acquisition::new(
+                request.member.id.clone(),
+                records_left,
+                fetch.is_exact,
+                fetch.batch_size.into(),
             );
             let read =
                 ShareRead { log: &delivery.log, partition, decompressors: &mut self.decompressors, now }
                     .acquire(&mut acquisition, bytes_left, is_empty);
+
             match read {
                 Ok(Some(records)) => {
                     let traffic = broker.metrics().traffic_of(&delivery.log);
                     traffic.fetches.fetch_add(1, Relaxed);
                     traffic.bytes_out.fetch_add(records.len() as u64, Relaxed);
-                    (records_left, bytes_left, is_empty) =
-                        (acquisition.records_left(), bytes_left.saturating_sub(records.len()), false);
+
+                    records_left = acquisition.records_left();
+                    bytes_left = bytes_left.saturating_sub(records.len());
+                    is_empty = false;
+
                     let result = response.partitions.entry(key.topic_partition()).or_default();
-                    (result.records, result.acquired) = (records, acquisition.finish());
+                    result.records = records;
+                    result.acquired = acquisition.finish();
                 }
                 // Every record that was read was skipped or delayed. The next run continues, after the other
                 // events.
