@@ -41,7 +41,7 @@ pub use send_future::Delivery;
 use crate::boxed::BoxFuture;
 use crate::cluster::{Cluster, Topic};
 use crate::error::{Error, Result};
-use crate::random::Random;
+use crate::random::new_rng;
 use crate::record::{Record, RecordMetadata};
 use accumulator::{AccumulatorSettings, RecordAccumulator};
 pub use batch::BatchObserver;
@@ -132,7 +132,7 @@ impl Producer {
             };
             let memory_limit = options.buffer_memory.min(Semaphore::MAX_PERMITS);
             let shared = Arc::new(Shared {
-                accumulator: Mutex::new(RecordAccumulator::new(settings, Random::new())),
+                accumulator: Mutex::new(RecordAccumulator::new(settings, new_rng())),
                 memory: Semaphore::new(memory_limit),
                 memory_limit,
                 memory_waiters: AtomicUsize::new(0),

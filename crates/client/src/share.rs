@@ -64,7 +64,7 @@ use crate::Secured;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::options::{MAX_DURATION, clamp};
-use crate::random::Random;
+use crate::random::new_member_id;
 use crate::record::{ConsumerRecord, TopicPartition};
 use acquired_records::Delivery;
 use fetcher::ShareFetchDriver;
@@ -140,7 +140,7 @@ impl ShareConsumer {
         options.client.clamp_durations();
         clamp([&mut options.fetch_max_wait]);
         let cluster = security.attach(options.client.clone()).connect().await?;
-        let member_id = Random::new().uuid().to_string();
+        let member_id = new_member_id();
         let state = Mutex::new(ShareConsumeState::new(options.clone(), member_id.clone(), cluster.backoff()));
         let shared = Arc::new(Shared { state, work: Notify::new(), arrived: Notify::new() });
         let (subscription, topics) = watch::channel(BTreeSet::new());

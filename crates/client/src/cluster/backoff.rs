@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::random::Random;
+use fastrand::Rng;
+
+use crate::random::new_rng;
 
 /// The backoff state of one series of attempts.
 #[derive(Clone, Debug)]
@@ -10,19 +12,22 @@ pub(crate) struct Backoff {
     first: Duration,
     max: Duration,
     failures: u32,
-    random: Random,
+    rng: Rng,
 }
 
 impl Backoff {
     pub(crate) fn new(first: Duration, max: Duration) -> Self {
-        Self { first, max, failures: 0, random: Random::new() }
+        Self { first, max, failures: 0, rng: new_rng() }
     }
 
     /// Records a failure and returns the time to wait before the next attempt.
     pub(crate) fn next(&mut self) -> Duration {
         let wait = self.first.saturating_mul(1 << self.failures.min(20)).min(self.max);
         self.failures += 1;
-        wait.mul_f64(self.random.jitter())
+
+        // The factor is from 0.8 to 1.2, as in Kafka.
+        let jitter = 0.8 + 0.4 * self.rng.f64();
+        wait.mul_f64(jitter)
     }
 
     /// Returns to the initial backoff after a success.

@@ -42,7 +42,7 @@ pub use rebalance_listener::{RebalanceListener, Told};
 use crate::cluster::Cluster;
 use crate::coordinator_lookup::{Coordinator, CoordinatorType};
 use crate::error::Result;
-use crate::random::Random;
+use crate::random::new_member_id;
 use classic::ClassicMember;
 use consumer_protocol::ConsumerMember;
 use member::Member;
@@ -95,7 +95,7 @@ impl Group {
             }
         };
         let member = if use_consumer_protocol {
-            let id = Random::new().uuid().to_string();
+            let id = new_member_id();
             Member::consumer(ConsumerMember::new(options.group.clone(), &options.client_rack, id))
         } else {
             let age = options.client.metadata_max_age;

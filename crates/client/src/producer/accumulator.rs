@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, PartitionIndex, ProducerEpoch};
+use fastrand::Rng;
 use tokio::time::Instant;
 use wire::compress::Compression;
 
@@ -31,7 +32,6 @@ use super::partitioner::{Candidate, StickyPartitioner, partition_of_key};
 use super::send_future::{BatchResult, Delivery};
 use crate::cluster::{Metadata, Topic};
 use crate::error::{Error, Result};
-use crate::random::Random;
 use crate::record::{Record, TopicPartition};
 use partition_queue::PartitionQueue;
 
@@ -65,7 +65,7 @@ pub(crate) struct RecordAccumulator {
     /// Results of the batches that are queued or in flight, in creation order.
     incomplete: BTreeMap<BatchId, Arc<BatchResult>>,
     serial: u64,
-    random: Random,
+    rng: Rng,
     flushing: usize,
     closed: Option<Error>,
 }
@@ -120,7 +120,7 @@ impl DrainResult {
 }
 
 impl RecordAccumulator {
-    pub(crate) fn new(settings: AccumulatorSettings, random: Random) -> Self {
+    pub(crate) fn new(settings: AccumulatorSettings, rng: Rng) -> Self {
         Self {
             settings,
             topics: HashMap::new(),
@@ -129,7 +129,7 @@ impl RecordAccumulator {
             producer: None,
             incomplete: BTreeMap::new(),
             serial: 0,
-            random,
+            rng,
             flushing: 0,
             closed: None,
         }
@@ -206,7 +206,7 @@ impl RecordAccumulator {
         let queues = self.topics.get_mut(&topic.name).expect("add_queues registered the topic");
         queues.sticky.limit_to(count);
         let (indexes, all) = (&queues.indexes, &self.queues);
-        Ok(queues.sticky.partition(&mut self.random, || candidates(topic, indexes, all)))
+        Ok(queues.sticky.partition(&mut self.rng, || candidates(topic, indexes, all)))
     }
 
     /// Removes the batches that are ready or expired at `now`, at most one ready batch per partition. The

@@ -5,8 +5,7 @@
 //! slow brokers receive less (KIP-480, KIP-794).
 
 use base::ids::PartitionIndex;
-
-use crate::random::Random;
+use fastrand::Rng;
 
 /// Returns Kafka's murmur2 hash of `bytes` (seed 0x9747b28c).
 pub fn murmur2(bytes: &[u8]) -> i32 {
@@ -41,10 +40,10 @@ impl StickyPartitioner {
     /// Returns the current partition. `candidates` is called only to switch, and must return at least one.
     pub(crate) fn partition(
         &mut self,
-        random: &mut Random,
+        rng: &mut Rng,
         candidates: impl FnOnce() -> Vec<Candidate>,
     ) -> PartitionIndex {
-        *self.current.get_or_insert_with(|| choose(&candidates(), random))
+        *self.current.get_or_insert_with(|| choose(&candidates(), rng))
     }
 
     /// Counts bytes appended to the current partition. Switches after `limit` bytes once a batch is full, so
@@ -70,10 +69,10 @@ impl StickyPartitioner {
 }
 
 /// Picks a partition at random, with weight `longest queue + 1 - own queue`.
-fn choose(candidates: &[Candidate], random: &mut Random) -> PartitionIndex {
+fn choose(candidates: &[Candidate], rng: &mut Rng) -> PartitionIndex {
     let longest = candidates.iter().map(|one| one.queued).max().unwrap_or(0);
     let weight = |one: &Candidate| longest + 1 - one.queued;
-    let mut point = random.below(candidates.iter().map(weight).sum());
+    let mut point = rng.usize(..candidates.iter().map(weight).sum::<usize>());
     for one in candidates {
         match point.checked_sub(weight(one)) {
             None => return one.partition,
@@ -116,11 +115,11 @@ mod tests {
     #[test]
     fn the_sticky_partition_switches_after_enough_bytes() {
         let mut sticky = StickyPartitioner::new();
-        let mut random = Random::from_seed(1);
+        let mut rng = Rng::with_seed(1);
         let candidates = || (0..50).map(|n| Candidate { partition: PartitionIndex(n), queued: 0 }).collect();
-        let first = sticky.partition(&mut random, candidates);
+        let first = sticky.partition(&mut rng, candidates);
         let mut steps = |sticky: &mut StickyPartitioner, bytes, full, expect_same: bool| {
-            let before = sticky.partition(&mut random, candidates);
+            let before = sticky.partition(&mut rng, candidates);
             sticky.appended(bytes, full, 100);
             assert_eq!(sticky.current == Some(before), expect_same, "{bytes} {full}");
         };
@@ -135,12 +134,12 @@ mod tests {
 
     #[test]
     fn the_choice_prefers_short_queues() {
-        let mut random = Random::from_seed(7);
+        let mut rng = Rng::with_seed(7);
         let candidates =
             [(0, 9), (1, 0), (2, 5)].map(|(n, queued)| Candidate { partition: PartitionIndex(n), queued });
         let mut counts = [0; 3];
         for _ in 0..16_000 {
-            counts[choose(&candidates, &mut random).0 as usize] += 1;
+            counts[choose(&candidates, &mut rng).0 as usize] += 1;
         }
         // Weights are 1, 10 and 5.
         assert!((900..1100).contains(&counts[0]), "{counts:?}");

@@ -43,7 +43,7 @@ impl Fixture {
             ..Default::default()
         });
         let start = Instant::now();
-        let mut accumulator = RecordAccumulator::new(settings, Random::from_seed(3));
+        let mut accumulator = RecordAccumulator::new(settings, Rng::with_seed(3));
         accumulator.set_producer_id(producer(0));
         Self { accumulator, metadata, now: start, start }
     }

@@ -90,14 +90,13 @@ fn cooperative_sticky_withholds_partitions_until_they_are_revoked() {
 
 #[test]
 fn sticky_stays_balanced_whatever_comes() {
-    let mut random = crate::random::Random::from_seed(7);
+    let mut rng = fastrand::Rng::with_seed(7);
     let partition_counts: PartitionCounts =
         [("x", 7), ("y", 4), ("z", 12)].map(|(topic, size)| (topic.into(), size)).into();
     let mut members: Vec<MemberSubscription> = Vec::new();
     for round in 0..300 {
-        if members.len() < 2 || (members.len() < 9 && random.below(2) == 0) {
-            let topics =
-                ["x", "y", "z"].into_iter().filter(|_| random.below(3) > 0).map(Into::into).collect();
+        if members.len() < 2 || (members.len() < 9 && rng.usize(..2) == 0) {
+            let topics = ["x", "y", "z"].into_iter().filter(|_| rng.usize(..3) > 0).map(Into::into).collect();
             members.push(MemberSubscription {
                 id: format!("{round}"),
                 topics,
@@ -105,7 +104,7 @@ fn sticky_stays_balanced_whatever_comes() {
                 ..MemberSubscription::default()
             });
         } else {
-            members.swap_remove(random.below(members.len()));
+            members.swap_remove(rng.usize(..members.len()));
         }
         let assignments = Assignor::Sticky.assign(&partition_counts, &members);
         let subscribers = |topic: &Arc<str>| members.iter().filter(|one| one.topics.contains(topic)).count();
