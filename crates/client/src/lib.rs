@@ -22,7 +22,7 @@
 //! ```
 //!
 //! To produce, [`producer`] picks a partition, an accumulator batches the records, and a sender task writes
-//! the batches to the leader's [`connection`]. To consume, a fetcher task keeps one fetch session per leader
+//! the batches to the leader's [`Connection`]. To consume, a fetcher task keeps one fetch session per leader
 //! and a bounded prefetch buffer for [`Consumer::poll`]. Waits end on a response, a record or a deadline.
 //!
 //! A record is reported as delivered only after the acknowledgement that [`Acks`] requires. With idempotence
@@ -32,13 +32,17 @@
 pub mod admin;
 mod api_versions;
 mod boxed;
+#[doc(hidden)]
 pub mod call;
 mod callback;
+#[doc(hidden)]
 pub mod cluster;
+#[doc(hidden)]
 pub mod connection;
 pub mod consumer;
 mod coordinator_lookup;
 pub mod error;
+#[doc(hidden)]
 pub mod membership;
 pub mod options;
 pub mod producer;
@@ -57,8 +61,12 @@ pub use base::ids::{
 };
 pub use base::uuid::Uuid;
 pub use bytes::Bytes;
+#[doc(inline)]
 pub use call::Call;
-pub use cluster::Cluster;
+#[doc(inline)]
+pub use cluster::{Broker, Cluster, Metadata, Partition, Topic};
+#[doc(inline)]
+pub use connection::{Answer, Connection, Written};
 pub use consumer::{
     Assignor, AutoOffsetReset, Consumer, ConsumerOptions, GroupMetadata, GroupOptions, GroupProtocol,
     IsolationLevel, Membership, OffsetAndMetadata, RebalanceListener, Told,
