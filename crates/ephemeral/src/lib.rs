@@ -1,6 +1,7 @@
 //! A temporary Kafka-compatible cluster for tests, on free loopback ports. It works with any Kafka client.
 //!
-//! It runs `ottla --ephemeral`, which deletes the cluster when its standard input closes, so also if the test is killed.
+//! [`Builder::start`] runs `ottla --ephemeral` and returns a [`Cluster`], which sends commands to that process. The
+//! process deletes the cluster when its standard input closes, which also happens if the test is killed.
 //!
 //! ```no_run
 //! let mut cluster = ephemeral::Cluster::builder().nodes(3).config("num.partitions", 6).start()?;
@@ -38,7 +39,7 @@ pub enum Error {
     Io(#[from] io::Error),
 }
 
-/// Prints the message, because `unwrap` and a test's `?` show this form.
+/// Formats the message instead of the variant, because `unwrap` and a test's `?` show the `Debug` form.
 impl fmt::Debug for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         Display::fmt(self, formatter)
@@ -55,7 +56,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Sets the number of nodes, by default one. Their ids start at 1.
+    /// Sets the number of nodes, by default one. Node IDs start at 1.
     pub fn nodes(mut self, count: u32) -> Self {
         self.nodes = count;
         self
@@ -81,15 +82,17 @@ impl Builder {
             command.args(["--override", setting]);
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
         let mut child = command.spawn().map_err(|error| Error::Spawn(self.binary, error))?;
         let stdout = BufReader::new(child.stdout.take().expect("it is piped"));
         let mut process = Process { child, stdout };
+
         let ready = process.read()?;
         Ok(Cluster { process, ready })
     }
 }
 
-/// The URLs of a cluster's services. One that is off has none.
+/// The URLs of a cluster's services. A service that is switched off has `None`.
 #[derive(Clone, Debug, Deserialize)]
 #[non_exhaustive]
 pub struct Services {
@@ -105,7 +108,7 @@ pub struct Services {
     pub console_url: Option<String>,
 }
 
-/// A running cluster. Dropping it ends the nodes and deletes their data.
+/// A running cluster. Dropping the cluster ends the nodes and deletes their data.
 #[derive(Debug)]
 pub struct Cluster {
     process: Process,
@@ -155,6 +158,7 @@ impl Cluster {
     }
 }
 
+/// The line of JSON that the process prints once the cluster accepts clients.
 #[derive(Debug, Deserialize)]
 struct Ready {
     bootstrap_servers: String,
@@ -163,11 +167,13 @@ struct Ready {
     services: Services,
 }
 
+/// The line of JSON that answers a command.
 #[derive(Deserialize)]
 struct Response {
     error: Option<String>,
 }
 
+/// The `ottla --ephemeral` process, which reads one command per line and answers each with a line of JSON.
 #[derive(Debug)]
 struct Process {
     child: Child,
@@ -183,6 +189,7 @@ impl Process {
         }
     }
 
+    /// Reads one line of JSON. If the process has exited, returns its standard error as the error.
     fn read<T: DeserializeOwned>(&mut self) -> Result<T, Error> {
         let mut line = String::new();
         if self.stdout.read_line(&mut line)? == 0 {
@@ -196,6 +203,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        // Closing the standard input tells the process to delete the cluster and exit.
         drop(self.child.stdin.take());
         _ = self.child.wait();
     }
