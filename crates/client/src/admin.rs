@@ -3,6 +3,8 @@
 //! Most calls are retried until they succeed, fail with a non-retriable error, or exceed `api_timeout`; those
 //! that make a single attempt say so. Most calls that take several items return a result per item; an `Err`
 //! from the call itself applies to all of them.
+//!
+//! Some public methods only await a private `_boxed` twin. The module `boxed` explains why.
 
 mod acls;
 mod configs;
@@ -34,7 +36,7 @@ pub use groups::{
 };
 pub use log_dirs::{LogDirDescription, LogDirPartition, Volume};
 pub use offsets::{ListedOffset, OffsetSpec};
-pub(crate) use offsets::{list_offsets, offsets_once};
+pub(crate) use offsets::{list_offsets, list_offsets_once};
 pub use quorum::{QuorumDescription, QuorumEndpoint, QuorumReplica};
 pub use quotas::QuotaEntity;
 pub use scram_and_tokens::DelegationToken;
@@ -110,7 +112,8 @@ impl Admin {
         &self.cluster
     }
 
-    /// Sends a request to any broker, with retries, and lets `read` check the response.
+    /// Sends a request to any broker and converts the response with `read`. The request is retried if sending it or
+    /// `read` fails with a retriable error. `what` names the operation in the timeout message.
     async fn request<R: crate::Call, T>(
         &self,
         what: &str,
@@ -136,6 +139,7 @@ impl Admin {
                 Err(Error::Unsupported(_)) => return self.cluster_from_metadata().await,
                 response => response?,
             };
+
             let brokers = response.brokers.into_iter().map(|row| endpoint(row).node).collect();
             let controller = (response.controller_id >= 0).then_some(NodeId(response.controller_id));
             Ok(ClusterDescription { cluster_id: response.cluster_id, controller, brokers })

@@ -1,4 +1,4 @@
-//! Keeps large async functions in this crate.
+//! Makes large async functions compile once, in this crate, instead of in each crate that uses them.
 //!
 //! An `async fn` is compiled again in every crate that awaits it, together with all that it awaits. A plain function
 //! that returns a [`BoxFuture`] is compiled once. The calls that most programs make therefore have their body in such a

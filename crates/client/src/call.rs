@@ -126,7 +126,8 @@ calls! {
 impl Call for api_versions_request::ApiVersionsRequest {
     type Response = api_versions_response::ApiVersionsResponse;
 
-    /// Version 5 only adds fields that the client does not use, and would cost a second request to brokers before Kafka 4.4.
+    /// ApiVersions v5 only adds fields that the client does not use, and would cost a second request to brokers before
+    /// Kafka 4.4.
     fn version_max() -> i16 {
         4
     }
@@ -135,7 +136,7 @@ impl Call for api_versions_request::ApiVersionsRequest {
 impl Call for txn_offset_commit_request::TxnOffsetCommitRequest {
     type Response = txn_offset_commit_response::TxnOffsetCommitResponse;
 
-    /// Version 6 identifies topics by id, and a transaction's offsets have only their names.
+    /// TxnOffsetCommit v6 identifies topics by ID, but the offsets of a transaction know only their topics' names.
     fn version_max() -> i16 {
         5
     }

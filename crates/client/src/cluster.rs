@@ -63,7 +63,7 @@ struct Inner {
 #[derive(Debug)]
 struct CachedMetadata {
     metadata: Arc<Metadata>,
-    at: Instant,
+    refreshed_at: Instant,
     last_known: LastKnownTopics,
 }
 
@@ -88,6 +88,7 @@ impl Cluster {
         Self::open(options.into(), EndpointType::Controller).await
     }
 
+    /// Validates the bootstrap list, and fetches the first metadata from brokers or from controllers.
     pub(crate) fn open(
         mut options: Secured,
         endpoint_type: EndpointType,
@@ -103,9 +104,10 @@ impl Cluster {
                     return Err(Error::Invalid(format!("Invalid url in bootstrap.servers: {server}")));
                 }
             }
+
             let cached = CachedMetadata {
                 metadata: Arc::default(),
-                at: Instant::now(),
+                refreshed_at: Instant::now(),
                 last_known: LastKnownTopics::new(),
             };
             let cluster = Self {
@@ -119,6 +121,7 @@ impl Cluster {
                     changes: watch::Sender::default(),
                 }),
             };
+
             cluster.retry("asking for metadata", || async { cluster.refresh().await }).await?;
             Ok(cluster)
         })
@@ -141,7 +144,7 @@ impl Cluster {
 
     /// Returns when the metadata reaches `metadata.max.age.ms`.
     pub(crate) fn stale_at(&self) -> Instant {
-        self.inner.metadata.read().at + self.inner.options.metadata_max_age
+        self.inner.metadata.read().refreshed_at + self.inner.options.metadata_max_age
     }
 
     /// Returns a topic's metadata, fetching it if it is not cached. Waits until `deadline` for a topic that
@@ -162,19 +165,22 @@ impl Cluster {
         create: bool,
         deadline: Instant,
     ) -> Result<Arc<Topic>> {
-        let (mut backoff, mut has_warned) = (self.backoff(), false);
+        let mut backoff = self.backoff();
+        let mut has_warned = false;
         let is_usable = |topic: &Topic| topic.error.is_none() && topic.partitions.len() >= partitions;
         loop {
             let metadata = self.metadata();
             if let Some(topic) = metadata.topics.get(name).filter(|topic| is_usable(topic)) {
                 return Ok(topic.clone());
             }
+
             self.track(name);
             let refreshed = self.refresh_after(Some(metadata.version), create.then_some(name)).await;
             if let Some(topic) = self.metadata().topics.get(name) {
                 match topic.error {
                     _ if is_usable(topic) => return Ok(topic.clone()),
-                    code if code.is_none() && !std::mem::replace(&mut has_warned, true) => {
+                    code if code.is_none() && !has_warned => {
+                        has_warned = true;
                         let (partition, count) = (partitions - 1, topic.partitions.len());
                         tracing::warn!(
                             topic = name,
@@ -187,6 +193,7 @@ impl Cluster {
                     code => return Err(Error::refused_topic(code, name)),
                 }
             }
+
             let wake = Instant::now() + backoff.next();
             if wake >= deadline {
                 return Err(refreshed.err().unwrap_or_else(|| {
@@ -218,35 +225,52 @@ impl Cluster {
         self.refresh_after(None, None).await
     }
 
-    /// The broker may create only `wanted`, because another topic may have been deleted since it was last used.
-    async fn ask_tracked(&self, wanted: Option<&str>) -> Result<MetadataResponse> {
+    /// Requests the metadata of all tracked topics.
+    ///
+    /// Automatic creation applies to a whole request, so `to_create` is requested separately. Otherwise the broker
+    /// would re-create any tracked topic that has been deleted since it was last used.
+    async fn ask_tracked(&self, to_create: Option<&str>) -> Result<MetadataResponse> {
         let topics = Vec::from_iter(self.inner.topics.lock().iter().cloned());
         let (created, others): (Vec<_>, Vec<_>) =
-            topics.into_iter().partition(|name| Some(&**name) == wanted);
+            topics.into_iter().partition(|name| Some(&**name) == to_create);
         if created.is_empty() {
             return self.ask_metadata(Some(&others), false).await;
         }
+
         let mut response = self.ask_metadata(Some(&created), true).await?;
         if !others.is_empty() {
-            let of_created = std::mem::replace(&mut response, self.ask_metadata(Some(&others), false).await?);
-            response.topics.extend(of_created.topics);
+            // The later response has the fresher broker list, so the created topic is added to it.
+            let created_topics = response.topics;
+            response = self.ask_metadata(Some(&others), false).await?;
+            response.topics.extend(created_topics);
         }
         Ok(response)
     }
 
-    fn refresh_after<'a>(&'a self, seen: Option<u64>, wanted: Option<&'a str>) -> BoxFuture<'a, Result<()>> {
+    /// Refreshes the metadata, unless another caller has replaced `seen_version` while this one waited for the lock. A
+    /// call with a topic `to_create` always sends its request.
+    fn refresh_after<'a>(
+        &'a self,
+        seen_version: Option<u64>,
+        to_create: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let _guard = self.inner.refreshing.lock().await;
-            if seen.is_some_and(|seen| self.metadata().version != seen) && wanted.is_none() {
+            if seen_version.is_some_and(|seen_version| self.metadata().version != seen_version)
+                && to_create.is_none()
+            {
                 return Ok(());
             }
+
             let response = match self.inner.endpoint_type {
-                EndpointType::Broker => self.ask_tracked(wanted).await?,
+                EndpointType::Broker => self.ask_tracked(to_create).await?,
                 EndpointType::Controller => to_metadata_response(self.describe_nodes(false).await?),
             };
+
             let mut cached = self.inner.metadata.write();
-            let CachedMetadata { metadata, at, last_known } = &mut *cached;
-            (*metadata, *at) = (Arc::new(metadata.updated(response, last_known)), Instant::now());
+            let CachedMetadata { metadata, refreshed_at, last_known } = &mut *cached;
+            *metadata = Arc::new(metadata.updated(response, last_known));
+            *refreshed_at = Instant::now();
             drop(cached);
             self.inner.changes.send_replace(());
             Ok(())
@@ -281,6 +305,7 @@ impl Cluster {
             });
             let request =
                 MetadataRequest { topics, allow_auto_topic_creation: create, ..MetadataRequest::default() };
+
             let response = self.call_any(&request).await?;
             Error::check(response.error_code, None)?;
             Ok(response)
@@ -371,16 +396,18 @@ impl Cluster {
         if let Some(open) = self.inner.pool.any_open() {
             return Ok(open);
         }
-        let mut last = None;
+
+        let mut last_error = None;
         for node in self.metadata().brokers.keys() {
             match self.connection(*node).await {
                 Ok(connection) => return Ok(connection),
-                Err(error) => last = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
+
         match self.inner.pool.bootstrap(&self.inner.options).await {
             Ok(connection) => Ok(connection),
-            Err(error) => Err(last.unwrap_or(error)),
+            Err(error) => Err(last_error.unwrap_or(error)),
         }
     }
 
@@ -392,14 +419,15 @@ impl Cluster {
         self.connection(node).await?.call(request, self.inner.options.request_timeout).await
     }
 
-    /// Sends a request to any broker, without retries. A client of controllers sends it to the active one,
-    /// because the others do not forward requests.
+    /// Sends a request to any broker, without retries. A client that is connected to controllers sends it to the
+    /// active controller, because the other controllers do not forward requests.
     ///
     /// # Errors
     /// The same as [`Connection::call`].
     pub async fn call_any<R: Call>(&self, request: &R) -> Result<R::Response> {
-        let is_direct = self.inner.endpoint_type == EndpointType::Controller;
-        if let Some(active) = is_direct.then(|| self.metadata().controller).flatten() {
+        if self.inner.endpoint_type == EndpointType::Controller
+            && let Some(active) = self.metadata().controller
+        {
             return self.call(active, request).await;
         }
         self.any_connection().await?.call(request, self.inner.options.request_timeout).await
@@ -437,10 +465,12 @@ impl Cluster {
                 Ok(done) => return done,
                 Err(_) => return Err(timed_out(what, time, None)),
             };
+
             let wake = Instant::now() + backoff.next();
             if wake >= deadline {
                 return Err(timed_out(what, time, Some(&error)));
             }
+
             tracing::debug!(%error, what, "trying again");
             sleep_until(wake).await;
             if error.needs_metadata() && !self.metadata().brokers.is_empty() {
@@ -449,6 +479,7 @@ impl Cluster {
         }
     }
 
+    /// Returns a fresh backoff from `retry.backoff.ms` to `retry.backoff.max.ms`.
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff::new(self.inner.options.retry_backoff, self.inner.options.retry_backoff_max)
     }

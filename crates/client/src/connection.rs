@@ -5,9 +5,9 @@
 //!                         │ pending (in write order)
 //! call ◄── oneshot ◄── read task ◄── socket
 //! ```
-//! Responses arrive in request order, so `pending` is a queue. A response whose correlation ID differs from
-//! the head of the queue breaks the connection; this is broker input, so it is checked and not asserted. A
-//! broken connection fails all pending requests and is never used again.
+//! Responses arrive in request order, so `pending` is a queue. A response whose correlation ID differs from that of
+//! the oldest pending request breaks the connection. The ID comes from the broker, so a mismatch is an error and not a
+//! panic. A broken connection fails all pending requests and is never used again.
 
 mod reader_writer;
 
@@ -56,6 +56,7 @@ struct Inner {
     next_correlation_id: AtomicI32,
     outgoing: mpsc::UnboundedSender<Outgoing>,
     shared: Arc<Shared>,
+    /// The write task and the read task.
     tasks: [AbortHandle; 2],
 }
 
@@ -92,7 +93,9 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct ConnectionState {
+    /// The requests that await a response, in the order in which they were written.
     pending: VecDeque<InFlightRequest>,
+    /// The error that broke the connection.
     broken: Option<Error>,
 }
 
@@ -108,8 +111,8 @@ impl Shared {
             state.broken.get_or_insert_with(|| error.clone());
             std::mem::take(&mut state.pending)
         };
-        for one in pending {
-            let _ = one.reply.send(Err(error.clone()));
+        for request in pending {
+            let _ = request.reply.send(Err(error.clone()));
         }
     }
 }
@@ -123,6 +126,7 @@ impl Connection {
         Self::open_with(address, options, &Connector::default()).await
     }
 
+    /// Connects, performs the TLS handshake and SASL login that `connector` specifies, and negotiates API versions.
     pub(crate) fn open_with<'a>(
         address: &'a str,
         options: &'a ClientOptions,
@@ -138,23 +142,24 @@ impl Connection {
                 Err(_) => return Err(unavailable(&"timed out")),
             };
             stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
+
             let secured = timeout(options.request_timeout, Box::pin(connector.secure(stream, address)))
                 .await
                 .map_err(|_| unavailable(&"the login timed out"))?;
             let (transport, renew_at) = secured.map_err(|error| error.context(address))?;
-            let mut connection = Self::start(
-                address,
-                transport,
-                reader_writer::Reauthentication { connector: connector.clone(), at: renew_at },
-                options,
-            );
+
+            let reauthentication =
+                reader_writer::Reauthentication { connector: connector.clone(), at: renew_at };
+            let mut connection = Self::start(address, transport, reauthentication, options);
+
             let versions = connection.negotiate(options.request_timeout).await?;
-            Arc::get_mut(&mut connection.inner).expect("the new connection has not been cloned").versions =
-                versions;
+            let inner = Arc::get_mut(&mut connection.inner).expect("the new connection has not been cloned");
+            inner.versions = versions;
             Ok(connection)
         })
     }
 
+    /// Spawns the write task and the read task. The connection knows no API versions yet.
     fn start(
         address: &str,
         transport: Transport,
@@ -164,17 +169,11 @@ impl Connection {
         let (read, write) = transport.split();
         let (outgoing, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::default());
-        let tasks = [
-            tokio::spawn(reader_writer::write(
-                write,
-                queue,
-                reauthentication,
-                shared.clone(),
-                address.to_owned(),
-            ))
-            .abort_handle(),
-            tokio::spawn(reader_writer::read(read, shared.clone(), address.to_owned())).abort_handle(),
-        ];
+
+        let writer = reader_writer::write(write, queue, reauthentication, shared.clone(), address.to_owned());
+        let reader = reader_writer::read(read, shared.clone(), address.to_owned());
+        let tasks = [tokio::spawn(writer).abort_handle(), tokio::spawn(reader).abort_handle()];
+
         Self {
             inner: Arc::new(Inner {
                 address: address.to_owned(),
@@ -188,26 +187,29 @@ impl Connection {
         }
     }
 
-    /// Sends ApiVersions. A broker that lacks the version responds in version 0 with its own range, and the
-    /// request is repeated (KIP-511).
+    /// Sends ApiVersions in the latest version. A broker that lacks that version responds in version 0 with the range
+    /// that it supports, and the request is repeated in the highest version of that range (KIP-511).
     async fn negotiate(&self, time: Duration) -> Result<ServerVersions> {
         let request = ApiVersionsRequest {
             client_software_name: "ottla".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Default::default()
         };
+
         let latest = ApiVersionsRequest::version_max();
         let mut reader = self.exchange(latest, &request, time).await?;
         let mut response = match ApiVersionsResponse::decode(&mut reader.clone(), 0) {
             Ok(old) if old.error_code == ErrorCode::UNSUPPORTED_VERSION => old,
             _ => ApiVersionsResponse::decode(&mut reader, latest)?,
         };
+
         if response.error_code == ErrorCode::UNSUPPORTED_VERSION {
-            let named = response.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
-            let version = named.map_or(0, |api| api.max_version.clamp(0, latest));
+            let supported = response.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
+            let version = supported.map_or(0, |api| api.max_version.clamp(0, latest));
             let mut reader = self.exchange(version, &request, time).await?;
             response = ApiVersionsResponse::decode(&mut reader, version)?;
         }
+
         Error::check(response.error_code, None)?;
         Ok(ServerVersions::new(
             response
@@ -277,25 +279,26 @@ impl Connection {
     ///
     /// # Errors
     /// If the connection is broken or the request cannot be encoded.
-    pub fn begin_unanswered<R: Call>(&self, version: i16, request: &R) -> Result<Written> {
+    pub fn begin_unanswered<R: Call>(&self, version: i16, request: &R) -> Result<PendingWrite> {
         let (pieces, _) = self.frame(version, request)?;
         let (done, written) = oneshot::channel();
         self.queue(Outgoing { pieces, completion: Completion::Written(done) })?;
-        Ok(Written { connection: self.clone(), written })
+        Ok(PendingWrite { connection: self.clone(), written })
     }
 
     /// Queues a request and returns a handle to its response. Requests are written in call order.
     ///
     /// # Errors
     /// If the connection is broken or the request cannot be encoded.
-    pub fn begin<R: Call>(&self, version: i16, request: &R) -> Result<Answer<R>> {
+    pub fn begin<R: Call>(&self, version: i16, request: &R) -> Result<PendingResponse<R>> {
         let (pieces, correlation_id) = self.frame(version, request)?;
         let (reply, response) = oneshot::channel();
         let pending = InFlightRequest { correlation_id, api_key: R::api_key(), version, reply };
         self.queue(Outgoing { pieces, completion: Completion::Response(pending) })?;
-        Ok(Answer { connection: self.clone(), version, response, request: PhantomData })
+        Ok(PendingResponse { connection: self.clone(), version, response, request: PhantomData })
     }
 
+    /// Sends a request and returns the undecoded body of its response.
     async fn exchange<R: Call>(&self, version: i16, request: &R, time: Duration) -> Result<Reader> {
         self.begin(version, request)?.bytes(time).await
     }
@@ -307,6 +310,7 @@ impl Connection {
         self.inner.outgoing.send(outgoing).map_err(|_| self.connection_lost())
     }
 
+    /// Returns the error that broke the connection, or a generic one if none was recorded.
     fn connection_lost(&self) -> Error {
         let broken = self.inner.shared.state().broken.clone();
         broken.unwrap_or_else(|| Error::Unavailable(format!("Connection to {} was lost", self.address())))
@@ -322,6 +326,8 @@ impl Connection {
     /// Encodes a request as size, header and body. Also returns its correlation ID.
     fn frame<R: Call>(&self, version: i16, request: &R) -> Result<(Vec<Bytes>, i32)> {
         let correlation_id = self.inner.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
+
+        // The size prefix is filled in once the length is known.
         let mut out = Output::with_capacity(256);
         out.put_i32(0);
         let header = RequestHeader {
@@ -332,9 +338,11 @@ impl Connection {
         };
         header.encode(&mut out)?;
         request.encode(version, &mut out)?;
+
         let size = i32::try_from(out.len() - 4)
             .map_err(|_| Error::Invalid(format!("the request is too large: {} bytes", out.len())))?;
         out.patch_i32(0, size);
+
         let pieces: Vec<Piece> = out.into_pieces();
         let bytes = pieces.iter().map(Piece::to_bytes).collect::<std::io::Result<Vec<Bytes>>>();
         let bytes = bytes.map_err(|error| Error::Invalid(format!("the request cannot be read: {error}")))?;
@@ -344,14 +352,14 @@ impl Connection {
 
 /// The pending response to a request from [`Connection::begin`].
 #[derive(Debug)]
-pub struct Answer<R> {
+pub struct PendingResponse<R> {
     connection: Connection,
     version: i16,
     response: oneshot::Receiver<Result<Reader>>,
     request: PhantomData<fn() -> R>,
 }
 
-impl<R: Call> Answer<R> {
+impl<R: Call> PendingResponse<R> {
     /// Waits at most `time` from now for the response.
     ///
     /// # Errors
@@ -361,6 +369,7 @@ impl<R: Call> Answer<R> {
         Ok(R::Response::decode(&mut self.bytes(time).await?, version)?)
     }
 
+    /// Waits for the undecoded response body. A timeout closes the connection.
     async fn bytes(self, time: Duration) -> Result<Reader> {
         match timeout(time, self.response).await {
             Ok(Ok(response)) => response,
@@ -381,12 +390,12 @@ impl<R: Call> Answer<R> {
 
 /// The pending write of a request from [`Connection::begin_unanswered`].
 #[derive(Debug)]
-pub struct Written {
+pub struct PendingWrite {
     connection: Connection,
     written: oneshot::Receiver<Result<()>>,
 }
 
-impl Written {
+impl PendingWrite {
     /// Waits until the request has been written to the socket.
     ///
     /// # Errors
@@ -410,6 +419,7 @@ fn complete_request(shared: &Shared, frame: Bytes) -> Result<()> {
     let Some(pending) = shared.state().pending.pop_front() else {
         return Err(Error::Corrupt("the server sent a response with no request in flight".to_owned()));
     };
+
     let id = decode_response_header(pending.api_key, pending.version, &mut reader)?;
     if id != pending.correlation_id {
         let error =

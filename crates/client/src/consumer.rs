@@ -74,6 +74,7 @@ pub struct Consumer {
     group_runtime: Option<GroupRuntime>,
 }
 
+/// The state that the consumer shares with its background tasks.
 struct Shared {
     cluster: Cluster,
     auto_offset_reset: AutoOffsetReset,
@@ -108,6 +109,7 @@ impl Consumer {
         Box::pin(async move {
             options.group.validate()?;
             options.clamp_durations();
+
             let cluster = security.attach(options.client.clone()).connect().await?;
             let group = Group::new(&cluster, &options).await?.map(Arc::new);
             let shared = Arc::new(Shared {
@@ -117,6 +119,7 @@ impl Consumer {
                 wakeup: Notify::new(),
                 application_wakeup: Notify::new(),
             });
+
             let fetcher = Fetcher::new(cluster.clone(), options.clone(), shared.clone(), group.clone());
             let task = tokio::spawn(fetcher.run()).abort_handle();
             let interval = options.group.auto_commit_interval;
@@ -151,6 +154,7 @@ impl Consumer {
         if self.group_runtime.as_ref().is_some_and(|group_runtime| group_runtime.subscribed) {
             return Err(mixed_subscription_error());
         }
+
         let partitions: Vec<_> = partitions.into_iter().collect();
         for partition in &partitions {
             if partition.topic.is_empty() {
@@ -160,11 +164,13 @@ impl Consumer {
             }
             self.cluster.track(&partition.topic);
         }
+
         let position = match self.options.auto_offset_reset.spec() {
             _ if self.group_runtime.is_some() => Position::Committed,
             Some(spec) => Position::Unresolved(spec),
             None => Position::Missing,
         };
+
         let mut state = self.shared.state();
         state.assign(partitions, position);
         state.forget_unassigned_topics();
@@ -196,10 +202,12 @@ impl Consumer {
         self.shared.state().partitions.get(partition)?.returned_topic_id
     }
 
-    /// Seeks unless the partition is not assigned, or the topic with this ID has been replaced.
+    /// Seeks to `offset`, unless the partition is not assigned or its topic no longer has the ID `id`, which means
+    /// that the topic was re-created.
     pub(crate) fn seek_in_topic(&mut self, partition: &TopicPartition, id: Option<TopicId>, offset: Offset) {
         let mut state = self.shared.state();
-        let is_replaced = id.zip(state.topic_id(&partition.topic)).is_some_and(|(old, new)| old != new);
+        let is_replaced =
+            matches!((id, state.topic_id(&partition.topic)), (Some(old), Some(new)) if old != new);
         if !is_replaced && state.seek(partition, Position::At(offset)).is_ok() {
             self.shared.wakeup.notify_one();
         }
@@ -240,7 +248,9 @@ impl Consumer {
     /// [`Error::Invalid`] for a partition that is not assigned.
     pub fn pause(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         let mut state = self.shared.state();
-        partitions.iter().try_for_each(|partition| state.assigned(partition).map(|one| one.paused = true))
+        partitions
+            .iter()
+            .try_for_each(|partition| state.assigned(partition).map(|assigned| assigned.paused = true))
     }
 
     /// Resumes partitions that [`Consumer::pause`] paused.
@@ -251,7 +261,7 @@ impl Consumer {
         let mut state = self.shared.state();
         partitions
             .iter()
-            .try_for_each(|partition| state.assigned(partition).map(|one| one.paused = false))?;
+            .try_for_each(|partition| state.assigned(partition).map(|assigned| assigned.paused = false))?;
         drop(state);
         self.shared.wakeup.notify_one();
         Ok(())
@@ -267,6 +277,7 @@ impl Consumer {
         let time = self.options.client.api_timeout;
         let deadline = Instant::now() + time;
         loop {
+            // The wakeup is registered before the state is read, so that no notification in between is missed.
             let application_wakeup = self.shared.application_wakeup.notified();
             {
                 let mut state = self.shared.state();
@@ -278,6 +289,7 @@ impl Consumer {
                     (Position::Unresolved(_) | Position::Committed, None) => {}
                 }
             }
+
             if timeout_at(deadline, application_wakeup).await.is_err() {
                 return Err(Error::TimedOut(format!(
                     "Timeout of {} ms expired before the position for partition {partition} could be determined",
@@ -323,17 +335,21 @@ impl Consumer {
         let shared = self.shared.clone();
         let _polling = self.enter_poll();
         loop {
+            // The wakeup is registered before the state is read, so that no notification in between is missed.
             let application_wakeup = shared.application_wakeup.notified();
             if !self.run_rebalance_events(deadline).await? {
                 return Ok(Vec::new());
             }
+
             let commit_at = self.maybe_auto_commit();
             let records = shared.state().take(self.options.max_poll_records)?;
-            // Buffer space may have been freed, also by records that were aborted.
+            // The fetcher is woken even if no record is returned, because skipping aborted records also frees buffer
+            // space.
             shared.wakeup.notify_one();
             if !records.is_empty() {
                 return Ok(records);
             }
+
             let wake = commit_at.map_or(deadline, |at| at.min(deadline));
             if timeout_at(wake, application_wakeup).await.is_err() && Instant::now() >= deadline {
                 return Ok(Vec::new());
@@ -341,8 +357,9 @@ impl Consumer {
         }
     }
 
-    /// Bounds the memory for records from producers that are not trusted. A batch that decompresses to more than `bytes` fails
-    /// its partition like a corrupt one, and a poll ends once its records have an eighth of that size.
+    /// Bounds the memory for records from producers that are not trusted. A batch that decompresses to more than
+    /// `bytes` fails its partition, as a corrupt batch does. A poll returns once its records add up to an eighth of
+    /// `bytes`.
     pub fn limit_decompression(&self, bytes: usize) {
         self.shared.state().decompression_limit = Some(bytes);
     }
@@ -369,7 +386,8 @@ impl Consumer {
         let requested: Vec<_> =
             times.iter().map(|(partition, time)| (partition.clone(), OffsetSpec::Timestamp(*time))).collect();
         let listed = self.list(&requested).await?;
-        Ok(listed.into_iter().map(|(key, one)| (key, (one.offset != Offset::NONE).then_some(one))).collect())
+        let if_found = |listed: ListedOffset| (listed.offset != Offset::NONE).then_some(listed);
+        Ok(listed.into_iter().map(|(partition, listed)| (partition, if_found(listed))).collect())
     }
 
     /// Returns the log start offset of each partition.
@@ -400,21 +418,28 @@ impl Consumer {
         spec: OffsetSpec,
     ) -> Result<HashMap<TopicPartition, Offset>> {
         let requested: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-        Ok(self.list(&requested).await?.into_iter().map(|(partition, one)| (partition, one.offset)).collect())
+        Ok(self
+            .list(&requested)
+            .await?
+            .into_iter()
+            .map(|(partition, listed)| (partition, listed.offset))
+            .collect())
     }
 
+    /// Looks up offsets under the consumer's isolation level. Fails if the lookup of any partition fails.
     async fn list(
         &self,
         requested: &[(TopicPartition, OffsetSpec)],
     ) -> Result<HashMap<TopicPartition, ListedOffset>> {
         let listed = list_offsets(&self.cluster, requested, self.options.isolation_level.code()).await?;
-        listed.into_iter().map(|(partition, one)| one.map(|one| (partition, one))).collect()
+        listed.into_iter().map(|(partition, result)| Ok((partition, result?))).collect()
     }
 }
 
 impl Drop for Consumer {
     fn drop(&mut self) {
         self.task.abort();
+
         if let Some(group_runtime) = self.group_runtime.take().filter(|runtime| runtime.subscribed) {
             let group = group_runtime.group.clone();
             drop(group_runtime);

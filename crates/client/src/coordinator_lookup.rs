@@ -40,6 +40,7 @@ pub(crate) async fn find_coordinators(
     let version = connection.version_of::<FindCoordinatorRequest>()?;
     let time = cluster.options().request_timeout;
     let mut found = HashMap::new();
+
     if version >= FIRST_BATCHED_VERSION {
         let request = FindCoordinatorRequest {
             key_type: coordinator_type as i8,
@@ -52,6 +53,8 @@ pub(crate) async fn find_coordinators(
         }
         return Ok(found);
     }
+
+    // Older brokers take one key per request.
     for key in keys {
         let request = FindCoordinatorRequest {
             key: key.clone(),
@@ -101,10 +104,13 @@ impl Coordinator {
         if let Some(node) = self.cached() {
             return Ok(node);
         }
+
+        // Another caller may have finished a lookup while this one waited for the lock, so check again.
         let _guard = self.lookup_lock.lock().await;
         if let Some(node) = self.cached() {
             return Ok(node);
         }
+
         let keys = [self.key.clone()];
         let mut found = find_coordinators(&self.cluster, self.coordinator_type, &keys).await?;
         let not_available = || Err(Error::refused(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));
@@ -112,6 +118,7 @@ impl Coordinator {
         if !self.cluster.metadata().brokers.contains_key(&node) {
             self.cluster.refresh().await?;
         }
+
         tracing::info!(key = self.key, %node, "found the coordinator");
         *self.cached.lock() = Some(node);
         Ok(node)
@@ -162,7 +169,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns the coordinator's address, if that needs no lookup.
+    /// Returns the coordinator's address, if both the coordinator and its address are cached.
     pub(crate) fn cached_address(&self) -> Option<String> {
         let node = self.cached()?;
         Some(self.cluster.metadata().brokers.get(&node)?.address())

@@ -6,7 +6,7 @@ use protocol::{DecodeError, EncodeError};
 
 use crate::record::TopicPartition;
 
-/// Why a call failed. Cheap to clone: all records of a batch share one.
+/// Why a call failed. An error can be cloned, because all records of a failed batch share it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The broker is unreachable, or the connection failed before a response arrived. Retriable.
@@ -138,8 +138,8 @@ pub(crate) fn is_stale_metadata(code: ErrorCode) -> bool {
     )
 }
 
-/// A rejected certificate also counts as `SASL_AUTHENTICATION_FAILED`, because the protocol has no code for
-/// it.
+/// Converts a TLS or SASL error. A rejected certificate also counts as `SASL_AUTHENTICATION_FAILED`, because the
+/// protocol has no code for certificates.
 impl From<security::Error> for Error {
     fn from(error: security::Error) -> Self {
         match error {

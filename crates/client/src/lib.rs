@@ -28,6 +28,10 @@
 //! A record is reported as delivered only after the acknowledgement that [`Acks`] requires. With idempotence
 //! (the default), such a record is in its partition exactly once and in `send` order (test
 //! `every_record_is_appended_once_and_in_order`).
+//!
+//! To read the source, begin with [`record`], [`options`] and [`error`]. Then read `connection` (one socket) and
+//! `cluster` (metadata, the connection pool and retries), on which every client is built. The clients follow in this
+//! order: [`producer`], [`consumer`], [`transaction`], which combines those two, [`share`] and [`admin`].
 
 pub mod admin;
 mod api_versions;
@@ -66,7 +70,7 @@ pub use call::Call;
 #[doc(inline)]
 pub use cluster::{Broker, Cluster, Metadata, Partition, Topic};
 #[doc(inline)]
-pub use connection::{Answer, Connection, Written};
+pub use connection::{Connection, PendingResponse, PendingWrite};
 pub use consumer::{
     Assignor, AutoOffsetReset, Consumer, ConsumerOptions, GroupMetadata, GroupOptions, GroupProtocol,
     IsolationLevel, Membership, OffsetAndMetadata, RebalanceListener, Told,

@@ -37,7 +37,7 @@ pub struct MembershipOptions {
     pub rebalance_timeout: Duration,
 }
 
-/// A member of a classic group. It is outside the group until [`GroupMember::join`] succeeds.
+/// A member of a classic group. A new member is outside the group until [`GroupMember::join`] succeeds.
 #[derive(Debug)]
 pub struct GroupMember {
     cluster: Cluster,
@@ -83,8 +83,8 @@ impl GroupMember {
         }
     }
 
-    /// Makes the member static (`group.instance.id`, KIP-345). It replaces the previous member with this
-    /// instance ID and inherits its assignment.
+    /// Makes the member static (`group.instance.id`, KIP-345). On joining, it replaces the previous member with this
+    /// instance ID and inherits that member's assignment.
     #[must_use]
     pub fn with_instance_id(self, instance_id: Option<String>) -> Self {
         Self { instance_id, ..self }
@@ -115,6 +115,7 @@ impl GroupMember {
             name: (*name).to_owned(),
             metadata: metadata.clone(),
         };
+
         loop {
             let request = JoinGroupRequest {
                 group_id: self.options.group_id.clone(),
@@ -128,11 +129,14 @@ impl GroupMember {
             };
             let time = self.options.rebalance_timeout.saturating_add(JOIN_GROUP_TIMEOUT_LAPSE);
             let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
+
+            // The coordinator answers a first join with a member ID, which the member must join with (KIP-394).
             if response.error_code == ErrorCode::MEMBER_ID_REQUIRED {
                 self.member_id = response.member_id;
                 continue;
             }
             Error::check(response.error_code, None)?;
+
             self.member_id = response.member_id;
             self.generation = response.generation_id;
             self.protocol = response.protocol_name.unwrap_or_default();
@@ -212,6 +216,7 @@ impl GroupMember {
         } else {
             request.members = vec![MemberIdentity { member_id: member_id.to_owned(), ..Default::default() }];
         }
+
         let response = connection.call_as(version, &request, self.cluster.options().request_timeout).await;
         let response = self.check_coordinator(node, response, |response| response.error_code)?;
         Error::check(response.error_code, None)
@@ -226,6 +231,7 @@ impl GroupMember {
             DescribeGroupsRequest { groups: vec![self.options.group_id.clone()], ..Default::default() };
         let (node, connection) = self.coordinator.connection().await?;
         let response = connection.call(&request, self.cluster.options().request_timeout).await;
+
         let code = |group: Option<&DescribedGroup>| group.map_or(ErrorCode::NONE, |group| group.error_code);
         let mut response =
             self.check_coordinator(node, response, |response| code(response.groups.first()))?;

@@ -63,6 +63,7 @@ struct Inner {
     cluster: Cluster,
     options: ProducerOptions,
     shared: Arc<Shared>,
+    /// Becomes true when the sender task has ended.
     finished: watch::Receiver<bool>,
 }
 
@@ -78,11 +79,12 @@ struct Shared {
     memory_waiters: AtomicUsize,
     /// Wakes the sender task after a change to the accumulator.
     sender_wakeup: Notify,
-    /// The sender has removed a batch from the accumulator.
+    /// Notified when the sender has removed a completed batch from the accumulator.
     batch_finished: Notify,
     transactional_id: Option<String>,
     /// First delivery error of the current transaction.
     delivery_error: Mutex<Option<Error>>,
+    /// The failed records that the application has not heard of.
     lost_records: Arc<LostRecords>,
 }
 
@@ -108,6 +110,7 @@ impl Producer {
         ProducerOptions::new(bootstrap_servers)
     }
 
+    /// Validates the options, connects to the cluster, and spawns the sender task.
     pub(crate) fn start(
         mut options: crate::Secured<ProducerOptions>,
         transactional_id: Option<String>,
@@ -118,6 +121,7 @@ impl Producer {
             options.clamp_durations();
             let idempotent = options.validated()?;
             let cluster = security.attach(options.client.clone()).connect().await?;
+
             let lost_records = Arc::<LostRecords>::default();
             let settings = AccumulatorSettings {
                 batch_size: options.batch_size,
@@ -130,6 +134,7 @@ impl Producer {
                 one_batch_in_flight: options.max_in_flight == 1,
                 lost_records: transactional_id.is_none().then(|| lost_records.clone()),
             };
+
             let memory_limit = options.buffer_memory.min(Semaphore::MAX_PERMITS);
             let shared = Arc::new(Shared {
                 accumulator: Mutex::new(RecordAccumulator::new(settings, new_rng())),
@@ -142,11 +147,12 @@ impl Producer {
                 delivery_error: Mutex::default(),
                 lost_records,
             });
+
             let (done, finished) = watch::channel(false);
             let sender = Sender::new(cluster.clone(), options.clone(), shared.clone());
-            let end = SenderExitGuard { shared: shared.clone(), done };
+            let exit_guard = SenderExitGuard { shared: shared.clone(), done };
             tokio::spawn(async move {
-                let _end = end;
+                let _exit_guard = exit_guard;
                 sender.run().await;
             });
             Ok(Self { inner: Arc::new(Inner { cluster, options, shared, finished }) })
@@ -192,14 +198,17 @@ impl Producer {
         self.send_inner(record, Some(Callback::Shared(observer))).await.map(|_| ())
     }
 
+    /// Appends a record to the accumulator, after waiting for its topic's metadata and for buffer memory.
     pub(crate) async fn send_inner(&self, record: Record, callback: Option<Callback>) -> Result<Delivery> {
         // A caller that sends in a loop rarely has to wait, and would otherwise starve the sender task.
         tokio::task::coop::consume_budget().await;
+
         let inner = &self.inner;
         let now = Instant::now();
         let size = checked_size(&record, inner.options.max_request_size)?;
         let topic = self.topic(&record, now).await?;
         self.reserve(size, now).await?;
+
         let timestamp = record.timestamp.unwrap_or_else(wall_clock_ms);
         let appended = inner.shared.accumulator().append(&record, &topic, size, (now, timestamp), callback);
         match appended {
@@ -216,6 +225,8 @@ impl Producer {
         }
     }
 
+    /// Returns the metadata of the record's topic. Waits up to `max.block.ms` if the topic or the record's partition
+    /// is not cached.
     async fn topic(&self, record: &Record, now: Instant) -> Result<Arc<Topic>> {
         let metadata = self.inner.cluster.metadata();
         let needed =
@@ -225,8 +236,9 @@ impl Producer {
         {
             return Ok(topic.clone());
         }
+
         let time = self.inner.options.max_block;
-        // Boxed so that this rare path does not enlarge the future of every `send`.
+        // The future is boxed, so that this rare path does not enlarge the future of every `send`.
         let fetch = Box::pin(self.inner.cluster.topic_with(&record.topic, needed, true, now + time));
         fetch.await.map_err(|error| match error {
             Error::TimedOut(_) => self.metadata_timeout(record),
@@ -282,25 +294,28 @@ impl Producer {
     /// Like [`Producer::flush`], but returns the failures that the application has not seen.
     ///
     /// # Errors
-    /// The number and first error of the failed records, of any clone, whose [`Delivery`] was dropped before
-    /// it resolved. Each is reported once, by this call or by [`Producer::close`].
+    /// The number and first error of the failed records, of any clone, whose [`Delivery`] was dropped before it
+    /// resolved. Each such record is reported once, by this call or by [`Producer::close`].
     pub async fn try_flush(&self) -> Result<()> {
         self.wait_for_batches().await;
         self.inner.shared.lost_records.take()
     }
 
+    /// Waits until every batch that exists now has completed. Batches do not linger meanwhile.
     async fn wait_for_batches(&self) {
         let shared = &self.inner.shared;
-        let last = shared.accumulator().begin_flush();
-        let _end = FlushGuard(shared);
+        let last_serial = shared.accumulator().begin_flush();
+        let _flush_guard = FlushGuard(shared);
         shared.sender_wakeup.notify_one();
+
         loop {
             let batch_finished = shared.batch_finished.notified();
-            let oldest = shared.accumulator().oldest_incomplete_up_to(last);
+            let oldest = shared.accumulator().oldest_incomplete_up_to(last_serial);
             match oldest {
                 Some(outcome) => outcome.wait().await,
                 None => return,
             }
+
             // The sender removes a batch only after completing it, and a sender that has ended removes none.
             if *self.inner.finished.borrow() {
                 return;
@@ -365,6 +380,7 @@ impl Drop for SenderExitGuard {
     fn drop(&mut self) {
         // An open transaction may lose batches here, so it must not commit.
         self.shared.delivery_error().get_or_insert(Error::Closed);
+
         let batches = self.shared.accumulator().fail(&Error::Closed);
         drop(batches);
         self.shared.lost_records.log();
@@ -389,6 +405,7 @@ pub fn checked_size(record: &Record, limit: usize) -> Result<usize> {
     Ok(size)
 }
 
+/// Returns an upper bound on a record's encoded size. A header's two length fields take at most 10 bytes.
 fn size_of_record(record: &Record) -> usize {
     let headers: usize = record
         .headers

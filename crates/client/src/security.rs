@@ -35,8 +35,8 @@ const CLIENT_ONLY: [&str; 15] = [
     "ssl.key.location",
 ];
 
-/// `security.protocol` with the `ssl.*`, `sasl.*` and `config.providers` settings. The default is plaintext.
-/// `Debug` shows no values.
+/// A client's `security.protocol` with its `ssl.*`, `sasl.*` and `config.providers` settings. The default is
+/// plaintext. `Debug` shows no values, because they include secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security(Settings);
 
@@ -45,7 +45,7 @@ impl Security {
     /// client is built.
     ///
     /// # Errors
-    /// An unknown `security.protocol`.
+    /// If the value of `security.protocol` is unknown.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         if name == PROTOCOL && !value.contains("${") {
             protocol(value)?;
@@ -74,6 +74,7 @@ impl Security {
             let allowed = security::Environment::java_property(SYSTEM, ALLOWED_URLS).unwrap_or_default();
             allowed.split(',').any(|url| url == value.trim())
         };
+
         if name.starts_with(config_providers::SETTING) {
             return Err(crate::Error::Invalid(format!("{name} can be set only in the server's own file")));
         }
@@ -95,12 +96,14 @@ impl Security {
         Secured { security: self.clone(), ..options.into() }
     }
 
+    /// Resolves config provider references, loads the keys and credentials, and returns what secures a connection.
     pub(crate) fn connector(&self) -> Result<Connector> {
         // Without providers the values may be resolved already, and a secret may look like a reference.
         let settings = match self.0.get(config_providers::SETTING) {
             Some(_) => Settings::new(resolve_file(self.0.properties(), SYSTEM)?),
             None => self.0.clone(),
         };
+
         let protocol = protocol(settings.get(PROTOCOL).unwrap_or("PLAINTEXT"))?;
         Ok(Connector::new(protocol, &settings, SYSTEM, || ClientCredentials::load(&settings, SYSTEM))?)
     }
@@ -125,7 +128,7 @@ fn protocol(name: &str) -> Result<SecurityProtocol> {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Secured<T = ClientOptions> {
-    /// The other options.
+    /// The options other than the security settings.
     pub options: T,
     /// How connections are secured.
     pub security: Security,
@@ -162,7 +165,7 @@ impl<T> Secured<T> {
 }
 
 impl Secured<ClientOptions> {
-    /// Like [`ClientOptions::set`], and for security settings.
+    /// Like [`ClientOptions::set`], but also accepts security settings.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         Ok(self.security.set(name, value)? || self.options.set(name, value)?)
     }
@@ -194,7 +197,7 @@ impl Secured<ClientOptions> {
 }
 
 impl Secured<ProducerOptions> {
-    /// Like [`ProducerOptions::set`], and for security settings. A compression level never selects a codec.
+    /// Like [`ProducerOptions::set`], but also accepts security settings. A compression level never selects a codec.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         let level = parse_compression_level(name, value)?;
         self.compression_levels.extend(level);
@@ -218,7 +221,7 @@ impl Secured<ProducerOptions> {
 }
 
 impl Secured<ConsumerOptions> {
-    /// Like [`ConsumerOptions::set`], and for security settings.
+    /// Like [`ConsumerOptions::set`], but also accepts security settings.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         Ok(self.security.set(name, value)? || self.options.set(name, value)?)
     }

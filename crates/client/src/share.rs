@@ -13,8 +13,8 @@
 //! - `commit` and `acknowledgement_results` report success only after the partition leader has confirmed the
 //!   acknowledgement. After a failure, the record may be delivered again.
 //!
-//! The test `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch` checks both in the
-//! request manager, without calling these methods. It has no poll that times out or is cancelled.
+//! The test `records_are_fetched_only_for_a_poll_and_acknowledged_with_the_next_fetch` checks both invariants in the
+//! request manager, without calling these methods. That test has no poll that times out or is cancelled.
 //!
 //! ```no_run
 //! use client::share::{AcknowledgeType, AcknowledgementMode, ShareConsumer};
@@ -96,14 +96,17 @@ pub struct ShareConsumer {
     options: ShareConsumerOptions,
     member_id: String,
     shared: Arc<Shared>,
-    /// Dropping the sender makes the member leave its group.
+    /// Passes the subscribed topics to the membership task. Dropping this sender makes the member leave its group.
     subscription: watch::Sender<BTreeSet<Arc<str>>>,
     /// The records of the last poll.
     delivery: Option<Delivery>,
+    /// The task that sends requests to the leaders.
     driver: JoinSet<()>,
+    /// The task that sends heartbeats to the coordinator.
     membership: JoinSet<()>,
 }
 
+/// The state that the consumer shares with its two tasks.
 struct Shared {
     state: Mutex<ShareConsumeState>,
     /// Wakes the driver: the assignment, the demand for records or the queued acknowledgements changed.
@@ -140,9 +143,11 @@ impl ShareConsumer {
         options.client.clamp_durations();
         clamp([&mut options.fetch_max_wait]);
         let cluster = security.attach(options.client.clone()).connect().await?;
+
         let member_id = new_member_id();
         let state = Mutex::new(ShareConsumeState::new(options.clone(), member_id.clone(), cluster.backoff()));
         let shared = Arc::new(Shared { state, work: Notify::new(), arrived: Notify::new() });
+
         let (subscription, topics) = watch::channel(BTreeSet::new());
         let (mut driver, mut membership) = (JoinSet::new(), JoinSet::new());
         driver.spawn(ShareFetchDriver::new(cluster.clone(), &options, shared.clone()).run());
@@ -209,6 +214,8 @@ impl ShareConsumer {
             return Err(Error::Invalid("Consumer is not subscribed to any topics.".to_owned()));
         }
         let deadline = Instant::now() + time.min(MAX_DURATION);
+
+        // The records of the last poll are settled first.
         self.accept_implicitly();
         if let Some(delivery) = &self.delivery {
             if delivery.has_unacknowledged() {
@@ -219,15 +226,18 @@ impl ShareConsumer {
                 self.commit().await;
             }
         }
+
         let renewed = self.delivery.as_mut().map(Delivery::take_renewed).unwrap_or_default();
         if !renewed.is_empty() {
             return Ok(renewed);
         }
+
         let shared = self.shared.clone();
         let _polling = PollGuard(&shared);
         loop {
             let arrived = shared.arrived.notified();
-            // One critical section, so that the acknowledgements are piggybacked on the next fetch.
+            // Queueing and polling share one critical section, so that the acknowledgements are piggybacked on
+            // the next fetch.
             let taken = {
                 let mut state = shared.state();
                 if let Some(mut last) = self.delivery.take() {
@@ -236,6 +246,7 @@ impl ShareConsumer {
                 state.poll(Instant::now())
             };
             shared.work.notify_one();
+
             if let Some((delivery, records)) = taken? {
                 self.delivery = Some(delivery);
                 return Ok(records);
@@ -255,15 +266,19 @@ impl ShareConsumer {
     /// `request.timeout.ms`.
     pub async fn close(mut self) -> Result<()> {
         let sent = self.delivery.take().map(|mut last| self.shared.state().queue(&mut last, Instant::now()));
+
+        // The sessions are closed before the member leaves, because closing sends the last acknowledgements.
         self.shared.state().close();
         self.shared.work.notify_one();
         let time = self.options.client.request_timeout;
         let closed = timeout(time, self.driver.join_next()).await;
+
         // Dropping the sender makes the member leave.
         self.subscription = watch::Sender::default();
         if timeout(time, self.membership.join_next()).await.is_err() {
             tracing::warn!(group = self.options.group_id, "timed out leaving the share group");
         }
+
         if closed.is_err() {
             return Err(Error::TimedOut(format!(
                 "Timed out after {} ms closing share sessions",

@@ -99,6 +99,7 @@ pub struct TransactionalProducer {
     coordinator: Coordinator,
     id: String,
     producer_id_and_epoch: ProducerIdAndEpoch,
+    /// The coordinator of each group whose offsets this producer has sent.
     groups: HashMap<String, Coordinator>,
     state: TransactionState,
     /// Where the consumer of `process` continues if the current transaction commits.
@@ -108,7 +109,7 @@ pub struct TransactionalProducer {
     committed_positions: Positions,
 }
 
-/// An open transaction. If it is dropped, it is aborted before the next one begins, unless
+/// An open transaction. A transaction that is dropped is aborted before the next one begins, unless
 /// [`TransactionalProducer::current`] resumes it.
 #[derive(Debug)]
 pub struct Transaction<'a> {
@@ -139,27 +140,29 @@ impl crate::Secured<ProducerOptions> {
         let timeout_ms = i32::try_from(self.transaction_timeout.as_millis()).unwrap_or(i32::MAX);
         let producer = Producer::start(self, Some(id.clone())).await?;
         let cluster = producer.cluster().clone();
+
         let (feature, level) = FEATURE;
         if cluster.any_connection().await?.finalized(feature) < level {
             return Err(TransactionError::Fatal(Error::Unsupported(format!(
                 "Transactions need a cluster whose {feature} is {level}: raise it with kafka-features."
             ))));
         }
+
         let coordinator = Coordinator::new(cluster, CoordinatorType::Transaction, id.clone());
-        let none = ProducerIdAndEpoch { id: ProducerId::NONE, epoch: ProducerEpoch::NONE };
+        let unassigned = ProducerIdAndEpoch { id: ProducerId::NONE, epoch: ProducerEpoch::NONE };
         let groups = HashMap::new();
-        let mut own = TransactionalProducer {
+        let mut transactional_producer = TransactionalProducer {
             producer,
             coordinator,
             id,
-            producer_id_and_epoch: none,
+            producer_id_and_epoch: unassigned,
             groups,
             state: TransactionState::Ready,
             pending_positions: HashMap::new(),
             committed_positions: HashMap::new(),
         };
-        own.init_producer_id(timeout_ms).await?;
-        Ok(own)
+        transactional_producer.init_producer_id(timeout_ms).await?;
+        Ok(transactional_producer)
     }
 }
 
@@ -206,11 +209,14 @@ impl TransactionalProducer {
         mut transform: impl FnMut(&ConsumerRecord) -> Vec<Record>,
     ) -> TransactionResult<usize> {
         self.finish_previous().await?;
+        // A commit that has just been completed may cover records that an earlier call rewound to.
         seek_all(consumer, &mut self.committed_positions);
         let records = consumer.poll(timeout).await?;
         if records.is_empty() {
             return Ok(0);
         }
+
+        // Unless the transaction commits, dropping `rewind` moves the consumer back to these records.
         let mut rewind = Rewind { positions: first_offsets(consumer, &records), consumer };
         let written = self.begin().await?.write(rewind.consumer, &records, &mut transform).await;
         match written {
@@ -287,18 +293,22 @@ impl TransactionalProducer {
         let operation = if committed { Operation::Commit } else { Operation::Abort };
         self.check_operation(operation)?;
         if matches!(self.state, TransactionState::Ready | TransactionState::Empty) {
-            self.ended(committed);
+            self.on_ended(committed);
             return Ok(());
         }
+
         if !committed {
             self.state = TransactionState::Aborting;
             self.producer.abort_queued_batches();
         }
+
+        // A commit is checked again after the flush, which may have revealed a failed delivery.
         self.producer.flush().await;
         if committed {
             self.check_operation(operation)?;
             self.state = TransactionState::Committing;
         }
+
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),
             producer_id: self.producer_id_and_epoch.id.0,
@@ -310,12 +320,14 @@ impl TransactionalProducer {
             call_coordinator(coordinator, &request, |response| response.error_code).await
         });
         let response = response.await.map_err(|error| self.state.fail(error))?;
-        self.ended(committed);
+
+        self.on_ended(committed);
         self.set_producer_id(response.producer_id, response.producer_epoch);
         Ok(())
     }
 
-    fn ended(&mut self, committed: bool) {
+    /// Returns to the state between transactions, and remembers the input positions of a committed one.
+    fn on_ended(&mut self, committed: bool) {
         self.state = TransactionState::Ready;
         let positions = std::mem::take(&mut self.pending_positions);
         if committed {
@@ -394,22 +406,24 @@ impl Transaction<'_> {
         offsets: HashMap<TopicPartition, OffsetAndMetadata>,
         group: &GroupMetadata,
     ) -> TransactionResult<()> {
-        let own = &mut *self.producer;
-        own.check_operation(Operation::SendOffsets)?;
+        let producer = &mut *self.producer;
+        producer.check_operation(Operation::SendOffsets)?;
         if offsets.is_empty() {
             return Ok(());
         }
-        own.state = TransactionState::SendingOffsets;
-        let cluster = own.producer.cluster().clone();
-        let coordinator = own.groups.entry(group.group_id.clone()).or_insert_with(|| {
+
+        producer.state = TransactionState::SendingOffsets;
+        let cluster = producer.producer.cluster().clone();
+        let coordinator = producer.groups.entry(group.group_id.clone()).or_insert_with(|| {
             Coordinator::new(cluster.clone(), CoordinatorType::Group, group.group_id.clone())
         });
-        let request = offsets::request(&own.id, own.producer_id_and_epoch, group, offsets);
+        let request = offsets::request(&producer.id, producer.producer_id_and_epoch, group, offsets);
         let sent = cluster.retry("sending offsets to a transaction", || async {
             call_coordinator(coordinator, &request, offsets::first_error).await
         });
-        sent.await.map_err(|error| own.state.fail(error))?;
-        own.state = TransactionState::Open;
+
+        sent.await.map_err(|error| producer.state.fail(error))?;
+        producer.state = TransactionState::Open;
         Ok(())
     }
 
@@ -430,13 +444,14 @@ impl Transaction<'_> {
         self.producer.end(false).await
     }
 
+    /// Sends the output of `transform` for each record, adds the offsets after the records, and commits.
     async fn write(
         &mut self,
         consumer: &Consumer,
         records: &[ConsumerRecord],
         transform: &mut impl FnMut(&ConsumerRecord) -> Vec<Record>,
     ) -> TransactionResult<()> {
-        let mut read = HashMap::new();
+        let mut next_offsets = HashMap::new();
         for record in records {
             for output in transform(record) {
                 self.send(output).await?;
@@ -446,23 +461,27 @@ impl Transaction<'_> {
                 leader_epoch: record.leader_epoch,
                 ..OffsetAndMetadata::new(record.offset.next())
             };
-            read.insert(partition, next);
+            next_offsets.insert(partition, next);
         }
+
         let position = |(partition, next): (&TopicPartition, &OffsetAndMetadata)| {
             (partition.clone(), (consumer.polled_topic_id(partition), next.offset))
         };
-        self.producer.pending_positions = read.iter().map(position).collect();
+        self.producer.pending_positions = next_offsets.iter().map(position).collect();
+
         if let Some(group) = consumer.group_metadata() {
-            // TxnOffsetCommit has no topic IDs, so these offsets would apply to a re-created topic.
+            // TxnOffsetCommit has no topic IDs, so these offsets would apply to a re-created topic. Fresh metadata
+            // shows which to leave out.
             let cluster = consumer.cluster();
             cluster.retry("asking for metadata", || cluster.force_refresh()).await?;
             let metadata = cluster.metadata();
-            read.retain(|partition, _| {
+            next_offsets.retain(|partition, _| {
                 let current = metadata.topic_id(&partition.topic);
                 current == TopicId::ZERO || consumer.polled_topic_id(partition).is_none_or(|id| id == current)
             });
-            self.send_offsets(read, &group).await?;
+            self.send_offsets(next_offsets, &group).await?;
         }
+
         self.commit().await
     }
 }
@@ -479,9 +498,10 @@ impl Drop for Rewind<'_> {
     }
 }
 
+/// Moves the consumer to these positions, and empties them.
 fn seek_all(consumer: &mut Consumer, positions: &mut Positions) {
     for (partition, (topic_id, offset)) in positions.drain() {
-        // The new owner of a revoked partition starts at the committed offset.
+        // A partition that has been revoked is skipped: its new owner starts at the committed offset.
         consumer.seek_in_topic(&partition, topic_id, offset);
     }
 }

@@ -22,6 +22,7 @@ impl Admin {
             operation: acl.operation as i8,
             permission_type: acl.permission as i8,
         });
+
         self.request("creating ACLs", CreateAclsRequest { creations: creations.collect() }, |response| {
             response
                 .results
@@ -47,6 +48,7 @@ impl Admin {
                 operation: filter.operation as i8,
                 permission_type: filter.permission as i8,
             };
+
             self.request("describing ACLs", request, |response| {
                 let mut acls = Vec::new();
                 for resource in response.resources {
@@ -58,6 +60,7 @@ impl Admin {
                         )
                     }));
                 }
+
                 acls.sort();
                 Error::check(response.error_code, response.error_message).map(|()| acls)
             })
@@ -76,6 +79,7 @@ impl Admin {
             operation: filter.operation as i8,
             permission_type: filter.permission as i8,
         });
+
         self.request("deleting ACLs", DeleteAclsRequest { filters: filters.collect() }, |response| {
             response
                 .filter_results
@@ -95,16 +99,18 @@ impl Admin {
 }
 
 impl Admin {
-    /// Returns `super.users` and `allow.everyone.if.no.acl.found` of a broker. Apache Kafka does not reveal
-    /// them.
+    /// Returns the settings `super.users` and `allow.everyone.if.no.acl.found` of one broker. Returns `None` if they
+    /// cannot be read, as on Apache Kafka, which does not reveal them.
     pub async fn authorizer_policy(&self) -> Option<security::acl::Policy> {
         use base::config::health_keys::{ALLOW_EVERYONE, SUPER_USERS};
+
         let broker = *self.cluster().metadata().brokers.keys().next()?;
         let configs = self.describe_broker_configs(broker, &[SUPER_USERS, ALLOW_EVERYONE]).await.ok()?;
         let value = |name| configs.iter().find(|config| config.name == name)?.value.as_deref();
+
         let mut policy = security::acl::Policy::default();
-        (policy.super_users, policy.allows_unprotected) =
-            (value(SUPER_USERS)?.lines().map(str::to_owned).collect(), value(ALLOW_EVERYONE)? == "true");
+        policy.super_users = value(SUPER_USERS)?.lines().map(str::to_owned).collect();
+        policy.allows_unprotected = value(ALLOW_EVERYONE)? == "true";
         Some(policy)
     }
 }

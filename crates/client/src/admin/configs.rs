@@ -135,11 +135,12 @@ impl Admin {
         let is_client_metrics = resource_type == ResourceType::ClientMetrics;
         let resource_types = if is_client_metrics { Vec::new() } else { vec![resource_type.number()] };
         let request = ListConfigResourcesRequest { resource_types };
+
         let response =
             self.send_config_request("listing what has configs", resource_type, "", &request).await?;
         Error::check(response.error_code, None)?;
-        let of_kind = |row: &ConfigResource| row.resource_type == resource_type.number();
-        Ok(response.config_resources.into_iter().filter(of_kind).map(|row| row.resource_name).collect())
+        let has_type = |row: &ConfigResource| row.resource_type == resource_type.number();
+        Ok(response.config_resources.into_iter().filter(has_type).map(|row| row.resource_name).collect())
     }
 
     /// Alters configs of one resource atomically.
@@ -179,6 +180,7 @@ impl Admin {
                 }],
                 validate_only: false,
             };
+
             let response =
                 self.send_config_request("altering configs", resource_type, name, &request).await?;
             let row = response.responses.into_iter().next();
@@ -200,7 +202,8 @@ impl Admin {
         )
     }
 
-    /// Like [`Admin::describe_broker_configs`], for a fenced broker of [`Admin::list_endpoints`]. It makes one attempt.
+    /// Like [`Admin::describe_broker_configs`], for a fenced broker that [`Admin::list_endpoints`] returned. Makes a
+    /// single attempt.
     ///
     /// # Errors
     /// If the broker cannot be reached or returns an error.
@@ -246,8 +249,8 @@ impl Admin {
         name: &str,
         request: &R,
     ) -> Result<R::Response> {
-        let of_broker = matches!(resource_type, ResourceType::Broker | ResourceType::BrokerLogger);
-        if of_broker && !name.is_empty() {
+        let is_broker_resource = matches!(resource_type, ResourceType::Broker | ResourceType::BrokerLogger);
+        if is_broker_resource && !name.is_empty() {
             let node = NodeId(name.parse().unwrap_or(-1));
             return self.cluster.retry(what, || async { self.cluster.call(node, request).await }).await;
         }
@@ -308,6 +311,7 @@ impl ConfigSource {
     }
 }
 
+/// Returns the configs of the resource `name` in a response, or that resource's error.
 fn entries(response: &DescribeConfigsResponse, name: &str) -> Result<Vec<ConfigEntry>> {
     let row = response.results.iter().find(|row| row.resource_name == name);
     let row = row.ok_or_else(|| Error::Corrupt(format!("the response omits {name}")))?;

@@ -85,14 +85,15 @@ impl Admin {
         groups: &[&str],
         handler: &Q,
     ) -> HashMap<String, Result<Q::Output>> {
-        let time = self.cluster.options().api_timeout;
-        let deadline = Instant::now() + time;
+        let timeout = self.cluster.options().api_timeout;
+        let deadline = Instant::now() + timeout;
         let mut backoff = self.cluster.backoff();
         let mut pending: PendingGroups = groups.iter().map(|group| ((*group).to_owned(), None)).collect();
         let mut results = HashMap::new();
-        let mut last = None;
+        let mut last_error = None;
+
         while !pending.is_empty() {
-            let round = self.run_round(handler, &mut pending, &mut results, &mut last);
+            let round = self.run_round(handler, &mut pending, &mut results, &mut last_error);
             let wake = match timeout_at(deadline, round).await {
                 Ok(()) if pending.is_empty() => break,
                 Ok(()) => Instant::now() + backoff.next(),
@@ -103,8 +104,10 @@ impl Admin {
             }
             sleep_until(wake).await;
         }
-        let why = last.map(|error: Error| format!(": {error}")).unwrap_or_default();
-        let timeout_message = format!("Timed out after {} ms {}{why}", time.as_millis(), Q::OPERATION);
+
+        // The groups that are still pending have timed out.
+        let why = last_error.map(|error: Error| format!(": {error}")).unwrap_or_default();
+        let timeout_message = format!("Timed out after {} ms {}{why}", timeout.as_millis(), Q::OPERATION);
         results
             .extend(pending.into_keys().map(|group| (group, Err(Error::TimedOut(timeout_message.clone())))));
         results
@@ -120,52 +123,59 @@ impl Admin {
         results.remove(group).expect("every group has a result")
     }
 
+    /// Makes one attempt for every pending group: looks up the unknown coordinators, then calls each coordinator. A
+    /// group with a final result moves from `pending` to `results`. The latest retriable error is kept in
+    /// `last_error`, for the timeout message.
     async fn run_round<Q: CoordinatorHandler>(
         &self,
         handler: &Q,
         pending: &mut PendingGroups,
         results: &mut HashMap<String, Result<Q::Output>>,
-        last: &mut Option<Error>,
+        last_error: &mut Option<Error>,
     ) {
         let without_coordinator: Vec<String> =
             pending.iter().filter(|(_, node)| node.is_none()).map(|(group, _)| group.clone()).collect();
         if !without_coordinator.is_empty() {
-            for (group, outcomes) in find(&self.cluster, without_coordinator).await {
-                match outcomes {
+            for (group, outcome) in look_up_coordinators(&self.cluster, without_coordinator).await {
+                match outcome {
                     GroupOutcome::Completed(Ok(node)) => _ = pending.insert(group, Some(node)),
                     GroupOutcome::Completed(Err(error)) => {
                         pending.remove(&group);
                         results.insert(group, Err(error));
                     }
-                    GroupOutcome::Retry(error) | GroupOutcome::CoordinatorMoved(error) => *last = Some(error),
+                    GroupOutcome::Retry(error) | GroupOutcome::CoordinatorMoved(error) => {
+                        *last_error = Some(error)
+                    }
                 }
             }
         }
+
         let mut by_node: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
         for (group, node) in &*pending {
             if let Some(node) = node {
                 by_node.entry(*node).or_default().push(group.clone());
             }
         }
+
         for (node, groups) in by_node {
-            for (group, outcomes) in self.call_node(handler, node, groups).await {
-                match outcomes {
+            for (group, outcome) in self.call_node(handler, node, groups).await {
+                match outcome {
                     GroupOutcome::Completed(result) => {
                         pending.remove(&group);
                         results.insert(group, result);
                     }
-                    GroupOutcome::Retry(error) => *last = Some(error),
+                    GroupOutcome::Retry(error) => *last_error = Some(error),
                     GroupOutcome::CoordinatorMoved(error) => {
                         pending.insert(group, None);
-                        *last = Some(error);
+                        *last_error = Some(error);
                     }
                 }
             }
         }
     }
 
-    /// Makes one attempt on one broker. After a retriable failure, its groups' coordinators are looked up
-    /// again.
+    /// Makes one attempt on one broker. If the whole request fails with a retriable error, the coordinators of all its
+    /// groups are looked up again.
     async fn call_node<Q: CoordinatorHandler>(
         &self,
         handler: &Q,
@@ -175,34 +185,36 @@ impl Admin {
         if !self.cluster.metadata().brokers.contains_key(&node) {
             let _ = self.cluster.refresh().await;
         }
+
         match handler.call(&self.cluster, node, groups.clone()).await {
             Ok(outcomes) => outcomes,
             Err(error) => {
-                let outcomes = |group| match error.retriable() {
+                let outcome_of = |group| match error.retriable() {
                     true => (group, GroupOutcome::CoordinatorMoved(error.clone())),
                     false => (group, GroupOutcome::Completed(Err(error.clone()))),
                 };
-                groups.into_iter().map(outcomes).collect()
+                groups.into_iter().map(outcome_of).collect()
             }
         }
     }
 }
 
 /// Sends FindCoordinator for the groups to any broker.
-async fn find(cluster: &Cluster, groups: Vec<String>) -> GroupOutcomes<NodeId> {
+async fn look_up_coordinators(cluster: &Cluster, groups: Vec<String>) -> GroupOutcomes<NodeId> {
     let mut found = match find_coordinators(cluster, CoordinatorType::Group, &groups).await {
         Ok(found) => found,
         Err(error) => groups.iter().map(|group| (group.clone(), Err(error.clone()))).collect(),
     };
-    let outcomes = |group: String| {
-        let outcomes = found.remove(&group).map(|found| coordinator(&group, found));
-        outcomes.map(|outcomes| (group, outcomes))
+
+    let outcome_of = |group: String| {
+        let outcome = classify_lookup(&group, found.remove(&group)?);
+        Some((group, outcome))
     };
-    groups.into_iter().filter_map(outcomes).collect()
+    groups.into_iter().filter_map(outcome_of).collect()
 }
 
 /// Classifies a FindCoordinator result, with the error messages of Kafka's Java admin client.
-fn coordinator(group: &str, found: Result<NodeId>) -> GroupOutcome<NodeId> {
+fn classify_lookup(group: &str, found: Result<NodeId>) -> GroupOutcome<NodeId> {
     let key = format!("`CoordinatorKey(idValue='{group}', type=GROUP)`");
     let (code, text) = match found {
         Err(error) if error.retriable() => return GroupOutcome::Retry(error),

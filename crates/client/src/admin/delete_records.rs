@@ -26,6 +26,7 @@ impl Admin {
             self.cluster.track(&partition.topic);
         }
         self.cluster.retry("asking for metadata", || async { self.cluster.refresh().await }).await?;
+
         let metadata = self.cluster.metadata();
         let mut deleted = Deleted::new();
         let mut by_leader: BTreeMap<NodeId, Vec<(&TopicPartition, Offset)>> = BTreeMap::new();
@@ -41,6 +42,7 @@ impl Admin {
                 }
             }
         }
+
         for (leader, partitions) in by_leader {
             let response = self.delete_records_on_leader(leader, &partitions).await;
             deleted.extend(response.unwrap_or_else(|error| {
@@ -68,9 +70,11 @@ impl Admin {
             topics: topics.into_iter().map(topic).collect(),
             timeout_ms: i32::try_from(time.as_millis()).unwrap_or(i32::MAX),
         };
+
         let what = "deleting records";
         let response =
             self.cluster.retry(what, || async { self.cluster.call(leader, &request).await }).await?;
+
         let mut deleted = Deleted::new();
         for topic in response.topics {
             let name: std::sync::Arc<str> = topic.name.into();

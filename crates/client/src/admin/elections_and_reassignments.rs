@@ -49,7 +49,7 @@ impl Admin {
         partitions: Option<&[TopicPartition]>,
     ) -> Result<Results> {
         let by_topic = partitions.map(|partitions| {
-            let topics = partitions.chunk_by(|one, next| one.topic == next.topic);
+            let topics = partitions.chunk_by(|partition, next| partition.topic == next.topic);
             let topic = |partitions: &[TopicPartition]| TopicPartitions {
                 topic: partitions[0].topic.to_string(),
                 partitions: partitions.iter().map(|partition| partition.partition.0).collect(),
@@ -61,8 +61,10 @@ impl Admin {
             topic_partitions: by_topic,
             timeout_ms: self.timeout_ms(),
         };
+
         let response = self.send_to_controller("electing leaders", &request).await?;
         Error::check(response.error_code, None)?;
+
         let mut results = Results::new();
         for topic in response.replica_election_results {
             results.extend(topic.partition_result.into_iter().map(|row| {
@@ -70,7 +72,7 @@ impl Admin {
                 (partition, Error::check(row.error_code, row.error_message))
             }));
         }
-        results.sort_by(|one, next| one.0.cmp(&next.0));
+        results.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(results)
     }
 
@@ -86,6 +88,7 @@ impl Admin {
         targets: &BTreeMap<TopicPartition, Option<Vec<NodeId>>>,
         allow_other_factor: bool,
     ) -> Result<Results> {
+        // `targets` is sorted, so the partitions of one topic are adjacent.
         let mut topics: Vec<ReassignableTopic> = Vec::new();
         for (partition, replicas) in targets {
             let replicas = replicas.as_ref().map(|replicas| replicas.iter().map(|id| id.0).collect());
@@ -101,8 +104,10 @@ impl Admin {
             allow_replication_factor_change: allow_other_factor,
             topics,
         };
+
         let response = self.send_to_controller("reassigning partitions", &request).await?;
         Error::check(response.error_code, response.error_message)?;
+
         let mut results = Results::new();
         for topic in response.responses {
             results.extend(topic.partitions.into_iter().map(|row| {
@@ -110,7 +115,7 @@ impl Admin {
                 (partition, Error::check(row.error_code, row.error_message))
             }));
         }
-        results.sort_by(|one, next| one.0.cmp(&next.0));
+        results.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(results)
     }
 
@@ -122,16 +127,17 @@ impl Admin {
         let request = ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics: None };
         let response = self.send_to_controller("listing reassignments", &request).await?;
         Error::check(response.error_code, response.error_message)?;
+
         let nodes = |ids: Vec<i32>| ids.into_iter().map(NodeId).collect();
         let mut all = BTreeMap::new();
         for topic in response.topics {
             all.extend(topic.partitions.into_iter().map(|row| {
-                let moved = Reassignment {
+                let reassignment = Reassignment {
                     replicas: nodes(row.replicas),
                     adding: nodes(row.adding_replicas),
                     removing: nodes(row.removing_replicas),
                 };
-                (TopicPartition::new(topic.name.as_str(), row.partition_index), moved)
+                (TopicPartition::new(topic.name.as_str(), row.partition_index), reassignment)
             }));
         }
         Ok(all)

@@ -43,6 +43,7 @@ impl Admin {
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Default::default()
         };
+
         let response = self.cluster.retry("describing features", || async {
             let response = match node {
                 Some(node) => self.cluster.call(node, &request).await?,
@@ -52,17 +53,20 @@ impl Admin {
             Ok(response)
         });
         let response = response.await?;
+
         let supported = response.supported_features.into_iter();
         let finalized = response.finalized_features.into_iter();
         Ok(FeatureDescription {
-            supported: supported.map(|one| (one.name, (one.min_version, one.max_version))).collect(),
-            finalized: finalized.map(|one| (one.name, one.max_version_level)).collect(),
+            supported: supported
+                .map(|feature| (feature.name, (feature.min_version, feature.max_version)))
+                .collect(),
+            finalized: finalized.map(|feature| (feature.name, feature.max_version_level)).collect(),
             epoch: response.finalized_features_epoch,
         })
     }
 
-    /// Updates finalized feature levels atomically, in a single attempt. With `only_check` the update is only
-    /// validated.
+    /// Updates finalized feature levels atomically, in a single attempt. With `validate_only` the update is checked
+    /// but not applied.
     ///
     /// # Errors
     /// If a node does not support a level, or a safe downgrade would lose metadata.
@@ -70,7 +74,7 @@ impl Admin {
         &self,
         levels: &BTreeMap<String, i16>,
         upgrade_type: UpgradeType,
-        only_check: bool,
+        validate_only: bool,
     ) -> Result<()> {
         let update = |(feature, level): (&String, &i16)| FeatureUpdateKey {
             feature: feature.clone(),
@@ -80,9 +84,10 @@ impl Admin {
         };
         let request = UpdateFeaturesRequest {
             feature_updates: levels.iter().map(update).collect(),
-            validate_only: only_check,
+            validate_only,
             ..UpdateFeaturesRequest::default()
         };
+
         let response = self.cluster.call_any(&request).await?;
         Error::check(response.error_code, response.error_message)
     }

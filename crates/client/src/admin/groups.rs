@@ -22,6 +22,7 @@ use crate::boxed::BoxFuture;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 
+/// Defines an enum whose variants are parsed from, and formatted as, their own names.
 macro_rules! names {
     ($(#[$about:meta])* $enum:ident { $($(#[$doc:meta])* $name:ident,)* }) => {
         $(#[$about])*
@@ -124,7 +125,8 @@ impl Admin {
         })
     }
 
-    /// A retry asks all brokers again, because the groups of one that has failed move to the others.
+    /// Asks every broker for its groups. A retry must ask all brokers again, because the groups of a failed broker
+    /// move to the other brokers.
     async fn list_groups_once(
         &self,
         request: &ListGroupsRequest,
@@ -132,14 +134,19 @@ impl Admin {
     ) -> Result<Vec<GroupListing>> {
         let mut groups = Vec::new();
         for (node, broker) in &self.cluster.metadata().brokers {
-            let listed = list(&self.cluster, *node, request, types).await.map_err(|error| match error {
-                Error::Refused { code, message } => {
-                    let at =
-                        format!("{} (id: {node} rack: {} isFenced: false)", broker.address(), rack(broker));
-                    Error::Refused { code, message: format!("Error listing groups on {at}: {message}") }
-                }
-                error => error,
-            })?;
+            let listed = list_groups_on_broker(&self.cluster, *node, request, types).await.map_err(
+                |error| match error {
+                    Error::Refused { code, message } => {
+                        let at = format!(
+                            "{} (id: {node} rack: {} isFenced: false)",
+                            broker.address(),
+                            rack(broker)
+                        );
+                        Error::Refused { code, message: format!("Error listing groups on {at}: {message}") }
+                    }
+                    error => error,
+                },
+            )?;
             groups.extend(listed.into_iter().map(listing));
         }
         Ok(groups)
@@ -160,7 +167,8 @@ impl Admin {
     }
 }
 
-async fn list(
+/// Asks one broker for its groups. Fails if the broker's ListGroups version cannot express the filters.
+async fn list_groups_on_broker(
     cluster: &Cluster,
     node: base::ids::NodeId,
     request: &ListGroupsRequest,
@@ -168,6 +176,7 @@ async fn list(
 ) -> Result<Vec<ListedGroup>> {
     let connection = cluster.connection(node).await?;
     let version = connection.version_of::<ListGroupsRequest>()?;
+
     let mut request = request.clone();
     if version < 4 && !request.states_filter.is_empty() {
         return Err(Error::Unsupported(format!(
@@ -175,9 +184,12 @@ async fn list(
         )));
     }
     if version < 5 && !request.types_filter.is_empty() {
-        // Such a broker has only classic groups, so the filter can be dropped if it includes them.
-        let classic = types.contains(&GroupType::Classic);
-        if !classic || types.iter().any(|one| ![GroupType::Classic, GroupType::Consumer].contains(one)) {
+        // A broker without ListGroups v5 has only classic groups, so the filter can be dropped if it includes that
+        // type.
+        let includes_classic = types.contains(&GroupType::Classic);
+        if !includes_classic
+            || types.iter().any(|group_type| ![GroupType::Classic, GroupType::Consumer].contains(group_type))
+        {
             return Err(Error::Unsupported(format!(
                 "The broker only supports ListGroups v{version}, but we need v5 or newer to request groups by type. \
                  Requested group types: [{}].",
@@ -186,6 +198,7 @@ async fn list(
         }
         request.types_filter.clear();
     }
+
     let response = connection.call_as(version, &request, cluster.options().request_timeout).await?;
     match response.error_code {
         ErrorCode::NONE => Ok(response.groups),

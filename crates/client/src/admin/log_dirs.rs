@@ -58,10 +58,12 @@ impl Admin {
     /// # Errors
     /// If the broker cannot be reached or returns an error.
     pub async fn describe_volumes(&self, node: NodeId) -> Result<Vec<Volume>> {
+        // An empty topic list asks for the directories without their replicas.
         let request = DescribeLogDirsRequest { topics: Some(Vec::new()) };
         let response =
             self.cluster.retry("describing log directories", || self.cluster.call(node, &request)).await?;
         Error::check(response.error_code, None)?;
+
         let known = |bytes: i64| (bytes >= 0).then_some(bytes);
         let volumes = response.results.into_iter().map(|dir| Volume {
             path: dir.log_dir,
@@ -111,6 +113,7 @@ impl Admin {
         });
         let request = AlterReplicaLogDirsRequest { dirs: dirs.collect() };
         let response = self.cluster.call(node, &request).await?;
+
         let of_topic = |topic: AlterReplicaLogDirTopicResult| {
             let name: std::sync::Arc<str> = topic.topic_name.into();
             topic

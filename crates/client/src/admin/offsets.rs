@@ -45,6 +45,7 @@ pub struct ListedOffset {
 }
 
 impl OffsetSpec {
+    /// Returns the request's `timestamp` field, in which negative values select the special lookups.
     fn timestamp(self) -> i64 {
         match self {
             Self::Latest => -1,
@@ -106,15 +107,19 @@ pub(crate) async fn list_offsets(
     if partitions.iter().any(|(partition, _)| cluster.metadata().leader(partition).is_none()) {
         cluster.retry("asking for metadata", || async { cluster.refresh().await }).await?;
     }
+
+    // Results accumulate across attempts, so that a retry asks only for the partitions that failed.
     let listed = Mutex::new(ListedOffsets::new());
     let finished = cluster.retry("listing offsets", || async {
         let pending = pending_partitions(partitions, &listed.lock());
-        let results = offsets_once(cluster, pending, isolation_level).await;
-        let mut errors = results.values().filter_map(|one| one.as_ref().err());
+        let results = list_offsets_once(cluster, pending, isolation_level).await;
+        let mut errors = results.values().filter_map(|result| result.as_ref().err());
         let retriable = errors.find(|error| error.retriable_read()).cloned();
         listed.lock().extend(results);
         retriable.map_or(Ok(()), Err)
     });
+
+    // After a timeout, each unfinished partition keeps its last error as its result.
     match finished.await {
         Ok(()) | Err(Error::TimedOut(_)) => Ok(listed.into_inner()),
         Err(error) => Err(error),
@@ -135,7 +140,7 @@ fn pending_partitions(
 }
 
 /// Sends one ListOffsets request to each leader, without retries.
-pub(crate) async fn offsets_once(
+pub(crate) async fn list_offsets_once(
     cluster: &Cluster,
     partitions: Vec<(TopicPartition, OffsetSpec)>,
     isolation_level: i8,
@@ -155,6 +160,7 @@ pub(crate) async fn offsets_once(
             }
         }
     }
+
     let mut requests = JoinSet::new();
     for (leader, partitions) in by_leader {
         let cluster = cluster.clone();
@@ -179,6 +185,7 @@ async fn list_offsets_on_leader(
 ) -> Result<ListedOffsets> {
     let connection = cluster.connection(leader).await?;
     let version = connection.version_of::<ListOffsetsRequest>()?;
+
     let mut listed = ListedOffsets::new();
     let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
     let metadata = cluster.metadata();
@@ -195,6 +202,7 @@ async fn list_offsets_on_leader(
             timestamp: spec.timestamp(),
         });
     }
+
     let time = cluster.options().request_timeout;
     let request = ListOffsetsRequest {
         replica_id: -1,
@@ -208,6 +216,7 @@ async fn list_offsets_on_leader(
     if request.topics.is_empty() {
         return Ok(listed);
     }
+
     let response = connection.call_as(version, &request, time).await?;
     for topic in response.topics {
         let name: std::sync::Arc<str> = topic.name.into();

@@ -81,6 +81,7 @@ impl Admin {
         let topic =
             describe_quorum_request::TopicData { topic_name: TOPIC.to_owned(), partitions: vec![partition] };
         let request = DescribeQuorumRequest { topics: vec![topic] };
+
         let response = self.cluster.retry("describing the metadata quorum", || async {
             let response = self.cluster.call_any(&request).await?;
             Error::check(response.error_code, response.error_message.clone())?;
@@ -91,13 +92,15 @@ impl Admin {
             Ok((partition.clone(), response.nodes))
         });
         let (partition, nodes) = response.await?;
+
         let endpoints = |id: i32| {
             let listeners = nodes.iter().filter(|node| node.node_id == id).flat_map(|node| &node.listeners);
-            let endpoint = |one: &protocol::messages::describe_quorum_response::Listener| QuorumEndpoint {
-                listener: one.name.clone(),
-                host: one.host.clone(),
-                port: one.port,
-            };
+            let endpoint =
+                |listener: &protocol::messages::describe_quorum_response::Listener| QuorumEndpoint {
+                    listener: listener.name.clone(),
+                    host: listener.host.clone(),
+                    port: listener.port,
+                };
             listeners.map(endpoint).collect()
         };
         let voters = partition.current_voters.iter();
@@ -113,17 +116,17 @@ impl Admin {
     /// Adds a controller to the voter set (KIP-853), in a single attempt.
     ///
     /// # Errors
-    /// If it is already a voter, does not respond, or has not caught up.
+    /// If the controller is already a voter, does not respond, or has not caught up.
     pub async fn add_voter(
         &self,
         id: NodeId,
         directory: DirectoryId,
         endpoints: &[QuorumEndpoint],
     ) -> Result<()> {
-        let listener = |one: &QuorumEndpoint| Listener {
-            name: one.listener.clone(),
-            host: one.host.clone(),
-            port: one.port,
+        let listener = |endpoint: &QuorumEndpoint| Listener {
+            name: endpoint.listener.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
         };
         let request = AddRaftVoterRequest {
             cluster_id: None,
@@ -151,7 +154,7 @@ impl Admin {
     /// Removes the registration of a controller that has left the quorum (KIP-1312), in a single attempt.
     ///
     /// # Errors
-    /// It is not registered or is the active controller, or `metadata.version` is below 4.4-IV2.
+    /// If the controller is not registered or is the active one, or if `metadata.version` is below 4.4-IV2.
     pub async fn unregister_controller(&self, id: NodeId) -> Result<()> {
         let response = self.cluster.call_any(&UnregisterControllerRequest { controller_id: id.0 }).await?;
         Error::check(response.error_code, response.error_message)

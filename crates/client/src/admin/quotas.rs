@@ -29,7 +29,7 @@ impl Admin {
         .await
     }
 
-    /// Sets quotas of an entity; `None` removes one.
+    /// Sets quotas of an entity. A value of `None` removes that quota.
     pub async fn alter_client_quotas(
         &self,
         entity: QuotaEntity,
@@ -49,6 +49,7 @@ impl Admin {
                 })
                 .collect(),
         };
+
         self.request(
             "altering quotas",
             AlterClientQuotasRequest { entries: vec![entry], validate_only: false },

@@ -29,15 +29,15 @@ pub struct DelegationToken {
     pub hmac: Bytes,
     /// The principal that clients authenticate as with this token.
     pub owner: Principal,
-    /// The principal that created it.
+    /// The principal that created the token.
     pub requester: Principal,
-    /// Other principals that may renew it.
+    /// Other principals that may renew the token.
     pub renewers: Vec<Principal>,
-    /// When it was created.
+    /// When the token was created.
     pub issued: i64,
-    /// When it expires unless it is renewed.
+    /// When the token expires unless it is renewed.
     pub expires: i64,
-    /// The limit for renewals.
+    /// The time beyond which no renewal can extend the token.
     pub expires_at_latest: i64,
 }
 
@@ -86,14 +86,10 @@ impl Admin {
             |response| {
                 Error::check(response.error_code, response.error_message)?;
                 let users = response.results.into_iter().map(|result| {
-                    (
-                        result.user,
-                        result
-                            .credential_infos
-                            .iter()
-                            .filter_map(|info| Some((Hash::from_code(info.mechanism)?, info.iterations)))
-                            .collect(),
-                    )
+                    let infos = result.credential_infos.iter();
+                    let iterations =
+                        infos.filter_map(|info| Some((Hash::from_code(info.mechanism)?, info.iterations)));
+                    (result.user, iterations.collect())
                 });
                 Ok(users.collect())
             },
@@ -111,16 +107,17 @@ impl Admin {
         let listed = renewers
             .iter()
             .cloned()
-            .map(|one| CreatableRenewers { principal_type: one.kind, principal_name: one.name });
+            .map(|renewer| CreatableRenewers { principal_type: renewer.kind, principal_name: renewer.name });
         let mut request = CreateDelegationTokenRequest {
             renewers: listed.collect(),
             max_lifetime_ms,
             ..Default::default()
         };
         if let Some(owner) = owner {
-            (request.owner_principal_type, request.owner_principal_name) =
-                (Some(owner.kind), Some(owner.name));
+            request.owner_principal_type = Some(owner.kind);
+            request.owner_principal_name = Some(owner.name);
         }
+
         self.request("creating a delegation token", request, |token| {
             Error::check(token.error_code, None).map(|()| DelegationToken {
                 id: token.token_id,
@@ -159,12 +156,13 @@ impl Admin {
 
     /// Returns the tokens of these owners, or all that the caller may see if `owners` is empty.
     pub async fn describe_delegation_tokens(&self, owners: &[Principal]) -> Result<Vec<DelegationToken>> {
-        let listed = owners
-            .iter()
-            .cloned()
-            .map(|one| DescribeDelegationTokenOwner { principal_type: one.kind, principal_name: one.name });
+        let listed = owners.iter().cloned().map(|owner| DescribeDelegationTokenOwner {
+            principal_type: owner.kind,
+            principal_name: owner.name,
+        });
         let request =
             DescribeDelegationTokenRequest { owners: (!owners.is_empty()).then(|| listed.collect()) };
+
         self.request("describing delegation tokens", request, |response| {
             let tokens = response.tokens.into_iter().map(|token| DelegationToken {
                 id: token.token_id,
@@ -177,7 +175,7 @@ impl Admin {
                 renewers: token
                     .renewers
                     .into_iter()
-                    .map(|one| Principal { kind: one.principal_type, name: one.principal_name })
+                    .map(|renewer| Principal { kind: renewer.principal_type, name: renewer.principal_name })
                     .collect(),
                 issued: token.issue_timestamp,
                 expires: token.expiry_timestamp,

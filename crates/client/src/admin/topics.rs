@@ -148,6 +148,7 @@ impl Admin {
                 validate_only,
             };
             let response = self.send_to_controller("creating topics", &request).await?;
+
             let mut rows: BTreeMap<String, _> =
                 response.topics.into_iter().map(|row| (row.name.clone(), row)).collect();
             Ok(topics
@@ -168,8 +169,8 @@ impl Admin {
     /// Deletes topics. Returns one result per topic, in order.
     ///
     /// # Errors
-    /// If the controller does not respond in time. If it is too old to delete by ID, each such topic gets an
-    /// error of its own.
+    /// If the controller does not respond in time. If the controller is too old to delete by ID, each topic that is
+    /// given by ID gets an error of its own.
     pub async fn delete_topics(&self, topics: &[TopicName]) -> Result<Vec<Result<()>>> {
         self.delete_topics_boxed(topics).await
     }
@@ -185,10 +186,13 @@ impl Admin {
                 topic_names: names.collect(),
                 timeout_ms: self.timeout_ms(),
             };
+
+            // Before version 6, the request has only `topic_names`.
             if !self.has_version::<DeleteTopicsRequest>(6).await? {
                 request.topics.clear();
             }
             let response = self.send_to_controller("deleting topics", &request).await?;
+
             let result_of = |topic: &TopicName| {
                 let row = response.responses.iter().find(|row| match topic {
                     TopicName::Name(name) => row.name.as_deref() == Some(name),
@@ -255,12 +259,14 @@ impl Admin {
         })
     }
 
+    /// Describes topics with DescribeTopicPartitions, following its cursor from page to page.
     async fn describe_by_pages(&self, names: &[Arc<str>]) -> Result<Rows> {
         let mut request = DescribeTopicPartitionsRequest {
             topics: names.iter().map(|name| TopicRequest { name: name.to_string() }).collect(),
             ..Default::default()
         };
         request.topics.sort_by(|a, b| a.name.cmp(&b.name));
+
         let mut rows = Rows::new();
         loop {
             let what = "describing topics";
@@ -276,6 +282,7 @@ impl Admin {
         }
     }
 
+    /// Describes topics with a Metadata request, for brokers without DescribeTopicPartitions.
     async fn describe_by_metadata(&self, names: &[Arc<str>]) -> Result<Rows> {
         let what = "describing topics";
         let attempt = || async { self.cluster.ask_metadata(Some(names), false).await };
@@ -293,17 +300,20 @@ impl Admin {
         self.cluster.retry(what, || async { self.cluster.call_controller(request).await }).await
     }
 
+    /// Returns whether an arbitrary broker and this client share at least this version of the request.
     async fn has_version<R: Call>(&self, version: i16) -> Result<bool> {
         let connection = self.cluster.retry("connecting", || async { self.cluster.any_connection().await });
         Ok(connection.await?.version_of::<R>()? >= version)
     }
 
+    /// Returns `request_timeout` for the `timeout_ms` field of a request.
     pub(super) fn timeout_ms(&self) -> i32 {
         let time: Duration = self.cluster.options().request_timeout;
         i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
     }
 }
 
+/// The description or the error of each topic, by name.
 type Rows = BTreeMap<Arc<str>, Result<TopicDescription>>;
 
 fn creatable(topic: &NewTopic) -> CreatableTopic {
@@ -352,6 +362,7 @@ fn add_page(rows: &mut Rows, topic: DescribeTopicPartitionsResponseTopic) {
         rows.insert(name, Err(error));
         return;
     }
+
     let row = rows.entry(name.clone()).or_insert_with(|| {
         let id = TopicId(topic.topic_id);
         Ok(TopicDescription { name, id, internal: topic.is_internal, partitions: Vec::new() })

@@ -85,7 +85,8 @@ impl Admin {
         self.cluster.retry("listing transactions", || self.list_transactions_once(&request)).await
     }
 
-    /// A retry asks all brokers again, because the transactions of one that has failed move to the others.
+    /// Asks every broker for its transactions. A retry must ask all brokers again, because the transactions of a
+    /// failed broker move to the other brokers.
     async fn list_transactions_once(
         &self,
         request: &ListTransactionsRequest,
@@ -118,8 +119,9 @@ impl Admin {
             };
             call_coordinator(&coordinator, &request, code).await
         });
-        let nothing = || Error::Corrupt("the server left out the transactional id".to_owned());
-        let state = response.await?.transaction_states.into_iter().next().ok_or_else(nothing)?;
+
+        let missing = || Error::Corrupt("the server left out the transactional id".to_owned());
+        let state = response.await?.transaction_states.into_iter().next().ok_or_else(missing)?;
         let coordinator = coordinator.node().await?;
         let partitions = state.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|index| TopicPartition::new(topic.topic.as_str(), *index))
@@ -145,6 +147,7 @@ impl Admin {
             partition_indexes: vec![partition.partition.0],
         };
         let request = DescribeProducersRequest { topics: vec![topic] };
+
         let response = self.cluster.retry("describing producers", || async {
             let response = self.cluster.call(self.leader(partition).await?, &request).await?;
             let result = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
@@ -153,6 +156,7 @@ impl Admin {
             Error::check(result.error_code, result.error_message.clone())?;
             Ok(result)
         });
+
         let producers = response.await?.active_producers.into_iter().map(|producer| ProducerState {
             producer_id: ProducerId(producer.producer_id),
             producer_epoch: ProducerEpoch(producer.producer_epoch as i16),
@@ -183,6 +187,7 @@ impl Admin {
             ..WritableTxnMarker::default()
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
+
         let result = self.cluster.retry("aborting a transaction", || async {
             let response = self.cluster.call(self.leader(partition).await?, &request).await?;
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
@@ -198,6 +203,9 @@ impl Admin {
     /// If the transaction coordinator is unavailable or returns an error.
     pub async fn terminate_transaction(&self, id: &str) -> Result<()> {
         let coordinator = Coordinator::new(self.cluster.clone(), CoordinatorType::Transaction, id.to_owned());
+
+        // Initializing a producer with this ID bumps its epoch, which aborts the transaction and fences the old
+        // producer.
         let request = InitProducerIdRequest {
             transactional_id: Some(id.to_owned()),
             transaction_timeout_ms: 1,
@@ -209,8 +217,8 @@ impl Admin {
         result.await.map(drop)
     }
 
-    /// Returns the partitions of `topic`, or of all topics if `None`, in a single attempt. With `broker`,
-    /// returns only those that have a replica on it.
+    /// Returns the partitions of `topic`, or of all topics if `None`, in a single attempt. With `broker`, returns only
+    /// the partitions that have a replica on that broker.
     ///
     /// # Errors
     /// If the topic does not exist.
@@ -221,24 +229,28 @@ impl Admin {
     ) -> Result<Vec<TopicPartition>> {
         let names = topic.map(|topic| [std::sync::Arc::<str>::from(topic)]);
         let response = self.cluster.ask_metadata(names.as_ref().map(|names| &names[..]), false).await?;
+
         let mut partitions = Vec::new();
         for topic in response.topics {
             let name = topic.name.unwrap_or_default();
             Error::check(topic.error_code, None)?;
-            let here = topic
+            let selected = topic
                 .partitions
                 .iter()
                 .filter(|partition| broker.is_none_or(|broker| partition.replica_nodes.contains(&broker.0)));
-            partitions
-                .extend(here.map(|partition| TopicPartition::new(name.as_str(), partition.partition_index)));
+            partitions.extend(
+                selected.map(|partition| TopicPartition::new(name.as_str(), partition.partition_index)),
+            );
         }
         Ok(partitions)
     }
 
+    /// Returns a partition's leader, and refreshes the metadata once if the leader is not cached.
     async fn leader(&self, partition: &TopicPartition) -> Result<NodeId> {
         if let Some(leader) = self.cluster.metadata().leader(partition) {
             return Ok(leader);
         }
+
         self.cluster.track(&partition.topic);
         self.cluster.refresh().await?;
         let metadata = self.cluster.metadata();

@@ -17,6 +17,7 @@ use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::options::ClientOptions;
 
+/// How long to wait for one bootstrap server before the next one is tried as well.
 const BOOTSTRAP_STAGGER: Duration = Duration::from_millis(500);
 
 /// The broker and purpose of a pooled connection.
@@ -28,7 +29,7 @@ pub(super) enum ConnectionKey {
     Fetch(NodeId),
     /// A coordinator's connection for group membership requests.
     Membership(NodeId),
-    /// The connection to a fenced broker, which no other request may pick.
+    /// The connection to a broker that the metadata does not list, such as a fenced one. `any_open` never returns it.
     Unlisted(NodeId),
     /// A bootstrap server, by its index in `bootstrap.servers`.
     Bootstrap(usize),
@@ -74,14 +75,16 @@ impl Pool {
     /// Connects to the first bootstrap server that responds. The next one is tried when an attempt fails or
     /// takes [`BOOTSTRAP_STAGGER`].
     pub(super) async fn bootstrap(&self, options: &ClientOptions) -> Result<Connection> {
-        let mut last = Error::Unavailable("no bootstrap server".to_owned());
-        let (mut servers, mut attempts) =
-            (options.bootstrap_servers.iter().cloned().enumerate(), JoinSet::new());
+        let mut last_error = Error::Unavailable("no bootstrap server".to_owned());
+        let mut servers = options.bootstrap_servers.iter().cloned().enumerate();
+        let mut attempts = JoinSet::new();
+
         loop {
             if let Some((index, address)) = servers.next() {
                 let (slot, options) = (self.slot(ConnectionKey::Bootstrap(index)), options.clone());
                 attempts.spawn(async move { slot.connect(&address, &options).await });
             }
+
             match timeout(BOOTSTRAP_STAGGER, attempts.join_next()).await {
                 Ok(Some(Ok(Ok(connection)))) => return Ok(connection),
                 Ok(Some(Ok(Err(error)))) => {
@@ -89,11 +92,13 @@ impl Pool {
                         tracing::warn!(%error, "bootstrap server does not answer");
                     }
                     // A rejected login is more informative than another server being down.
-                    if last.retriable() {
-                        last = error;
+                    if last_error.retriable() {
+                        last_error = error;
                     }
                 }
-                Ok(None) => return Err(last),
+                // Every server has been tried and has failed.
+                Ok(None) => return Err(last_error),
+                // An attempt is slow, or its task has died: go on to the next server.
                 Ok(Some(Err(_))) | Err(_) => {}
             }
         }
@@ -124,11 +129,13 @@ impl Pool {
 }
 
 impl PoolEntry {
+    /// Returns the connection if there is one and it is not broken.
     fn open_now(&self) -> Option<Connection> {
         let open = self.open.lock();
         open.as_ref().filter(|connection| !connection.is_broken()).cloned()
     }
 
+    /// Like `open_now`, but only if the connection leads to `address`, since a broker's address can change.
     fn open_to(&self, address: &str) -> Option<Connection> {
         self.open_now().filter(|connection| connection.address() == address)
     }
@@ -137,10 +144,13 @@ impl PoolEntry {
         if let Some(open) = self.open_to(address) {
             return Ok(open);
         }
+
+        // Another task may have connected while this one waited for the lock, so check again.
         let mut attempt = self.attempt.lock().await;
         if let Some(open) = self.open_to(address) {
             return Ok(open);
         }
+
         sleep_until(attempt.not_before).await;
         match Connection::open_with(address, options, &self.connector).await {
             Ok(connection) => {

@@ -143,8 +143,11 @@ impl Metadata {
             let id = NodeId(broker.node_id);
             next.brokers.insert(id, Broker { id, host: broker.host, port: broker.port, rack: broker.rack });
         }
+
         for topic in response.topics {
             let Some(name) = topic.name.as_deref().map(Arc::<str>::from) else { continue };
+
+            // Leader epochs are compared with the topic's last metadata that had no error.
             let cached = self.topics.get(&name).filter(|cached| cached.error.is_none());
             if let Some(cached) = cached.filter(|cached| cached.id != TopicId::ZERO) {
                 last_known.insert(name.clone(), cached.clone());
@@ -169,6 +172,7 @@ impl Metadata {
         if leader.0 < 0 || epoch <= cached.leader_epoch {
             return None;
         }
+
         let mut next = self.clone();
         if let Some(broker) = endpoint {
             next.brokers.insert(broker.id, broker);
@@ -176,22 +180,29 @@ impl Metadata {
         if !next.brokers.contains_key(&leader) {
             return None;
         }
+
         let topic = Arc::make_mut(next.topics.get_mut(&partition.topic)?);
         let row = topic.partitions.iter_mut().find(|row| row.index == partition.partition)?;
-        (row.leader, row.leader_epoch, row.error) = (Some(leader), epoch, ErrorCode::NONE);
+        row.leader = Some(leader);
+        row.leader_epoch = epoch;
+        row.error = ErrorCode::NONE;
         next.version += 1;
         Some(next)
     }
 }
 
+/// Converts a topic of a Metadata response, and keeps those partitions of `cached` that have a higher leader epoch.
 fn merge(name: Arc<str>, topic: MetadataResponseTopic, cached: Option<&Topic>) -> Topic {
     let id = TopicId(topic.topic_id);
     if cached.is_some_and(|cached| ![TopicId::ZERO, id].contains(&cached.id)) && id != TopicId::ZERO {
         tracing::info!(topic = %name, %id, "the topic has a new ID");
     }
     let cached = cached.filter(|cached| cached.id == id);
+
     let mut partitions: Vec<Partition> = topic.partitions.into_iter().map(partition).collect();
     partitions.sort_by_key(|partition| partition.index);
+
+    // A lagging broker must not restore a former leader, so a cached partition with a higher epoch wins.
     for partition in &mut partitions {
         if let Some(fresher) = cached
             .and_then(|cached| cached.partition(partition.index))
@@ -200,7 +211,9 @@ fn merge(name: Arc<str>, topic: MetadataResponseTopic, cached: Option<&Topic>) -
             *partition = fresher.clone();
         }
     }
-    // A list with gaps or duplicates gives no partition count to hash keys with, so it is requested again.
+
+    // A partition list with gaps or duplicates gives no count to hash keys with. A retriable error makes the client
+    // request the topic again.
     let is_complete = partitions.iter().zip(0..).all(|(partition, index)| partition.index.0 == index);
     let is_incomplete = topic.error_code.is_none() && !is_complete;
     let error = if is_incomplete { ErrorCode::LEADER_NOT_AVAILABLE } else { topic.error_code };

@@ -41,10 +41,9 @@ impl Reauthentication {
                 version: header.api_version,
                 reply,
             };
-            let (buffers, _) = enqueue(
-                shared,
-                [Outgoing { pieces: vec![frame], completion: Completion::Response(pending) }].into_iter(),
-            );
+            let request = Outgoing { pieces: vec![frame], completion: Completion::Response(pending) };
+            let (buffers, _) = enqueue(shared, [request].into_iter());
+
             send(stream, buffers).await.map_err(|error| connection_lost(address, &error))?;
             login.on_response(response.await.map_err(|_| Error::Closed)??)?;
         }
@@ -71,13 +70,14 @@ pub(super) async fn write(
         if reauthentication.at.is_some_and(|at| at <= Instant::now())
             && let Err(error) = reauthentication.run(&mut stream, &shared, &address).await
         {
-            // Retriable: a new connection shows whether the credentials are still valid.
+            // The error is made retriable, because a new connection will show whether the credentials are still valid.
             return shared.fail(&connection_lost(&address, &io::Error::other(error)));
         }
+
         let (buffers, write_waiters) = enqueue(&shared, frames.drain(..));
         let written = send(&mut stream, buffers).await.map_err(|error| connection_lost(&address, &error));
-        for one in write_waiters {
-            let _ = one.send(written.clone());
+        for waiter in write_waiters {
+            let _ = waiter.send(written.clone());
         }
         if let Err(error) = written {
             return shared.fail(&error);
@@ -122,7 +122,8 @@ pub(super) async fn read(stream: impl AsyncRead + Unpin, shared: Arc<Shared>, ad
 /// Reads responses until the connection ends. Returns the I/O error as `Ok`, and a protocol or authentication
 /// error as `Err`.
 async fn read_frames(mut stream: impl AsyncRead + Unpin, shared: &Shared) -> Result<io::Error> {
-    let (mut framing, mut responses) = (Framing::new(FRAME_LIMIT), 0_u64);
+    let mut framing = Framing::new(FRAME_LIMIT);
+    let mut responses = 0_u64;
     loop {
         let next = framing.next().map_err(|error| Error::Corrupt(error.to_string()))?;
         if let Next::Complete { size } = next {
@@ -130,12 +131,15 @@ async fn read_frames(mut stream: impl AsyncRead + Unpin, shared: &Shared) -> Res
             responses += 1;
             continue;
         }
+
+        // A TLS server answers plaintext with a TLS record, whose first bytes were just read as a size prefix.
         if responses == 0 && matches!(next, Next::Begun { size } if is_tls_record(size)) {
             return Err(security::Error::Authentication(
                 "the server expects TLS; set security.protocol to SSL or SASL_SSL".to_owned(),
             )
             .into());
         }
+
         let read = std::future::poll_fn(|cx| {
             framing.read(next, |buffer, wanted| {
                 tokio_util::io::poll_read_buf(std::pin::Pin::new(&mut stream), cx, &mut buffer.limit(wanted))
@@ -151,6 +155,7 @@ async fn read_frames(mut stream: impl AsyncRead + Unpin, shared: &Shared) -> Res
                 return Err(security::Error::Authentication(reason).into());
             }
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Ok(error),
+            // A SASL listener answers ApiVersions, and then closes at the first request that is not a login.
             _ if responses == 1 => {
                 return Ok(io::Error::other(
                     "closed by the server, which may require SASL (see security.protocol)",

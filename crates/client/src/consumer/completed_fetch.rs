@@ -28,6 +28,7 @@ pub(crate) struct CompletedFetch {
     current: Option<OpenBatch>,
     /// Producer ID and first offset of each aborted transaction, sorted by offset.
     aborted: VecDeque<(ProducerId, Offset)>,
+    /// The producers whose aborted transaction has begun in the batches read so far, and has not ended.
     open_aborted: HashSet<ProducerId>,
     isolation: IsolationLevel,
     check_crcs: bool,
@@ -107,7 +108,8 @@ impl CompletedFetch {
         Self { bytes, current: None, aborted, open_aborted, isolation, check_crcs, limit: DECOMPRESSED_LIMIT }
     }
 
-    /// Whether a batch has been read only up to `position`. One that has been read to its end is released.
+    /// Returns whether the open batch has offsets at or after `position`. A batch that has been read to its end is
+    /// released.
     pub(crate) fn is_inside_batch(&mut self, position: Offset) -> bool {
         self.current.take_if(|current| current.next_offset <= position);
         self.current.is_some()
@@ -132,9 +134,12 @@ impl CompletedFetch {
                     let (leader_epoch, timestamp_type) = (current.leader_epoch, current.timestamp_type);
                     return Ok(Some(FetchedRecord { record, leader_epoch, timestamp_type }));
                 }
+
+                // Compaction may have removed the batch's last records, so the position moves to the batch's end.
                 *position = current.next_offset.max(*position);
                 self.current = None;
             }
+
             if self.bytes.is_empty() {
                 return Ok(None);
             }
@@ -142,10 +147,13 @@ impl CompletedFetch {
         }
     }
 
+    /// Takes the next batch off `bytes` and makes it the open batch. A batch that is invisible or lies before
+    /// `position` is skipped instead.
     fn open_batch(&mut self, position: &mut Offset, decompressors: &mut Decompressors) -> Result<()> {
         let bytes = self.bytes.clone();
         let batch = Batch::parse(&bytes).map_err(|error| corrupt(*position, &error))?;
         let size = batch.size();
+
         // The CRC covers the attributes and offsets that decide whether the batch is skipped.
         if self.check_crcs && !batch.is_crc_valid() {
             let base = batch.base_offset();
@@ -153,6 +161,7 @@ impl CompletedFetch {
                 "Record batch at offset {base} is invalid, cause: its checksum does not match"
             )));
         }
+
         if !self.is_visible(&batch) || batch.next_offset() <= *position {
             *position = batch.next_offset().max(*position);
         } else {
@@ -164,6 +173,7 @@ impl CompletedFetch {
                 next_offset: batch.next_offset(),
             });
         }
+
         let _ = self.bytes.split_to(size);
         Ok(())
     }
@@ -174,9 +184,11 @@ impl CompletedFetch {
         if self.isolation == IsolationLevel::ReadUncommitted {
             return !attributes.is_control();
         }
+
         while self.aborted.front().is_some_and(|(_, first_offset)| *first_offset <= batch.last_offset()) {
             self.open_aborted.extend(self.aborted.pop_front().map(|(producer, _)| producer));
         }
+
         if attributes.is_control() {
             // Either kind of transaction marker ends the producer's transaction.
             self.open_aborted.remove(&batch.producer_id());

@@ -23,12 +23,14 @@ pub(super) fn fetch_version(
     wanted: &BTreeMap<TopicPartition, PartitionFetchData>,
 ) -> Result<i16> {
     let version = connection.version_of::<FetchRequest>()?;
-    let named = wanted.values().all(|wanted| wanted.topic_id != TopicId::ZERO);
-    Ok(if named { version } else { version.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) })
+    let all_have_ids = wanted.values().all(|wanted| wanted.topic_id != TopicId::ZERO);
+    Ok(if all_have_ids { version } else { version.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) })
 }
 
-/// Sends a Fetch request. A version without topic IDs would read a re-created topic from the deleted one's
-/// position, so the metadata is refreshed before its response is used, if the cluster has topic IDs.
+/// Sends a Fetch request.
+///
+/// A version without topic IDs would read a re-created topic from the position in the deleted topic. So if the cluster
+/// has topic IDs, the metadata is refreshed before such a response is used.
 pub(super) async fn send_fetch(
     cluster: &Cluster,
     connection: &Connection,
@@ -47,7 +49,7 @@ pub(super) async fn send_fetch(
 /// Builds a Fetch request whose response the broker delays by at most `wait`.
 pub(super) fn fetch_request(
     options: &ConsumerOptions,
-    part: FetchRequestData,
+    data: FetchRequestData,
     wait: Duration,
 ) -> FetchRequest {
     let mut request = FetchRequest {
@@ -55,17 +57,19 @@ pub(super) fn fetch_request(
         min_bytes: options.fetch_min_bytes,
         max_bytes: options.fetch_max_bytes,
         isolation_level: options.isolation_level.code(),
-        session_id: part.session_id,
-        session_epoch: part.epoch,
+        session_id: data.session_id,
+        session_epoch: data.epoch,
         rack_id: options.client_rack.clone(),
         ..Default::default()
     };
-    let mut indexes: HashMap<TopicId, usize> = HashMap::new();
-    let mut names: HashMap<std::sync::Arc<str>, usize> = HashMap::new();
-    for (partition, wanted) in part.partitions {
+
+    // Partitions are grouped by topic: by its ID if that is known, and otherwise by its name.
+    let mut index_by_id: HashMap<TopicId, usize> = HashMap::new();
+    let mut index_by_name: HashMap<std::sync::Arc<str>, usize> = HashMap::new();
+    for (partition, wanted) in data.partitions {
         let known = match wanted.topic_id {
-            TopicId::ZERO => names.get(&partition.topic).copied(),
-            id => indexes.get(&id).copied(),
+            TopicId::ZERO => index_by_name.get(&partition.topic).copied(),
+            id => index_by_id.get(&id).copied(),
         };
         let index = known.unwrap_or_else(|| {
             request.topics.push(FetchTopic {
@@ -74,8 +78,8 @@ pub(super) fn fetch_request(
                 partitions: Vec::new(),
             });
             let index = request.topics.len() - 1;
-            indexes.insert(wanted.topic_id, index);
-            names.insert(partition.topic.clone(), index);
+            index_by_id.insert(wanted.topic_id, index);
+            index_by_name.insert(partition.topic.clone(), index);
             index
         });
         request.topics[index].partitions.push(FetchPartition {
@@ -87,7 +91,8 @@ pub(super) fn fetch_request(
             ..Default::default()
         });
     }
-    for (partition, topic_id) in part.forgotten {
+
+    for (partition, topic_id) in data.forgotten {
         request.forgotten_topics_data.push(ForgottenTopic {
             topic: partition.topic.to_string(),
             topic_id: topic_id.0,

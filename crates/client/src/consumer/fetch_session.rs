@@ -45,10 +45,12 @@ pub(super) struct FetchRequestData {
     pub(super) forgotten: Vec<(TopicPartition, TopicId)>,
 }
 
+/// One fetch session with one broker.
 #[derive(Debug, Default)]
 pub(super) struct FetchSessionHandler {
     id: i32,
     epoch: i32,
+    /// The partitions in the broker's session, with the parameters that were last sent for them.
     session_partitions: BTreeMap<TopicPartition, PartitionFetchData>,
 }
 
@@ -67,20 +69,23 @@ impl FetchSessionHandler {
                 forgotten: Vec::new(),
             };
         }
+
+        // A partition is forgotten if it is no longer wanted, or if its topic has a new ID.
         let same_topic = |partition: &TopicPartition, id: TopicId| {
             wanted.get(partition).is_some_and(|wanted| wanted.topic_id == id)
         };
         let forgotten = self
             .session_partitions
             .iter()
-            .filter(|(partition, session_partitions)| !same_topic(partition, session_partitions.topic_id));
-        let forgotten = forgotten
-            .map(|(partition, session_partitions)| (partition.clone(), session_partitions.topic_id))
+            .filter(|(partition, sent)| !same_topic(partition, sent.topic_id))
+            .map(|(partition, sent)| (partition.clone(), sent.topic_id))
             .collect();
+
         let changed = wanted
             .iter()
             .filter(|(partition, wanted)| self.session_partitions.get(*partition) != Some(*wanted));
         let partitions = changed.map(|(partition, wanted)| (partition.clone(), wanted.clone())).collect();
+
         self.session_partitions = wanted;
         FetchRequestData { session_id, epoch, partitions, forgotten }
     }
@@ -98,7 +103,7 @@ impl FetchSessionHandler {
     pub(super) fn name_of(&self, id: TopicId) -> Option<std::sync::Arc<str>> {
         self.session_partitions
             .iter()
-            .find(|(_, session_partitions)| session_partitions.topic_id == id)
+            .find(|(_, sent)| sent.topic_id == id)
             .map(|(partition, _)| partition.topic.clone())
     }
 
@@ -157,8 +162,8 @@ mod tests {
         rows: &[(i32, i64)],
     ) -> (i32, i32, Vec<(i32, i64)>, Vec<i32>) {
         let part = session.build(wanted(rows));
-        let sent = part.partitions.iter().map(|(one, wanted)| (one.partition.0, wanted.offset.0)).collect();
-        let forgotten = part.forgotten.iter().map(|(one, _)| one.partition.0).collect();
+        let sent = part.partitions.iter().map(|(key, wanted)| (key.partition.0, wanted.offset.0)).collect();
+        let forgotten = part.forgotten.iter().map(|(key, _)| key.partition.0).collect();
         (part.session_id, part.epoch, sent, forgotten)
     }
 

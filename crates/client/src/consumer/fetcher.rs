@@ -22,7 +22,7 @@ use super::fetch_session::{FetchSessionHandler, PartitionFetchData};
 use super::group::{Group, OffsetAndMetadata};
 use super::options::ConsumerOptions;
 use super::subscription_state::{Position, TopicPartitionState};
-use crate::admin::{OffsetSpec, offsets_once};
+use crate::admin::{OffsetSpec, list_offsets_once};
 use crate::cluster::{Backoff, Broker, Cluster};
 use crate::connection::Connection;
 use crate::error::{Error, Result, is_stale_metadata};
@@ -38,10 +38,12 @@ pub(super) struct Fetcher {
     shared: Arc<Shared>,
     /// The consumer group, used to look up committed offsets.
     group: Option<Arc<Group>>,
-    links: HashMap<NodeId, BrokerFetchState>,
+    brokers: HashMap<NodeId, BrokerFetchState>,
     events: mpsc::UnboundedReceiver<FetcherEvent>,
     event_sender: mpsc::UnboundedSender<FetcherEvent>,
+    /// Whether a metadata refresh is in flight.
     refreshing: bool,
+    /// The earliest time for the next metadata refresh.
     refresh_after: Instant,
     refresh_backoff: Backoff,
 }
@@ -59,6 +61,8 @@ struct BrokerFetchState {
 /// The position version and fetch offset of each partition when its request was sent.
 type RequestedPositions = BTreeMap<TopicPartition, (u64, Offset)>;
 
+/// The result of a request that the fetcher has spawned. Each `u64` is the partition's position version when the
+/// request was sent; a result for an older version is ignored.
 enum FetcherEvent {
     Connected(NodeId, Result<Connection>),
     Fetched(NodeId, RequestedPositions, Result<FetchResponse>),
@@ -81,7 +85,7 @@ impl Fetcher {
             options,
             shared,
             group,
-            links: HashMap::new(),
+            brokers: HashMap::new(),
             events,
             event_sender,
             refreshing: false,
@@ -116,79 +120,95 @@ impl Fetcher {
         if plan.has_new_error {
             self.shared.application_wakeup.notify_waiters();
         }
+
         let stale = plan.needs_metadata || now >= self.cluster.stale_at();
         if stale {
             self.refresh(now);
         }
-        let refresh = match (self.refreshing, stale) {
+
+        // The task also wakes when the next metadata refresh is due.
+        let next_refresh = match (self.refreshing, stale) {
             (true, _) => now + self.options.client.metadata_max_age,
             (false, true) => self.refresh_after,
             (false, false) => self.cluster.stale_at(),
         };
-        let mut wake = plan.wake.map_or(refresh, |at| at.min(refresh));
+        let mut wake = plan.wake.map_or(next_refresh, |at| at.min(next_refresh));
+
         if !plan.unresolved.is_empty() {
             self.resolve(plan.unresolved);
         }
         if !plan.committed.is_empty() {
             self.fetch_committed_offsets(plan.committed);
         }
+
         for (node, wanted) in plan.fetches {
-            let short = plan.omitted.contains(&node);
-            if let Some(at) = self.fetch(now, node, wanted, short) {
+            let use_short_wait = plan.omitted.contains(&node);
+            if let Some(at) = self.fetch(now, node, wanted, use_short_wait) {
                 wake = wake.min(at);
             }
         }
         wake
     }
 
-    /// Sends a Fetch request to a broker, or connects to it first. Returns the end of its backoff, if one is
-    /// running.
+    /// Sends a Fetch request to a broker, or connects to the broker first. If the broker is in backoff, sends nothing
+    /// and returns when the backoff ends.
     fn fetch(
         &mut self,
         now: Instant,
         node: NodeId,
         wanted: BTreeMap<TopicPartition, PartitionFetchData>,
-        short: bool,
+        use_short_wait: bool,
     ) -> Option<Instant> {
-        let link = self.links.entry(node).or_insert_with(|| BrokerFetchState::new(self.cluster.backoff()));
-        if link.in_flight {
+        let broker_state =
+            self.brokers.entry(node).or_insert_with(|| BrokerFetchState::new(self.cluster.backoff()));
+        if broker_state.in_flight {
             return None;
         }
-        if let Some(at) = link.not_before.filter(|at| *at > now) {
+        if let Some(at) = broker_state.not_before.filter(|at| *at > now) {
             return Some(at);
         }
-        link.in_flight = true;
-        let connection = link.connection.as_ref().filter(|connection| !connection.is_broken()).cloned();
+
+        broker_state.in_flight = true;
+        let connection =
+            broker_state.connection.as_ref().filter(|connection| !connection.is_broken()).cloned();
         let (event_sender, cluster) = (self.event_sender.clone(), self.cluster.clone());
         let Some(connection) = connection else {
-            link.session = FetchSessionHandler::default();
+            broker_state.session = FetchSessionHandler::default();
             tokio::spawn(async move {
                 let _ =
                     event_sender.send(FetcherEvent::Connected(node, cluster.fetch_connection(node).await));
             });
             return None;
         };
+
         let state = self.shared.state();
         let requested = wanted.iter().filter_map(|(partition, wanted)| {
             let version = state.partitions.get(partition)?.version;
             Some((partition.clone(), (version, wanted.offset)))
         });
         let requested: RequestedPositions = requested.collect();
-        // An incremental response omits a partition with no records and an unchanged high watermark, even if
-        // the consumer has discarded that high watermark since.
-        let lacks_end =
-            |partition| state.partitions.get(partition).is_some_and(|one| one.high_watermark == Offset::NONE);
-        if wanted.keys().any(|partition| lacks_end(partition) && link.session.contains(partition)) {
-            link.session.reset_to_full_fetch();
+
+        // An incremental response omits a partition with no records and an unchanged high watermark, even if the
+        // consumer has discarded that high watermark since. Only a full fetch brings it back.
+        let lacks_end = |partition| {
+            state.partitions.get(partition).is_some_and(|assigned| assigned.high_watermark == Offset::NONE)
+        };
+        if wanted.keys().any(|partition| lacks_end(partition) && broker_state.session.contains(partition)) {
+            broker_state.session.reset_to_full_fetch();
         }
         drop(state);
-        let wait =
-            if short { SHORT_WAIT.min(self.options.fetch_max_wait) } else { self.options.fetch_max_wait };
+
+        let wait = if use_short_wait {
+            SHORT_WAIT.min(self.options.fetch_max_wait)
+        } else {
+            self.options.fetch_max_wait
+        };
         let version = fetch_version(&connection, &wanted);
-        let request = fetch_request(&self.options, link.session.build(wanted), wait);
+        let request = fetch_request(&self.options, broker_state.session.build(wanted), wait);
         tracing::trace!(%node, ?request, "fetching");
         // The broker may delay the response by `wait`, so the request timeout is added to that.
         let time = self.options.client.request_timeout + wait;
+
         tokio::spawn(async move {
             let response = match version {
                 Ok(version) => send_fetch(&cluster, &connection, (version, &request), time).await,
@@ -199,6 +219,7 @@ impl Fetcher {
         None
     }
 
+    /// Starts a metadata refresh, unless one is in flight or its backoff has not ended.
     fn refresh(&mut self, now: Instant) {
         if self.refreshing || now < self.refresh_after {
             return;
@@ -210,13 +231,14 @@ impl Fetcher {
         });
     }
 
+    /// Starts the ListOffsets requests that turn these lookups into positions.
     fn resolve(&mut self, unresolved: Vec<(TopicPartition, OffsetSpec, u64)>) {
         let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         let isolation = self.options.isolation_level.code();
         tokio::spawn(async move {
             let requested =
                 unresolved.iter().map(|(partition, spec, _)| (partition.clone(), *spec)).collect();
-            let mut listed = offsets_once(&cluster, requested, isolation).await;
+            let mut listed = list_offsets_once(&cluster, requested, isolation).await;
             let results = unresolved.into_iter().map(|(partition, _, version)| {
                 let unknown = || Err(Error::refused(ErrorCode::LEADER_NOT_AVAILABLE, None));
                 let result = listed.remove(&partition).unwrap_or_else(unknown);
@@ -232,7 +254,7 @@ impl Fetcher {
         let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         tokio::spawn(async move {
             let names: Vec<_> = partitions.iter().map(|(partition, _)| partition.clone()).collect();
-            let committed = group.committed_once(&cluster, &names).await;
+            let committed = group.fetch_committed_once(&cluster, &names).await;
             let _ = event_sender.send(FetcherEvent::Committed(partitions, committed));
         });
     }
@@ -254,14 +276,14 @@ impl Fetcher {
     }
 
     fn on_connected(&mut self, node: NodeId, connection: Result<Connection>) {
-        let Some(link) = self.links.get_mut(&node) else { return };
-        assert!(link.in_flight, "a broker has one fetch or connection attempt at a time");
-        link.in_flight = false;
+        let Some(broker_state) = self.brokers.get_mut(&node) else { return };
+        assert!(broker_state.in_flight, "a broker has one fetch or connection attempt at a time");
+        broker_state.in_flight = false;
         match connection {
-            Ok(connection) => link.connection = Some(connection),
+            Ok(connection) => broker_state.connection = Some(connection),
             Err(error) => {
                 tracing::warn!(%node, %error, "broker cannot be reached");
-                link.not_before = Some(Instant::now() + link.backoff.next());
+                broker_state.not_before = Some(Instant::now() + broker_state.backoff.next());
                 self.shared.state().clear_preferred_replica_on(node);
                 if !error.retriable() {
                     self.fail_partitions(&self.led_by(node), &error);
@@ -271,6 +293,7 @@ impl Fetcher {
         }
     }
 
+    /// Moves each partition to its committed offset, or to its initial position if the group has none.
     fn on_committed(
         &mut self,
         requested: Vec<(TopicPartition, u64)>,
@@ -279,6 +302,7 @@ impl Fetcher {
         if committed.as_ref().is_err_and(Error::needs_metadata) {
             self.refresh(Instant::now());
         }
+
         let mut state = self.shared.state();
         for (partition, version) in requested {
             let initial = state.initial_position(&partition, self.options.auto_offset_reset);
@@ -287,6 +311,7 @@ impl Fetcher {
                 continue;
             }
             assigned.resolving = false;
+
             match committed.as_ref().map(|all| all.get(&partition).cloned().flatten()) {
                 Ok(Some(committed)) => {
                     assigned.move_to(Position::At(committed.offset), version);
@@ -302,6 +327,7 @@ impl Fetcher {
         }
     }
 
+    /// Applies the results of offset lookups, and schedules a retry for those with a retriable error.
     fn on_resolved(&mut self, results: Vec<(TopicPartition, u64, Result<Offset>)>) {
         let mut stale = false;
         let backoff = self.options.client.retry_backoff;
@@ -312,8 +338,9 @@ impl Fetcher {
                 continue;
             }
             assigned.resolving = false;
+
             match result {
-                // No record has a timestamp at or after the requested one.
+                // No record has a timestamp at or after the requested one, so the consumer starts at the end.
                 Ok(Offset::NONE) => assigned.move_to(Position::Unresolved(OffsetSpec::Latest), version),
                 Ok(offset) => assigned.move_to(Position::At(offset), version),
                 Err(error) if error.retriable_read() => {
@@ -323,23 +350,26 @@ impl Fetcher {
                 Err(error) => assigned.error = Some(error.at(&partition, Offset::NONE)),
             }
         }
+
         drop(state);
         if stale {
             self.refresh(Instant::now());
         }
     }
 
+    /// Handles the outcome of a Fetch request: first a failed request, then a top-level error, then the partitions.
     fn on_fetched(&mut self, node: NodeId, requested: RequestedPositions, response: Result<FetchResponse>) {
-        let Some(link) = self.links.get_mut(&node) else { return };
+        let Some(broker_state) = self.brokers.get_mut(&node) else { return };
         tracing::trace!(%node, ?response, "fetched");
-        assert!(link.in_flight, "a broker has one fetch or connection attempt at a time");
-        link.in_flight = false;
+        assert!(broker_state.in_flight, "a broker has one fetch or connection attempt at a time");
+        broker_state.in_flight = false;
+
         let response = match response {
             Ok(response) => response,
             Err(error) => {
                 tracing::warn!(%node, %error, "fetch failed");
-                link.session.reset_to_full_fetch();
-                link.not_before = Some(Instant::now() + link.backoff.next());
+                broker_state.session.reset_to_full_fetch();
+                broker_state.not_before = Some(Instant::now() + broker_state.backoff.next());
                 self.shared.state().clear_preferred_replica_on(node);
                 if !error.retriable() {
                     self.fail_partitions(&requested, &error);
@@ -347,11 +377,12 @@ impl Fetcher {
                 return self.refresh(Instant::now());
             }
         };
+
         let code = response.error_code;
-        if !link.session.handle_response(code, response.session_id) {
+        if !broker_state.session.handle_response(code, response.session_id) {
             tracing::debug!(%node, %code, "fetch session begins anew");
             if !is_fetch_session_error(code) {
-                link.not_before = Some(Instant::now() + link.backoff.next());
+                broker_state.not_before = Some(Instant::now() + broker_state.backoff.next());
                 if !is_retriable_fetch_error(code) {
                     self.fail_partitions(&requested, &Error::refused(code, None));
                 }
@@ -359,18 +390,21 @@ impl Fetcher {
             }
             return;
         }
-        link.backoff.reset();
-        link.not_before = None;
+
+        broker_state.backoff.reset();
+        broker_state.not_before = None;
+
+        // Newer responses identify topics only by ID, so the session supplies their names.
         let mut rows = Vec::new();
         for topic in response.responses {
             let name = match topic.topic.is_empty() {
-                true => link.session.name_of(TopicId(topic.topic_id)),
+                true => broker_state.session.name_of(TopicId(topic.topic_id)),
                 false => Some(topic.topic.into()),
             };
             let Some(name) = name else { continue };
             for row in topic.partitions {
                 let partition = TopicPartition::new(name.clone(), row.partition_index);
-                rows.push((link.session.topic_id(&partition), partition, row));
+                rows.push((broker_state.session.topic_id(&partition), partition, row));
             }
         }
         self.handle_partitions(&requested, rows, &response.node_endpoints);
@@ -395,6 +429,7 @@ impl Fetcher {
         }
     }
 
+    /// Applies the partitions of a Fetch response, each with the topic ID that it was requested with.
     fn handle_partitions(
         &mut self,
         requested: &RequestedPositions,
@@ -405,23 +440,29 @@ impl Fetcher {
         let shared = self.shared.clone();
         let mut state = shared.state();
         for (topic_id, partition, row) in rows {
+            // A leader hint (KIP-951) is useful even if the partition's data is discarded below.
             let leader = row.current_leader.leader_id;
             if leader >= 0 {
                 let endpoint = endpoints.iter().find(|endpoint| endpoint.node_id == leader).map(broker);
                 let epoch = LeaderEpoch(row.current_leader.leader_epoch);
                 self.cluster.learn_leader(&partition, topic_id, NodeId(leader), epoch, endpoint);
             }
-            let current = state.partitions.get(&partition).map(|one| (one.version, one.fetch_offset));
+
+            // The data is outdated if the partition was unassigned or repositioned since the request was sent.
+            let current =
+                state.partitions.get(&partition).map(|assigned| (assigned.version, assigned.fetch_offset));
             if current.is_none() || current.as_ref() != requested.get(&partition) {
                 continue;
             }
             if row.error_code.is_none() && !state.adopt_topic_id(&partition.topic, topic_id) {
                 continue;
             }
+
             if let Some(assigned) = state.partitions.get_mut(&partition) {
                 stale |= self.handle_partition(&partition, assigned, row);
             }
         }
+
         drop(state);
         if stale {
             self.refresh(Instant::now());
@@ -477,18 +518,24 @@ impl Fetcher {
         }
     }
 
+    /// Buffers the complete, valid batches of a partition. Corruption after them is returned as an error.
     fn take_records(&self, assigned: &mut TopicPartitionState, row: PartitionData) -> Result<()> {
         let Some(records) = row.records.filter(|records| !records.is_empty()) else { return Ok(()) };
         let bytes = records.to_bytes().map_err(|error| Error::Corrupt(error.to_string()))?;
-        let (end, rest) = scan_batches(&bytes);
+
+        let (end, scan_result) = scan_batches(&bytes);
         let Some(end) = end else {
-            return rest.and(Err(Error::Corrupt("a fetch response has no complete record batch".to_owned())));
+            return scan_result
+                .and(Err(Error::Corrupt("a fetch response has no complete record batch".to_owned())));
         };
+
         let aborted = row.aborted_transactions.unwrap_or_default().into_iter();
-        let aborted = aborted.map(|one| (ProducerId(one.producer_id), Offset(one.first_offset))).collect();
+        let aborted = aborted
+            .map(|transaction| (ProducerId(transaction.producer_id), Offset(transaction.first_offset)))
+            .collect();
         let (isolation, check_crcs) = (self.options.isolation_level, self.options.check_crcs);
         assigned.push(CompletedFetch::new(bytes.slice(..end.length), aborted, isolation, check_crcs), end);
-        rest
+        scan_result
     }
 
     /// Handles a diverging epoch: the log was truncated to `end` after a leader change (KIP-320).
@@ -501,6 +548,7 @@ impl Fetcher {
             assigned.error = Some(Error::Corrupt(text));
             return;
         }
+
         let position = match assigned.position {
             Position::At(position) => position.min(end),
             _ => end,
@@ -508,6 +556,7 @@ impl Fetcher {
         assigned.move_to(Position::At(position), assigned.version);
     }
 
+    /// Handles an out-of-range position as `auto.offset.reset` specifies.
     fn reset(&self, partition: &TopicPartition, assigned: &mut TopicPartitionState) {
         match self.options.auto_offset_reset.spec() {
             Some(spec) => assigned.move_to(Position::Unresolved(spec), assigned.version),
@@ -541,12 +590,12 @@ fn is_retriable_fetch_error(code: ErrorCode) -> bool {
 
 /// Returns whether `code` only invalidates the fetch session, so that a full Fetch is needed.
 fn is_fetch_session_error(code: ErrorCode) -> bool {
-    let over = [
+    let session_errors = [
         ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
         ErrorCode::INVALID_FETCH_SESSION_EPOCH,
         ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
     ];
-    over.contains(&code)
+    session_errors.contains(&code)
 }
 
 fn broker(endpoint: &NodeEndpoint) -> Broker {

@@ -56,8 +56,8 @@ pub struct GroupMetadata {
     pub group_id: String,
     /// The member ID; empty if the consumer is not a member, or is rebalancing.
     pub member_id: String,
-    /// The generation (classic protocol) or member epoch. Without a member ID it is 0 for a subscribed consumer,
-    /// whose offsets the coordinator then rejects, and -1 for any other.
+    /// The generation (classic protocol) or member epoch. Without a member ID, the value is 0 for a subscribed
+    /// consumer, so that the coordinator rejects its offsets, and -1 for a consumer that is not subscribed.
     pub generation_id: i32,
     /// The `group.instance.id` of a static member.
     pub group_instance_id: Option<String>,
@@ -85,6 +85,7 @@ impl Group {
     /// If the protocol is `Auto` and no broker can be reached to learn its API versions.
     pub(super) async fn new(cluster: &Cluster, options: &ConsumerOptions) -> Result<Option<Self>> {
         let Some(group_id) = options.group.group_id.clone() else { return Ok(None) };
+
         let use_consumer_protocol = match options.group.protocol {
             GroupProtocol::Classic => false,
             GroupProtocol::Consumer => true,
@@ -94,6 +95,7 @@ impl Group {
                 versions.is_some_and(|range| range.max >= FIRST_STABLE_VERSION)
             }
         };
+
         let member = if use_consumer_protocol {
             let id = new_member_id();
             Member::consumer(ConsumerMember::new(options.group.clone(), &options.client_rack, id))
@@ -101,6 +103,7 @@ impl Group {
             let age = options.client.metadata_max_age;
             Member::classic(ClassicMember::new(options.group.clone(), &options.client_rack, age))
         };
+
         Ok(Some(Self {
             coordinator: Coordinator::new(cluster.clone(), CoordinatorType::Group, group_id.clone()),
             group_id,
@@ -114,22 +117,24 @@ impl Group {
         self.member.lock()
     }
 
-    /// Runs `what` on the member, then wakes the driver.
-    pub(super) fn update_member<T>(&self, what: impl FnOnce(&mut Member) -> T) -> T {
-        let result = what(&mut self.member());
+    /// Runs `update` on the member, then wakes the driver.
+    pub(super) fn update_member<T>(&self, update: impl FnOnce(&mut Member) -> T) -> T {
+        let result = update(&mut self.member());
         self.wakeup.notify_one();
         result
     }
 
     /// Runs a read-only closure on the member, without waking the driver.
-    pub(super) fn with_member<T>(&self, at: impl FnOnce(&mut Member) -> T) -> T {
-        at(&mut self.member())
+    pub(super) fn with_member<T>(&self, read: impl FnOnce(&mut Member) -> T) -> T {
+        read(&mut self.member())
     }
 
+    /// Returns the membership that a transaction commits offsets with.
     pub(super) fn metadata(&self, is_subscribed: bool) -> GroupMetadata {
         let (member_id, generation_id) = match self.member().status() {
             MemberStatus::Member { member_id, epoch } => (member_id, epoch),
-            // A coordinator does not validate generation -1, and another member may own the partitions by now.
+            // Generation 0 makes the coordinator reject the offsets, because another member may own the partitions by
+            // now. It would accept generation -1 without validation.
             _ if is_subscribed => (String::new(), 0),
             MemberStatus::Rebalancing | MemberStatus::Unjoined => (String::new(), -1),
         };

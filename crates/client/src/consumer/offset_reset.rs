@@ -12,7 +12,8 @@ use crate::options::invalid;
 pub enum AutoOffsetReset {
     /// The log start offset.
     Earliest,
-    /// The end of the log, or the start of a topic that is re-created or a partition that is added while the consumer runs.
+    /// The end of the log. As an exception, a topic that is re-created, or a partition that is added, while the
+    /// consumer runs is read from its start.
     #[default]
     Latest,
     /// No reset: `poll` returns an error.
@@ -51,17 +52,19 @@ impl AutoOffsetReset {
 fn parse_duration(text: &str) -> Option<Duration> {
     let text = text.to_ascii_uppercase();
     let text = text.strip_prefix('P')?;
-    let (days, rest) = match text.split_once('T') {
+    let (days, time) = match text.split_once('T') {
         Some((_, "")) => return None,
-        Some((days, rest)) => (days, rest),
+        Some((days, time)) => (days, time),
         None => (text, ""),
     };
+
+    // The part before `T` may hold only days. Each unit is optional, but the units must come in order.
     let mut total = Duration::ZERO;
     let mut parts = 0;
     let units = [("D", 86400), ("H", 3600), ("M", 60), ("S", 1)];
-    for (mut text, units) in [(days, &units[..1]), (rest, &units[1..])] {
+    for (mut text, units) in [(days, &units[..1]), (time, &units[1..])] {
         for (unit, seconds) in units {
-            let Some((number, behind)) = text.split_once(unit) else { continue };
+            let Some((number, remainder)) = text.split_once(unit) else { continue };
             let (whole, fraction) = match number.split_once('.') {
                 Some((whole, fraction)) if *unit == "S" && fraction.len() <= 9 => (whole, fraction),
                 Some(_) => return None,
@@ -71,11 +74,14 @@ fn parse_duration(text: &str) -> Option<Duration> {
             if whole.is_empty() || !digits(whole) || !digits(fraction) {
                 return None;
             }
+
             let nanos = format!("{fraction:0<9}").parse().ok()?;
             let part = Duration::new(whole.parse::<u64>().ok()?.checked_mul(*seconds)?, nanos);
             total = total.checked_add(part)?;
-            (text, parts) = (behind, parts + 1);
+            text = remainder;
+            parts += 1;
         }
+
         if !text.is_empty() {
             return None;
         }

@@ -28,6 +28,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct GroupRuntime {
     pub(super) group: Arc<Group>,
     commits: mpsc::UnboundedSender<PendingCommit>,
+    /// The membership driver and the commit task.
     tasks: [AbortHandle; 2],
     /// Whether the group assigns the partitions, as opposed to [`Consumer::assign`].
     pub(super) subscribed: bool,
@@ -46,13 +47,15 @@ impl GroupRuntime {
     ) -> Self {
         let (commits, queue) = mpsc::unbounded_channel();
         let driver = MembershipDriver::new(cluster.clone(), group.clone(), shared.clone());
-        let queue = CommitTask::new(cluster.clone(), group.clone(), queue);
-        let tasks = [tokio::spawn(driver.run()).abort_handle(), tokio::spawn(queue.run()).abort_handle()];
-        let (listener, last_commit) = (None, None);
+        let commit_task = CommitTask::new(cluster.clone(), group.clone(), queue);
+        let tasks =
+            [tokio::spawn(driver.run()).abort_handle(), tokio::spawn(commit_task.run()).abort_handle()];
+
         let auto_commit_at = Instant::now() + interval;
-        Self { group, commits, tasks, subscribed: false, listener, auto_commit_at, last_commit }
+        Self { group, commits, tasks, subscribed: false, listener: None, auto_commit_at, last_commit: None }
     }
 
+    /// Queues a commit, and returns a receiver for its result.
     fn commit(
         &self,
         offsets: TopicOffsets,
@@ -62,7 +65,7 @@ impl GroupRuntime {
         let (done, result) = oneshot::channel();
         let (group_id, is_empty) = (self.group.group_id.clone(), offsets.offsets.is_empty());
         let then = move |result| {
-            // The caller has timed out or was cancelled.
+            // If the caller has timed out or was cancelled, nobody receives the error, so it is logged.
             if let Err(Err(error)) = done.send(result)
                 && !is_empty
             {
@@ -73,6 +76,7 @@ impl GroupRuntime {
         result
     }
 
+    /// Hands a commit to the commit task, which calls `then` with the result.
     fn queue(&self, offsets: TopicOffsets, deadline: Option<Instant>, automatic: bool, then: CommitCallback) {
         let assignment_epoch =
             self.subscribed.then(|| self.group.with_member(|member| member.application().assignment_epoch()));
@@ -112,6 +116,7 @@ impl Consumer {
             let text = "Topic collection to subscribe to cannot be empty, nor contain an empty topic";
             return Err(Error::Invalid(text.to_owned()));
         }
+
         topics.iter().for_each(|topic| self.cluster.track(topic));
         self.subscribe_to(Subscription::Topics(topics.clone()))?;
         self.shared.state().subscribed = topics;
@@ -138,6 +143,7 @@ impl Consumer {
         if manually_assigned && !group_runtime.subscribed {
             return Err(mixed_subscription_error());
         }
+
         group_runtime.group.update_member(|member| member.subscribe(subscription))?;
         group_runtime.subscribed = true;
         self.shared.state().subscribed.clear();
@@ -189,26 +195,33 @@ impl Consumer {
         released
     }
 
+    /// Gives up all partitions: auto-commits, calls the listener, clears the subscription, and leaves the group.
     async fn release(&mut self, membership: Membership, deadline: Instant) -> Result<()> {
         let Some(group_runtime) = &self.group_runtime else {
             self.clear_subscription();
             return Ok(());
         };
         let (group, subscribed) = (group_runtime.group.clone(), group_runtime.subscribed);
+
+        // The commit and the listener come first, while the consumer still owns its partitions.
         let committed = self.commit_before_leaving(deadline).await;
         let partitions: BTreeSet<_> = self.assignment().into_iter().collect();
         let listener_result = if subscribed && !partitions.is_empty() {
-            let member = matches!(group.with_member(|member| member.status()), MemberStatus::Member { .. });
-            let listener_result =
-                if member { RebalanceEvent::Revoke(partitions) } else { RebalanceEvent::Lose(partitions) };
-            self.invoke_listener(&listener_result).await
+            let is_member =
+                matches!(group.with_member(|member| member.status()), MemberStatus::Member { .. });
+            let event =
+                if is_member { RebalanceEvent::Revoke(partitions) } else { RebalanceEvent::Lose(partitions) };
+            self.invoke_listener(&event).await
         } else {
             Ok(())
         };
+
         self.clear_subscription();
         if let Some(group_runtime) = &mut self.group_runtime {
-            (group_runtime.subscribed, group_runtime.last_commit) = (false, None);
+            group_runtime.subscribed = false;
+            group_runtime.last_commit = None;
         }
+
         if subscribed {
             group.update_member(|member| member.leave(membership));
             loop {
@@ -220,6 +233,7 @@ impl Consumer {
                 }
             }
         }
+
         listener_result.and(committed)
     }
 
@@ -238,12 +252,14 @@ impl Consumer {
         positions(&self.shared.state())
     }
 
-    /// Binds offsets, or else the current positions, to the IDs of their topics.
+    /// Pairs the given offsets, or else the current positions, with the IDs of their topics. Offsets that belong to a
+    /// deleted topic are moved to `stale`.
     fn offsets_to_commit(&self, offsets: Option<Offsets>) -> TopicOffsets {
         let state = self.shared.state();
         let mut offsets = offsets.unwrap_or_else(|| positions(&state));
         let stale = offsets.extract_if(|partition, next| state.is_stale_offset(partition, next.offset));
         let stale = stale.map(|(partition, _)| partition).collect();
+
         // A topic that is being assigned has no confirmed ID yet, and its cached ID may be outdated.
         let id_of =
             |partition: &TopicPartition| Some((partition.topic.clone(), state.topic_id(&partition.topic)?));
@@ -271,7 +287,7 @@ impl Consumer {
     /// - [`Error::Invalid`] for an offset in a topic that was re-created while this consumer read it, unless
     ///   the consumer has reached that offset in the new topic. The other offsets are committed.
     pub async fn commit_offsets(&self, offsets: HashMap<TopicPartition, OffsetAndMetadata>) -> Result<()> {
-        check(&offsets)?;
+        check_not_negative(&offsets)?;
         self.commit_and_wait(self.offsets_to_commit(Some(offsets))).await
     }
 
@@ -292,7 +308,7 @@ impl Consumer {
         then: impl FnOnce(Result<()>) + Send + 'static,
     ) -> Result<()> {
         let group_runtime = self.group_runtime.as_ref().ok_or_else(no_group)?;
-        check(&offsets)?;
+        check_not_negative(&offsets)?;
         group_runtime.queue(self.offsets_to_commit(Some(offsets)), None, false, CommitCallback::new(then));
         Ok(())
     }
@@ -307,7 +323,7 @@ impl Consumer {
         partitions: &[TopicPartition],
     ) -> Result<HashMap<TopicPartition, Option<OffsetAndMetadata>>> {
         let group = &self.group_runtime.as_ref().ok_or_else(no_group)?.group;
-        let attempt = || group.committed_once(&self.cluster, partitions);
+        let attempt = || group.fetch_committed_once(&self.cluster, partitions);
         self.cluster.retry("asking for committed offsets", attempt).await
     }
 
@@ -346,31 +362,40 @@ impl Consumer {
         else {
             return Ok(true);
         };
+
         let group = group_runtime.group.clone();
         let mut listener_result = Ok(());
-        while let Some((number, event)) = group.with_member(|member| member.application().next()) {
+        while let Some((event_id, event)) = group.with_member(|member| member.application().next()) {
             let revoked = matches!(event, RebalanceEvent::Revoke(_));
             if revoked && !self.commit_before_revocation(deadline).await {
                 return listener_result.map(|()| false);
             }
+
+            // New partitions are added before the listener runs and revoked ones are removed after it, so that the
+            // listener can seek in the former and commit the latter.
             if let RebalanceEvent::Assign(partitions) = &event {
                 self.change_partitions(|all| all.extend(partitions.iter().cloned()));
             }
+
+            // The poll timer runs during the callback, because that time is the application's.
             group.update_member(|member| member.application().leave_poll(Instant::now()));
             let result = self.invoke_listener(&event).await;
+
             if let RebalanceEvent::Revoke(partitions) | RebalanceEvent::Lose(partitions) = &event {
                 self.change_partitions(|all| all.retain(|partition| !partitions.contains(partition)));
             }
             group.update_member(|member| {
                 member.application().enter_poll();
-                member.application().complete_event(number);
+                member.application().complete_event(event_id);
             });
             listener_result = listener_result.and(result);
         }
+
         listener_result?;
         group.with_member(|member| member.failure()).map_or(Ok(true), Err)
     }
 
+    /// Edits the list of assigned partitions. A new partition starts at its committed offset.
     fn change_partitions(&self, change: impl FnOnce(&mut Vec<TopicPartition>)) {
         let mut state = self.shared.state();
         let mut all = state.partitions.keys().cloned().collect();
@@ -395,6 +420,7 @@ impl Consumer {
     }
 }
 
+/// Returns the position of each partition that has one, as an offset to commit.
 fn positions(state: &SubscriptionState) -> Offsets {
     let position = |(partition, assigned): (&TopicPartition, &TopicPartitionState)| {
         let Position::At(offset) = assigned.position else { return None };
@@ -404,7 +430,7 @@ fn positions(state: &SubscriptionState) -> Offsets {
     state.partitions.iter().filter_map(position).collect()
 }
 
-fn check(offsets: &Offsets) -> Result<()> {
+fn check_not_negative(offsets: &Offsets) -> Result<()> {
     match offsets.values().find(|committed| committed.offset.0 < 0) {
         Some(committed) => Err(Error::Invalid(format!("Invalid offset: {}", committed.offset))),
         None => Ok(()),

@@ -42,10 +42,14 @@ pub(super) enum Position {
     Missing,
 }
 
+/// The state of one assigned partition.
 pub(super) struct TopicPartitionState {
     pub(super) position: Position,
+    /// Changes with every seek or new assignment, so that responses to earlier requests can be recognized.
     pub(super) version: u64,
+    /// The offset of the next Fetch request, which lies after the buffered records.
     pub(super) fetch_offset: Offset,
+    /// The leader epoch of the last buffered batch, by which the broker detects a truncated log.
     pub(super) last_fetched_epoch: LeaderEpoch,
     pub(super) paused: bool,
     pub(super) high_watermark: Offset,
@@ -60,8 +64,11 @@ pub(super) struct TopicPartitionState {
     pub(super) not_before: Option<Instant>,
     /// The preferred read replica that the leader named, and when it expires (KIP-392).
     preferred_replica: Option<(NodeId, Instant)>,
+    /// A non-retriable error. The partition is not fetched until a seek clears it.
     pub(super) error: Option<Error>,
+    /// The prefetched records, each chunk with its size in bytes.
     completed_fetches: VecDeque<(CompletedFetch, usize)>,
+    /// The total size of `completed_fetches`, in bytes.
     buffered: usize,
 }
 
@@ -93,7 +100,8 @@ impl TopicPartitionState {
         self.position = position;
         self.version = version;
         self.fetch_offset = self.offset();
-        (self.last_fetched_epoch, self.position_epoch) = (LeaderEpoch::NONE, LeaderEpoch::NONE);
+        self.last_fetched_epoch = LeaderEpoch::NONE;
+        self.position_epoch = LeaderEpoch::NONE;
         self.resolving = false;
         self.not_before = None;
         self.error = None;
@@ -131,19 +139,23 @@ impl TopicPartitionState {
         self.last_fetched_epoch = end.leader_epoch;
     }
 
-    /// Stops at the position, before data that cannot be decoded. Only a seek moves past it.
+    /// Fails the partition at its position, because the data there cannot be decoded. Only a seek moves past that
+    /// data.
     fn stop(&mut self, error: Error) {
         self.completed_fetches.clear();
-        (self.buffered, self.fetch_offset) = (0, self.offset());
+        self.buffered = 0;
+        self.fetch_offset = self.offset();
         self.error = Some(error);
     }
 
+    /// Returns whether the position lies within a batch that is already decompressed.
     fn is_inside_batch(&mut self) -> bool {
         let offset = self.offset();
         self.completed_fetches.front_mut().is_some_and(|(chunk, _)| chunk.is_inside_batch(offset))
     }
 
-    /// Appends the next record, if there is one. Returning it would copy it several times.
+    /// Appends the next buffered record to `records`, and returns whether there was one. The record is not returned by
+    /// value, because that would copy it several times.
     fn push_next(
         &mut self,
         records: &mut Vec<ConsumerRecord>,
@@ -156,6 +168,7 @@ impl TopicPartitionState {
             chunk.limit = limit.unwrap_or(chunk.limit);
             let read = chunk.next(&mut offset, decompressors);
             self.position = Position::At(offset);
+
             match read? {
                 Some(read) => {
                     self.position_epoch = read.leader_epoch;
@@ -165,7 +178,9 @@ impl TopicPartitionState {
                 None => {
                     self.buffered -= *length;
                     self.completed_fetches.pop_front();
-                    // Trailing markers can be of a later epoch. With an earlier one, the position would look truncated.
+
+                    // The buffer can end with transaction markers of a later epoch than the last record. The position
+                    // takes their epoch, because with the earlier one the log would look truncated.
                     if self.completed_fetches.is_empty() {
                         self.position_epoch = self.last_fetched_epoch;
                     }
@@ -184,11 +199,13 @@ pub(super) struct SubscriptionState {
     pub(super) subscribed: BTreeSet<Arc<str>>,
     /// A non-retriable metadata error of a subscribed topic.
     subscription_error: Option<Error>,
+    /// The ID under which each topic is being read.
     topics: HashMap<Arc<str>, TopicIdentity>,
     partition_counts: added_partitions::PartitionCounts,
     /// The version of the metadata that `topics` was last compared with.
     metadata_version: u64,
-    versions: u64,
+    /// The latest position version that was given to a partition.
+    last_version: u64,
     /// The partition after which the next poll starts, for fairness.
     last: Option<TopicPartition>,
     decompressors: Decompressors,
@@ -220,9 +237,9 @@ impl SubscriptionState {
     pub(super) fn assign(&mut self, partitions: Vec<TopicPartition>, position: Position) {
         let mut old = std::mem::take(&mut self.partitions);
         for partition in BTreeSet::from_iter(partitions) {
-            self.versions += 1;
+            self.last_version += 1;
             let kept = old.remove(&partition);
-            let assigned = kept.unwrap_or_else(|| TopicPartitionState::new(position, self.versions));
+            let assigned = kept.unwrap_or_else(|| TopicPartitionState::new(position, self.last_version));
             self.partitions.insert(partition, assigned);
         }
     }
@@ -243,8 +260,8 @@ impl SubscriptionState {
 
     /// Sets a partition's position under a new version.
     pub(super) fn seek(&mut self, partition: &TopicPartition, position: Position) -> Result<()> {
-        self.versions += 1;
-        let version = self.versions;
+        self.last_version += 1;
+        let version = self.last_version;
         let assigned = self.assigned(partition)?;
         assert!(version > assigned.version, "a seek invalidates the fetches in flight");
         assigned.move_to(position, version);
@@ -255,13 +272,15 @@ impl SubscriptionState {
     pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata, prefetch_bytes: i32) -> FetchPlan {
         let error = self.subscribed.iter().find_map(|topic| fatal_topic_error(metadata, topic));
         let mut plan = FetchPlan {
-            // The topic's metadata has not been requested yet.
+            // A subscribed topic that is not in the cache has not been requested yet.
             needs_metadata: self.subscribed.iter().any(|topic| !metadata.topics.contains_key(topic)),
             has_new_error: error.is_some() && self.subscription_error.is_none(),
             ..FetchPlan::default()
         };
         self.subscription_error = error;
+
         for (partition, assigned) in &mut self.partitions {
+            // A partition in backoff, with an error, or without a leader is not requested.
             if let Some(at) = assigned.not_before.filter(|at| *at > now) {
                 plan.wake = Some(plan.wake.map_or(at, |wake| wake.min(at)));
                 continue;
@@ -274,12 +293,14 @@ impl SubscriptionState {
                 plan.has_new_error = true;
                 continue;
             }
+
             let leader = metadata.leader(partition);
             plan.needs_metadata |= leader.is_none();
             let Some(leader) = leader else { continue };
             let known_id = self.topics.get(&partition.topic).map(|topic| topic.id);
             let topic_id = known_id.unwrap_or_else(|| metadata.topic_id(&partition.topic));
             plan.needs_metadata |= known_id.is_none() && topic_id != TopicId::ZERO;
+
             match assigned.position {
                 Position::Missing => {}
                 Position::Unresolved(spec) if !assigned.resolving => {

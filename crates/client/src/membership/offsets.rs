@@ -31,6 +31,7 @@ impl GroupMember {
                 committed_metadata: Some(committed.metadata.clone()),
             });
         }
+
         let topic = |(name, partitions): (&str, _)| OffsetCommitRequestTopic {
             name: name.to_owned(),
             partitions,
@@ -44,11 +45,13 @@ impl GroupMember {
             topics: topics.into_iter().map(topic).collect(),
             ..Default::default()
         };
+
         let (node, connection) = self.coordinator.connection().await?;
         let version = connection.version_of::<OffsetCommitRequest>()?.min(LAST_VERSION_WITH_NAMES);
         let time = self.cluster.options().request_timeout;
         let response = connection.call_as(version, &request, time).await;
         let response = response.inspect_err(|_| self.coordinator.mark_unknown(node))?;
+
         let mut rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(row) = rows.find(|row| !row.error_code.is_none()) else { return Ok(()) };
         if is_coordinator_lost(row.error_code) {

@@ -1,4 +1,4 @@
-//! The record accumulator: one queue of batches per partition. It does no I/O; time and metadata are
+//! The record accumulator: one queue of batches per partition. This module does no I/O; time and metadata are
 //! arguments.
 //!
 //! ```text
@@ -64,9 +64,12 @@ pub(crate) struct RecordAccumulator {
     producer: Option<ProducerIdAndEpoch>,
     /// Results of the batches that are queued or in flight, in creation order.
     incomplete: BTreeMap<BatchId, Arc<BatchResult>>,
+    /// The serial number of the newest batch.
     serial: u64,
     rng: Rng,
+    /// The number of flushes in progress. While it is positive, batches do not linger.
     flushing: usize,
+    /// The error that appends fail with, once the producer is closed or has failed.
     closed: Option<Error>,
 }
 
@@ -147,31 +150,38 @@ impl RecordAccumulator {
         if let Some(error) = &self.closed {
             return Err(error.clone());
         }
+
         self.add_queues(topic);
         let index = self.partition_of(record, topic)?;
         let queue_index = self.topics[&topic.name].indexes[index.0 as usize];
         let settings = &self.settings;
         let queue = &mut self.queues[queue_index];
-        let begin = queue.last_with_room(record, timestamp, settings.batch_size).is_none();
-        if begin {
+
+        let is_new_batch = queue.last_with_room(record, timestamp, settings.batch_size).is_none();
+        if is_new_batch {
             self.serial += 1;
             let batch = queue.begin(self.serial, settings, now);
             self.incomplete.insert(batch.id, batch.outcome.clone());
         }
+
         let queued = queue.queued.len();
         let batch = queue.queued.back_mut().expect("the queue has an open batch");
-        let before = batch.size();
+        let size_before = batch.size();
         batch.reserved += reserved;
         let delivery = batch.push(record, timestamp, callback);
-        let full = batch.size() >= settings.batch_size;
+        let is_full = batch.size() >= settings.batch_size;
+
+        // Only records without a key and a partition count towards switching the sticky partition.
         if record.partition.is_none() && record.key.is_none() {
-            let bytes = batch.size() - before;
+            let bytes = batch.size() - size_before;
             let queues = self.topics.get_mut(&topic.name).expect("add_queues registered the topic");
-            queues.sticky.appended(bytes, full || begin && queued > 1, settings.batch_size);
+            let has_filled_a_batch = is_full || (is_new_batch && queued > 1);
+            queues.sticky.appended(bytes, has_filled_a_batch, settings.batch_size);
         }
-        Ok(AppendResult { delivery, wake: begin || full })
+        Ok(AppendResult { delivery, wake: is_new_batch || is_full })
     }
 
+    /// Creates a queue for each partition of the topic that has none yet.
     fn add_queues(&mut self, topic: &Topic) {
         if self.topics.get(&topic.name).is_some_and(|known| known.indexes.len() >= topic.partitions.len()) {
             return;
@@ -185,6 +195,7 @@ impl RecordAccumulator {
         }
     }
 
+    /// Chooses the record's partition: the one that it names, else by its key, else the topic's sticky partition.
     fn partition_of(&mut self, record: &Record, topic: &Topic) -> Result<PartitionIndex> {
         let count = topic.partitions.len();
         if let Some(index) = record.partition {
@@ -197,12 +208,14 @@ impl RecordAccumulator {
                 )))
             };
         }
+
         if count == 0 {
             return Err(Error::refused(ErrorCode::LEADER_NOT_AVAILABLE, None));
         }
         if let Some(key) = &record.key {
             return Ok(partition_of_key(key, count));
         }
+
         let queues = self.topics.get_mut(&topic.name).expect("add_queues registered the topic");
         queues.sticky.limit_to(count);
         let (indexes, all) = (&queues.indexes, &self.queues);
@@ -219,8 +232,9 @@ impl RecordAccumulator {
         capacity: impl Fn(NodeId) -> NodeReadiness,
     ) -> DrainResult {
         let mut plan = DrainResult::default();
-        let mut sizes: HashMap<NodeId, usize> = HashMap::new();
+        let mut request_sizes: HashMap<NodeId, usize> = HashMap::new();
         let skip_linger = skip_linger || self.flushing > 0 || self.closed.is_some();
+
         let count = self.queues.len();
         self.drain_index = if count == 0 { 0 } else { (self.drain_index + 1) % count };
         for step in 0..count {
@@ -230,6 +244,8 @@ impl RecordAccumulator {
             if queue.queued.is_empty() {
                 continue;
             }
+
+            // The first batch must be due.
             queue.set_topic_id(metadata.topic_id(&queue.partition.topic), &self.settings);
             let front = &queue.queued[0];
             plan.wake_at(front.created + self.settings.delivery_timeout);
@@ -241,12 +257,14 @@ impl RecordAccumulator {
                 Some(_) => {}
                 None => continue,
             }
+
+            // The leader must be known, and must have room in this request and on its connection.
             let Some(leader) = metadata.leader(&queue.partition) else {
                 plan.unknown_leader = true;
                 continue;
             };
             let size = front.size();
-            let filled = sizes.entry(leader).or_default();
+            let filled = request_sizes.entry(leader).or_default();
             if *filled > 0 && *filled + size > self.settings.max_request_size {
                 continue;
             }
@@ -258,6 +276,8 @@ impl RecordAccumulator {
                     continue;
                 }
             }
+
+            // The batch's sequence numbers must be in order.
             queue.close_gaps();
             // Only the transaction coordinator can bump the epoch, so batches after a sequence gap fail.
             if self.settings.transactional && queue.needs_epoch_bump() {
@@ -268,6 +288,7 @@ impl RecordAccumulator {
                 plan.needs_producer_id = true;
                 continue;
             }
+
             *filled += size;
             let batch = queue.take();
             plan.requests.entry(leader).or_default().push(batch);
@@ -292,13 +313,15 @@ impl RecordAccumulator {
         self.queue(&batch.partition).finish(batch, delivered);
     }
 
-    /// Like [`Self::finish`], for a batch that was never appended. Later batches get its sequence numbers.
+    /// Like [`Self::finish`], for a batch that the broker never appended. Later batches take over its sequence
+    /// numbers.
     pub(crate) fn skip(&mut self, batch: &ProducerBatch) {
         self.incomplete.remove(&batch.id);
         self.queue(&batch.partition).skip(batch);
     }
 
-    /// Returns whether an earlier batch that is retried or skipped explains a sequence error of this one.
+    /// Returns whether a sequence error of `batch` is explained by an earlier batch that is being retried or was
+    /// skipped.
     pub(crate) fn follows_gap(&mut self, batch: &ProducerBatch) -> bool {
         self.queue(&batch.partition).follows_gap(batch)
     }
@@ -382,7 +405,7 @@ fn candidates(topic: &Topic, indexes: &[usize], queues: &[PartitionQueue]) -> Ve
         queued: queues[indexes[partition.index.0 as usize]].queued.len(),
     };
     let available: Vec<_> =
-        topic.partitions.iter().filter(|one| one.leader.is_some()).map(candidate).collect();
+        topic.partitions.iter().filter(|partition| partition.leader.is_some()).map(candidate).collect();
     if available.is_empty() { topic.partitions.iter().map(candidate).collect() } else { available }
 }
 

@@ -23,18 +23,21 @@ use crate::callback::run_callback;
 use crate::error::{Error, Result};
 use crate::record::{Record, RecordMetadata, TopicPartition};
 
-/// Learns the results of many records, at no cost for each.
+/// Receives the results of many records with one call per batch, so that no callback is allocated per record.
 #[doc(hidden)]
 pub trait BatchObserver: Send + Sync {
-    /// Called at least once for each batch with one of its records, with the error or the last of them there.
+    /// Called at least once for each batch that holds a record of this observer. The argument is the batch's error, or
+    /// the metadata of the last of the observer's records that the call covers.
     fn on_delivery(&self, result: Result<RecordMetadata>);
 }
 
 /// Called when a record is acknowledged or fails.
 pub(crate) enum Callback {
+    /// A callback for one record.
     Once(Box<dyn FnOnce(Result<RecordMetadata>) + Send>),
-    /// Its transaction can commit without the record, if the broker finds that invalid.
+    /// Like `Once`, for a record that its transaction can commit without if the broker rejects it as invalid.
     Skippable(Box<dyn FnOnce(Result<RecordMetadata>) + Send>),
+    /// An observer. Consecutive records of the same observer share one entry in their batch.
     Shared(Arc<dyn BatchObserver>),
 }
 
@@ -53,6 +56,7 @@ pub(crate) struct BatchId {
     pub(crate) part: i32,
 }
 
+/// A batch of records for one partition, from its first record until its result.
 pub(crate) struct ProducerBatch {
     pub(crate) partition: TopicPartition,
     /// The topic's ID when the batch was last sent.
@@ -63,9 +67,10 @@ pub(crate) struct ProducerBatch {
     pub(crate) reserved: usize,
     /// Number of times that the batch has been sent.
     pub(crate) attempts: u32,
-    /// An earlier attempt ended without a certain refusal, so the broker may have appended it, or may still do so.
+    /// Whether an earlier attempt ended without a certain refusal. The broker may then have appended the batch, or may
+    /// still do so.
     pub(crate) is_in_doubt: bool,
-    /// Why the latest attempt is repeated.
+    /// The error of the last failed attempt, for the message if the batch expires.
     pub(crate) last_error: Option<Error>,
     /// Producer ID, epoch and base sequence, once assigned.
     pub(crate) producer_state: Option<(ProducerIdAndEpoch, Sequence)>,
@@ -73,6 +78,7 @@ pub(crate) struct ProducerBatch {
     content: Content,
     record_count: i32,
     is_transactional: bool,
+    /// Each callback with the index and the timestamp of its record.
     callbacks: Vec<(Callback, i32, i64)>,
 }
 
@@ -133,15 +139,19 @@ impl ProducerBatch {
         builder.append(timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
         let index = self.record_count;
         self.record_count += 1;
+
+        // An observer that also has the previous entry only moves that entry on to this record.
         let has_callback = callback.is_some();
         match (self.callbacks.last_mut(), callback) {
             (Some((Callback::Shared(last), at, time)), Some(Callback::Shared(new)))
                 if Arc::ptr_eq(last, &new) =>
             {
-                (*at, *time) = (index, timestamp);
+                *at = index;
+                *time = timestamp;
             }
             (_, callback) => self.callbacks.extend(callback.map(|callback| (callback, index, timestamp))),
         }
+
         Delivery::new(self.outcome.clone(), self.partition.clone(), index, timestamp, has_callback)
     }
 
@@ -157,7 +167,8 @@ impl ProducerBatch {
         self.record_count
     }
 
-    /// Returns whether the producer can go on without any of its records.
+    /// Returns whether each record of the batch may fail on its own. In a transaction, that requires a `Skippable`
+    /// callback for every record.
     pub(crate) fn can_skip_records(&self) -> bool {
         let skippable =
             self.callbacks.iter().filter(|(callback, ..)| matches!(callback, Callback::Skippable(_)));
@@ -198,6 +209,7 @@ impl ProducerBatch {
         };
         let middle = self.record_count / 2;
         assert!(middle > 0, "a single-record batch cannot be split");
+
         let mut halves = [0, middle].map(|first| {
             let half = Self::new(
                 self.partition.clone(),
@@ -215,6 +227,7 @@ impl ProducerBatch {
                 self.producer_state.map(|(producer, sequence)| (producer, sequence.advanced(first)));
             half
         });
+
         let records =
             Records::new(bytes, decompressors, usize::MAX).expect("the producer serialized this batch");
         for (index, record) in (0..).zip(records) {
@@ -225,6 +238,15 @@ impl ProducerBatch {
             builder.append(record.timestamp, record.key.as_deref(), record.value.as_deref(), &headers);
             half.record_count += 1;
         }
+
+        self.move_callbacks(&mut halves, middle);
+        halves[1].reserved = self.reserved;
+        self.outcome.split(middle, [halves[0].outcome.clone(), halves[1].outcome.clone()]);
+        halves
+    }
+
+    /// Moves each callback to the half that holds its record. The second half begins at the index `middle`.
+    fn move_callbacks(&mut self, halves: &mut [Self; 2], middle: i32) {
         let mut previous = -1;
         for (callback, index, timestamp) in std::mem::take(&mut self.callbacks) {
             // An observer stands for the records since the previous callback, which may be in both halves.
@@ -235,12 +257,10 @@ impl ProducerBatch {
                 halves[0].callbacks.push((Callback::Shared(observer.clone()), middle - 1, timestamp));
             }
             previous = index;
+
             let (half, first) = if index < middle { (0, 0) } else { (1, middle) };
             halves[half].callbacks.push((callback, index - first, timestamp));
         }
-        halves[1].reserved = self.reserved;
-        self.outcome.split(middle, [halves[0].outcome.clone(), halves[1].outcome.clone()]);
-        halves
     }
 
     /// Reports the result to the batch's callbacks and deliveries.
@@ -251,6 +271,7 @@ impl ProducerBatch {
                 Callback::Once(callback) | Callback::Skippable(callback) => callback(metadata),
                 Callback::Shared(observer) => observer.on_delivery(metadata),
             });
+            // A callback that panicked has not handled the failure.
             if !has_returned && let Err(error) = &result {
                 self.outcome.report_lost(1, &self.partition, error);
             }
@@ -268,6 +289,7 @@ impl Drop for ProducerBatch {
     }
 }
 
+/// Returns a copy of a serialized batch with another producer ID, epoch and base sequence.
 fn with_producer_state(bytes: &Bytes, producer: ProducerIdAndEpoch, sequence: Sequence) -> Bytes {
     let batch = WireBatch::parse(bytes).expect("the producer serialized this batch");
     let mut header = batch.header();
@@ -370,7 +392,7 @@ mod tests {
         let bytes = second.bytes(&mut Compressors::new());
         let values: Vec<_> = Records::new(&bytes, decompressors, 1000)
             .unwrap()
-            .map(|one| one.unwrap().value.unwrap())
+            .map(|record| record.unwrap().value.unwrap())
             .collect();
         assert_eq!(values, [value_of(2), value_of(3), value_of(4)]);
         let ack = |offset| Ok(BatchAck { base_offset: Offset(offset), log_append_time: None });

@@ -16,12 +16,15 @@ impl Producer {
             permit.forget();
             return Ok(());
         }
+
+        // Memory is short. The sender is woken to send batches without lingering, which frees theirs.
         shared.memory_waiters.fetch_add(1, Ordering::Relaxed);
-        let memory_waiters = WaitGuard(shared);
+        let wait_guard = WaitGuard(shared);
         shared.sender_wakeup.notify_one();
         let time = self.inner.options.max_block;
         let permit = Box::pin(timeout_at(now + time, shared.memory.acquire_many(permits))).await;
-        drop(memory_waiters);
+        drop(wait_guard);
+
         match permit {
             Ok(Ok(permit)) => {
                 permit.forget();

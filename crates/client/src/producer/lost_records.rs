@@ -1,5 +1,5 @@
-//! Failed records whose error reached neither a `Delivery` nor a callback. They are logged, and kept for
-//! `try_flush` and `close`.
+//! Failed records whose error reached neither a `Delivery` nor a callback. Such losses are logged, and kept for
+//! `try_flush` and `close` to return.
 //!
 //! Invariant: a record added here is counted once in the log, and in at most one error from `try_flush` or
 //! `close` (test `a_failure_is_reported_once`). The rate limit can delay the log event until a later loss, a
@@ -25,7 +25,9 @@ pub(crate) struct LostRecords {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The losses that `take` has not returned yet.
     unreturned: Option<Losses>,
+    /// The losses that the rate limit has kept out of the log so far.
     unlogged: Option<Losses>,
     logged_at: Option<Instant>,
 }
@@ -41,6 +43,7 @@ impl LostRecords {
         self.state.lock()
     }
 
+    /// Counts `count` lost records, and logs them unless the last log event is too recent.
     pub(crate) fn add(&self, count: usize, partition: &TopicPartition, error: &Error) {
         let state = &mut *self.state();
         for losses in [&mut state.unreturned, &mut state.unlogged] {

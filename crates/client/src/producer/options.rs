@@ -128,13 +128,13 @@ impl ProducerOptions {
     /// [`TransactionalProducer`](crate::TransactionalProducer) for transactions.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         if let Some(level) = parse_compression_level(name, value)? {
-            if [CompressionType::None, level.compression_type()]
-                .contains(&self.compression.compression_type())
-            {
+            let selected = self.compression.compression_type();
+            if selected == CompressionType::None || selected == level.compression_type() {
                 self.compression = level;
             }
             return Ok(true);
         }
+
         match name {
             "acks" => {
                 self.acks = match value {

@@ -22,6 +22,7 @@ pub fn partition_of_key(key: &[u8], partitions: usize) -> PartitionIndex {
 #[derive(Debug)]
 pub(crate) struct StickyPartitioner {
     current: Option<PartitionIndex>,
+    /// The bytes appended since the last switch.
     produced: usize,
 }
 
@@ -37,7 +38,7 @@ impl StickyPartitioner {
         Self { current: None, produced: 0 }
     }
 
-    /// Returns the current partition. `candidates` is called only to switch, and must return at least one.
+    /// Returns the current partition. `candidates` is called only to switch, and must not return an empty list.
     pub(crate) fn partition(
         &mut self,
         rng: &mut Rng,
@@ -64,18 +65,20 @@ impl StickyPartitioner {
 
     /// Makes the next call to `partition` choose again.
     pub(crate) fn forget(&mut self) {
-        (self.current, self.produced) = (None, 0);
+        self.current = None;
+        self.produced = 0;
     }
 }
 
 /// Picks a partition at random, with weight `longest queue + 1 - own queue`.
 fn choose(candidates: &[Candidate], rng: &mut Rng) -> PartitionIndex {
-    let longest = candidates.iter().map(|one| one.queued).max().unwrap_or(0);
-    let weight = |one: &Candidate| longest + 1 - one.queued;
+    let longest = candidates.iter().map(|candidate| candidate.queued).max().unwrap_or(0);
+    let weight = |candidate: &Candidate| longest + 1 - candidate.queued;
+
     let mut point = rng.usize(..candidates.iter().map(weight).sum::<usize>());
-    for one in candidates {
-        match point.checked_sub(weight(one)) {
-            None => return one.partition,
+    for candidate in candidates {
+        match point.checked_sub(weight(candidate)) {
+            None => return candidate.partition,
             Some(left) => point = left,
         }
     }

@@ -28,7 +28,7 @@ pub(super) enum BatchOutcome {
     TooLarge(Error),
     /// Some records are invalid, and the others could be appended without them. Split it and retry.
     PartlyInvalid(Error),
-    /// Each of its records is invalid, for this reason.
+    /// Every record of the batch is invalid for the same reason, so splitting would not help.
     Invalid(Error),
     /// The error is not retriable.
     Failed(Error),
@@ -57,6 +57,7 @@ pub(super) fn produce_request(
             records: Some(Piece::Memory(records)),
         });
     }
+
     let timeout_ms = i32::try_from(options.request_timeout.as_millis()).unwrap_or(i32::MAX);
     let acks = match options.acks {
         Acks::None => 0,
@@ -75,6 +76,7 @@ pub(super) fn batch_outcomes(
     batches: &[ProducerBatch],
     response: ProduceResponse,
 ) -> Vec<BatchOutcome> {
+    // From version 13 on a response identifies topics by ID, so the batches supply the names.
     let names: HashMap<_, _> =
         batches.iter().map(|batch| (batch.topic_id.0, &batch.partition.topic)).collect();
     let mut rows: HashMap<(String, i32), PartitionProduceResponse> = HashMap::new();
@@ -88,6 +90,7 @@ pub(super) fn batch_outcomes(
             rows.insert((name.clone(), row.index), row);
         }
     }
+
     let endpoint = |leader: i32| {
         let row = response.node_endpoints.iter().find(|row| row.node_id == leader)?;
         let id = NodeId(row.node_id);
@@ -111,6 +114,7 @@ pub(super) fn batch_outcomes(
     batches.iter().map(outcome_of).collect()
 }
 
+/// Classifies the response for one batch by its error code.
 fn batch_outcome(row: PartitionProduceResponse, record_count: i32) -> BatchOutcome {
     let ack = |base_offset: i64| BatchAck {
         base_offset: Offset(base_offset),
@@ -128,10 +132,10 @@ fn batch_outcome(row: PartitionProduceResponse, record_count: i32) -> BatchOutco
         }
         code @ ErrorCode::INVALID_RECORD if let [first, ..] = &row.record_errors[..] => {
             let reason = &first.batch_index_error_message;
-            let alike =
+            let with_same_reason =
                 row.record_errors.iter().filter(|error| error.batch_index_error_message == *reason).count();
             let error = Error::refused(code, row.error_message);
-            if alike < record_count as usize {
+            if with_same_reason < record_count as usize {
                 BatchOutcome::PartlyInvalid(error)
             } else {
                 BatchOutcome::Invalid(error)

@@ -16,8 +16,8 @@ use super::lost_records::LostRecords;
 use crate::error::{Error, Result};
 use crate::record::{RecordMetadata, TopicPartition};
 
-/// A future that resolves when a record is acknowledged or fails. Dropping it does not cancel the send:
-/// a failure is then logged, and returned by [`Producer::try_flush`](crate::Producer::try_flush) or
+/// A future that resolves when a record is acknowledged or fails. Dropping the future does not cancel the send: a
+/// failure is then logged, and returned by [`Producer::try_flush`](crate::Producer::try_flush) or
 /// [`Producer::close`](crate::Producer::close).
 #[derive(Debug)]
 pub struct Delivery {
@@ -26,6 +26,7 @@ pub struct Delivery {
     /// The record's index in its batch.
     index: i32,
     timestamp: i64,
+    /// The index of this future's waker in the batch's list, once it has been polled.
     waker: Option<usize>,
     /// Whether the result has been returned, or goes to a callback.
     is_observed: bool,
@@ -35,7 +36,7 @@ pub struct Delivery {
 #[derive(Debug, Default)]
 pub(crate) struct BatchResult {
     state: Mutex<ResultState>,
-    /// `None` in a transaction, whose commit reports the failure.
+    /// Where unhandled failures go. `None` in a transaction, whose commit reports the failure.
     lost_records: Option<Arc<LostRecords>>,
 }
 
@@ -69,7 +70,9 @@ impl BatchResult {
 
     /// Reports failed records whose error the application has not handled.
     pub(crate) fn report_lost(&self, count: usize, partition: &TopicPartition, error: &Error) {
-        if let Some(lost_records) = self.lost_records.as_ref().filter(|_| count > 0) {
+        if count > 0
+            && let Some(lost_records) = &self.lost_records
+        {
             lost_records.add(count, partition, error);
         }
     }
@@ -183,17 +186,22 @@ impl Future for Delivery {
         loop {
             let outcome = self.outcome.clone();
             let mut state = outcome.state();
+
+            // If the batch was split, follow this record into its half, which may have been split again.
             if let Some((middle, [first, second])) = &state.halves {
                 let (half, before) = if self.index < *middle { (first, 0) } else { (second, *middle) };
-                (self.outcome, self.waker) = (half.clone(), None);
+                self.outcome = half.clone();
+                self.waker = None;
                 self.index -= before;
                 continue;
             }
+
             if let Some(result) = &state.result {
                 let result = result.clone();
                 self.is_observed = true;
                 return Poll::Ready(record_metadata(result, &self.partition, self.index, self.timestamp));
             }
+
             match self.waker {
                 Some(slot) => state.wakers[slot].clone_from(context.waker()),
                 None => {

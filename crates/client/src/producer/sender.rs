@@ -29,11 +29,12 @@ use crate::cluster::{Backoff, Cluster};
 use crate::connection::Connection;
 use crate::error::{Error, Result, is_stale_metadata};
 
+/// The state of the sender task.
 pub(super) struct Sender {
     cluster: Cluster,
     options: ProducerOptions,
     shared: Arc<Shared>,
-    links: HashMap<NodeId, LeaderConnection>,
+    leaders: HashMap<NodeId, LeaderConnection>,
     compressors: Compressors,
     decompressors: Decompressors,
     events: mpsc::UnboundedReceiver<SenderEvent>,
@@ -69,7 +70,7 @@ impl Sender {
             cluster,
             options,
             shared,
-            links: HashMap::new(),
+            leaders: HashMap::new(),
             compressors: Compressors::new(),
             decompressors: Decompressors::new(),
             events,
@@ -84,12 +85,14 @@ impl Sender {
     pub(super) async fn run(mut self) {
         loop {
             let wake = self.send_ready_batches();
+
             {
                 let accumulator = self.shared.accumulator();
                 if accumulator.is_closed() && accumulator.is_empty() {
                     return;
                 }
             }
+
             tokio::select! {
                 () = self.shared.sender_wakeup.notified() => {}
                 event = self.events.recv() => {
@@ -108,6 +111,7 @@ impl Sender {
         loop {
             let plan = self.plan();
             let now = Instant::now();
+
             for batch in plan.expired {
                 self.expire(batch);
             }
@@ -115,19 +119,22 @@ impl Sender {
                 self.connect(node);
             }
             if plan.needs_producer_id {
-                self.set_producer_id();
+                self.request_producer_id();
             }
+
             let stale = plan.unknown_leader || now >= self.cluster.stale_at();
             if stale {
                 self.refresh(now);
             }
+
+            // A drain takes one batch per partition, so the loop ends only when a drain finds nothing to send.
             if plan.requests.is_empty() {
-                let refresh = match (self.refreshing, stale) {
+                let next_refresh = match (self.refreshing, stale) {
                     (true, _) => now + self.options.client.metadata_max_age,
                     (false, true) => self.refresh_after,
                     (false, false) => self.cluster.stale_at(),
                 };
-                return plan.wake.map_or(refresh, |wake| wake.min(refresh));
+                return plan.wake.map_or(next_refresh, |wake| wake.min(next_refresh));
             }
             for (node, batches) in plan.requests {
                 self.send(node, batches);
@@ -135,25 +142,32 @@ impl Sender {
         }
     }
 
+    /// Drains the accumulator, given how many more requests each leader's connection can take.
     fn plan(&mut self) -> DrainResult {
         let skip_linger = self.shared.memory_waiters.load(Ordering::Relaxed) > 0;
         let metadata = self.cluster.metadata();
-        let (links, max_in_flight) = (&self.links, self.options.max_in_flight);
-        let capacity = |node: NodeId| match links.get(&node) {
-            Some(link) if link.connection.as_ref().is_some_and(|one| !one.is_broken()) => {
-                if link.in_flight < max_in_flight { NodeReadiness::Ready } else { NodeReadiness::Busy }
+        let (leaders, max_in_flight) = (&self.leaders, self.options.max_in_flight);
+        let capacity = |node: NodeId| match leaders.get(&node) {
+            Some(leader) if leader.connection.as_ref().is_some_and(|connection| !connection.is_broken()) => {
+                if leader.in_flight < max_in_flight {
+                    NodeReadiness::Ready
+                } else {
+                    NodeReadiness::Busy
+                }
             }
             _ => NodeReadiness::NotConnected,
         };
         self.shared.accumulator().drain(Instant::now(), &metadata, skip_linger, capacity)
     }
 
+    /// Starts connecting to a leader, unless an attempt is in flight.
     fn connect(&mut self, node: NodeId) {
-        let link = self.links.entry(node).or_default();
-        if link.connecting {
+        let leader = self.leaders.entry(node).or_default();
+        if leader.connecting {
             return;
         }
-        link.connecting = true;
+        leader.connecting = true;
+
         let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         tokio::spawn(async move {
             let connection = cluster.connection(node).await;
@@ -161,6 +175,7 @@ impl Sender {
         });
     }
 
+    /// Starts a metadata refresh, unless one is in flight or its backoff has not ended.
     fn refresh(&mut self, now: Instant) {
         if self.refreshing || now < self.refresh_after {
             return;
@@ -173,11 +188,12 @@ impl Sender {
     }
 
     /// Starts an InitProducerId request unless one is in flight (KIP-98).
-    fn set_producer_id(&mut self) {
+    fn request_producer_id(&mut self) {
         if self.init_producer_id_in_flight {
             return;
         }
         self.init_producer_id_in_flight = true;
+
         let (cluster, event_sender) = (self.cluster.clone(), self.event_sender.clone());
         tokio::spawn(async move {
             let request = InitProducerIdRequest {
@@ -195,21 +211,27 @@ impl Sender {
         });
     }
 
+    /// Queues one Produce request on the leader's connection, and spawns a task that reports its result as an event.
     fn send(&mut self, node: NodeId, mut batches: Vec<ProducerBatch>) {
-        let link = self.links.get_mut(&node).expect("drain only returns requests for connected leaders");
-        let connection = link.connection.clone().expect("drain only returns requests for connected leaders");
-        link.in_flight += 1;
+        let leader = self.leaders.get_mut(&node).expect("drain only returns requests for connected leaders");
+        let connection =
+            leader.connection.clone().expect("drain only returns requests for connected leaders");
+        leader.in_flight += 1;
+
         let records = batches.iter_mut().map(|batch| batch.bytes(&mut self.compressors)).collect();
         let timeout = self.options.request_timeout;
         let mut request = produce_request(&batches, records, &self.options);
         request.transactional_id.clone_from(&self.shared.transactional_id);
         let event_sender = self.event_sender.clone();
+
         let version = match version_for(&connection, &request) {
             Ok(version) => version,
             Err(error) => {
                 return drop(event_sender.send(SenderEvent::ProduceCompleted(node, batches, Err(error))));
             }
         };
+
+        // With `acks=0` there is no response, so the request is complete once it is written.
         if self.options.acks == Acks::None {
             let written = connection.begin_unanswered(version, &request);
             tokio::spawn(async move {
@@ -225,6 +247,7 @@ impl Sender {
             });
             return;
         }
+
         let response = connection.begin(version, &request);
         tokio::spawn(async move {
             let response = match response {
@@ -253,10 +276,10 @@ impl Sender {
     }
 
     fn on_connected(&mut self, node: NodeId, connection: Result<Connection>) {
-        let link = self.links.entry(node).or_default();
-        link.connecting = false;
+        let leader = self.leaders.entry(node).or_default();
+        leader.connecting = false;
         match connection {
-            Ok(connection) => link.connection = Some(connection),
+            Ok(connection) => leader.connection = Some(connection),
             Err(error) => {
                 tracing::warn!(%node, %error, "leader cannot be reached");
                 // Leadership may have moved.
@@ -265,6 +288,7 @@ impl Sender {
         }
     }
 
+    /// Handles the result of InitProducerId. After a timeout the next drain asks again; any other error is fatal.
     fn handle_producer_id(&mut self, producer: Result<ProducerIdAndEpoch>) {
         self.init_producer_id_in_flight = false;
         match producer {
@@ -285,9 +309,10 @@ impl Sender {
         batches: Vec<ProducerBatch>,
         response: Result<ProduceResponse>,
     ) {
-        if let Some(link) = self.links.get_mut(&node) {
-            link.in_flight -= 1;
+        if let Some(leader) = self.leaders.get_mut(&node) {
+            leader.in_flight -= 1;
         }
+
         let batch_outcomes = match response {
             Ok(_) if self.options.acks == Acks::None => {
                 let ack = BatchAck { base_offset: Offset::NONE, log_append_time: None };
@@ -297,11 +322,13 @@ impl Sender {
             Err(error) if error.retriable() => vec![BatchOutcome::Retry(error); batches.len()],
             Err(error) => vec![BatchOutcome::Failed(error); batches.len()],
         };
+
         for (batch, outcome) in batches.into_iter().zip(batch_outcomes) {
             self.handle_batch_outcome(batch, outcome);
         }
     }
 
+    /// Completes, retries or splits a batch, as its outcome demands.
     fn handle_batch_outcome(&mut self, mut batch: ProducerBatch, outcome: BatchOutcome) {
         match outcome {
             BatchOutcome::Delivered(ack) => self.finish(batch, Ok(ack)),
@@ -334,6 +361,7 @@ impl Sender {
         }
     }
 
+    /// Replaces a rejected batch with its two halves, so that the acceptable records can still be appended.
     fn split(&mut self, batch: ProducerBatch) {
         tracing::debug!(partition = %batch.partition, "the batch was rejected as a whole: sending its halves");
         let id = batch.id;
@@ -341,14 +369,15 @@ impl Sender {
         self.shared.accumulator().replace(id, halves, Instant::now());
     }
 
-    /// Fails a batch of invalid records, and lets the later ones go on.
+    /// Fails a batch of invalid records. The later batches go on with its sequence numbers, unless an earlier attempt
+    /// may have appended the batch.
     fn skip(&mut self, mut batch: ProducerBatch, error: Error) {
         if !batch.is_in_doubt {
             batch.complete(Err(error));
             self.shared.accumulator().skip(&batch);
             self.release(&batch);
         } else if self.shared.transactional_id.is_some() {
-            // The transaction's other records get this error too, and they are not invalid.
+            // The transaction's other records fail with the same error. They are not invalid, so the code is replaced.
             self.finish(
                 batch,
                 Err(Error::refused(ErrorCode::TRANSACTION_ABORTABLE, Some(error.to_string()))),
@@ -358,21 +387,25 @@ impl Sender {
         }
     }
 
+    /// Queues a batch again after an exponential backoff, or fails it if it has no retries left.
     fn retry(&mut self, mut batch: ProducerBatch, error: Error) {
         let now = Instant::now();
         if batch.attempts > self.options.retries {
             return self.finish(batch, Err(error));
         }
+
         tracing::debug!(partition = %batch.partition, %error, attempts = batch.attempts, "sending again");
         if error.code().is_none_or(is_stale_metadata) {
             self.refresh(now);
         }
+
         let wait = self.options.client.retry_backoff.saturating_mul(1 << (batch.attempts - 1).min(16));
         let wait = wait.min(self.options.client.retry_backoff_max);
         batch.last_error = Some(error);
         self.shared.accumulator().reenqueue(batch, now + wait);
     }
 
+    /// Fails a batch with the error for an exceeded `delivery.timeout.ms`.
     fn expire(&mut self, batch: ProducerBatch) {
         let mut message = format!(
             "Expiring {} record(s) for {}:{} ms has passed since batch creation",
@@ -406,11 +439,13 @@ impl Sender {
         {
             self.fail_transaction(error);
         }
+
         batch.complete(result);
         self.shared.accumulator().finish(&batch, delivered);
         self.release(&batch);
     }
 
+    /// Wakes the flushes that wait for a finished batch, and frees its buffer memory.
     fn release(&self, batch: &ProducerBatch) {
         self.shared.batch_finished.notify_waiters();
         self.shared.release_memory(batch.reserved);

@@ -32,7 +32,7 @@ pub struct Acknowledged {
     pub partition: TopicPartition,
     /// The offsets of the records, in ascending order.
     pub offsets: Vec<Offset>,
-    /// After an error the records may be delivered again.
+    /// Whether the leader confirmed the acknowledgement. After an error the records may be delivered again.
     pub result: Result<()>,
 }
 
@@ -64,28 +64,29 @@ pub(super) struct Acknowledgements {
     pub(super) ranges: Vec<AcknowledgementRange>,
     /// Retriable errors are retried until this time.
     pub(super) deadline: Instant,
+    /// Receives the result.
     pub(super) done: oneshot::Sender<Result<()>>,
 }
 
 impl Acknowledgements {
     pub(super) fn has_renewals(&self) -> bool {
-        self.ranges.iter().any(|run| run.outcome == Some(AcknowledgeType::Renew))
+        self.ranges.iter().any(|range| range.outcome == Some(AcknowledgeType::Renew))
     }
 
     /// Returns the acknowledged offsets, excluding gaps.
     pub(super) fn offsets(&self) -> Vec<Offset> {
-        let ranges = self.ranges.iter().filter(|run| run.outcome.is_some());
-        ranges.flat_map(|run| run.first..=run.last).map(Offset).collect()
+        let ranges = self.ranges.iter().filter(|range| range.outcome.is_some());
+        ranges.flat_map(|range| range.first..=range.last).map(Offset).collect()
     }
 }
 
 /// Sorts the ranges and merges adjacent ones with the same outcome.
 pub(super) fn coalesce(ranges: &mut Vec<AcknowledgementRange>) {
-    ranges.sort_by_key(|run| run.first);
-    ranges.dedup_by(|next, run| {
-        let is_continuation = run.outcome == next.outcome && run.last + 1 == next.first;
+    ranges.sort_by_key(|range| range.first);
+    ranges.dedup_by(|next, range| {
+        let is_continuation = range.outcome == next.outcome && range.last + 1 == next.first;
         if is_continuation {
-            run.last = next.last;
+            range.last = next.last;
         }
         is_continuation
     });
@@ -124,6 +125,7 @@ impl ShareConsumer {
         self.send_acknowledgements();
     }
 
+    /// In implicit mode, accepts all records of the last poll.
     pub(super) fn accept_implicitly(&mut self) {
         if let (AcknowledgementMode::Implicit, Some(delivery)) =
             (self.options.acknowledgement_mode, &mut self.delivery)
@@ -132,6 +134,7 @@ impl ShareConsumer {
         }
     }
 
+    /// Queues the acknowledgements for the last poll, and returns a receiver for each partition's result.
     fn send_acknowledgements(&mut self) -> Vec<(TopicPartition, oneshot::Receiver<Result<()>>)> {
         self.accept_implicitly();
         let Some(delivery) = &mut self.delivery else { return Vec::new() };

@@ -44,11 +44,13 @@ pub(super) struct AcquiredPartition {
     partition: TopicPartition,
     /// Sorted by offset.
     records: Vec<(Offset, RecordStatus)>,
-    /// Acquired offsets that the application does not see.
+    /// Acknowledgements for the acquired offsets that the application does not see.
     skipped: Vec<AcknowledgementRange>,
+    /// Copies of the renewed records, which the next poll returns again.
     renewed: BTreeMap<Offset, ShareRecord>,
 }
 
+/// How far an acquired record has come towards its acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RecordStatus {
     Unacknowledged,
@@ -56,7 +58,7 @@ enum RecordStatus {
     Acknowledged(AcknowledgeType),
     /// A Renew acknowledgement was sent.
     Renewed,
-    /// No longer held.
+    /// The record is no longer held.
     Done,
 }
 
@@ -84,11 +86,13 @@ impl Decoder {
             0 <= range.first_offset && range.first_offset <= range.last_offset && range.last_offset < i64::MAX
         });
         acquired.sort_by_key(|range| range.first_offset);
+
         let (end, mut result) = scan_batches(bytes);
-        // The leader leaves aborted records out of the acquired ranges.
-        let whole = bytes.slice(..end.map_or(0, |end| end.length));
-        let mut chunk =
-            CompletedFetch::new(whole, Vec::new(), IsolationLevel::ReadUncommitted, self.check_crcs);
+        let complete_batches = bytes.slice(..end.map_or(0, |end| end.length));
+        // No transaction filter is needed: the leader leaves aborted records out of the acquired ranges.
+        let isolation = IsolationLevel::ReadUncommitted;
+        let mut chunk = CompletedFetch::new(complete_batches, Vec::new(), isolation, self.check_crcs);
+
         let mut held = AcquiredPartition {
             key,
             partition,
@@ -96,8 +100,12 @@ impl Decoder {
             skipped: Vec::new(),
             renewed: BTreeMap::new(),
         };
-        // All offsets below `position` have been read. `ahead` is a record beyond the last range.
-        let (mut position, mut ahead, mut is_exhausted) = (Offset(0), None, false);
+
+        // All offsets below `position` have been read. `ahead` is a record that was read beyond the previous
+        // range, and may belong to the next one.
+        let mut position = Offset(0);
+        let mut ahead = None;
+        let mut is_exhausted = false;
         for range in acquired {
             let mut next = range.first_offset;
             position = position.max(Offset(next));
@@ -121,25 +129,33 @@ impl Decoder {
                         next = offset.0 + 1;
                     }
                     Ok(None) => is_exhausted = true,
-                    Err(error) => (is_exhausted, result) = (true, Err(error)),
+                    Err(error) => {
+                        is_exhausted = true;
+                        result = Err(error);
+                    }
                 }
             }
+
+            // The rest of the range has no record. Offsets that were read are gaps, and unread ones are released.
             let unread = position.0.clamp(next, range.last_offset + 1);
             held.skip(next, unread - 1, None);
             held.skip(unread, range.last_offset, Some(AcknowledgeType::Release));
         }
+
         let result = result.map_err(|error| error.at(&held.partition, Offset::NONE));
         (held, result)
     }
 }
 
 impl AcquiredPartition {
+    /// Prepares an acknowledgement for the offsets `first..=last`, unless that range is empty.
     fn skip(&mut self, first: i64, last: i64, outcome: Option<AcknowledgeType>) {
         if first <= last {
             self.skipped.push(AcknowledgementRange { first, last, outcome });
         }
     }
 
+    /// Takes the acknowledgements that have not been sent, and marks their records as sent.
     fn take_ranges(&mut self) -> Vec<AcknowledgementRange> {
         let mut ranges = std::mem::take(&mut self.skipped);
         for (offset, status) in &mut self.records {
@@ -163,7 +179,7 @@ impl Delivery {
         Self { node, generation, expires, partitions }
     }
 
-    /// Returns false if the record is not held.
+    /// Sets the outcome of a record. Returns false if the record is not held.
     pub(super) fn acknowledge(&mut self, record: &ShareRecord, outcome: AcknowledgeType) -> bool {
         let matches_record = |held: &&mut AcquiredPartition| {
             held.partition.partition == record.partition && held.partition.topic == record.topic
@@ -173,6 +189,7 @@ impl Delivery {
         let Some(index) = found.ok().filter(|index| held.records[*index].1 != RecordStatus::Done) else {
             return false;
         };
+
         held.records[index].1 = RecordStatus::Acknowledged(outcome);
         match outcome {
             AcknowledgeType::Renew => held.renewed.insert(record.offset, record.clone()),
@@ -183,7 +200,7 @@ impl Delivery {
 
     pub(super) fn accept_all(&mut self) {
         for held in &mut self.partitions {
-            replace(
+            replace_status(
                 &mut held.records,
                 RecordStatus::Unacknowledged,
                 RecordStatus::Acknowledged(AcknowledgeType::Accept),
@@ -213,7 +230,7 @@ impl Delivery {
     pub(super) fn take_renewed(&mut self) -> Vec<ShareRecord> {
         let mut records = Vec::new();
         for held in self.partitions.iter_mut().filter(|held| !held.renewed.is_empty()) {
-            replace(&mut held.records, RecordStatus::Renewed, RecordStatus::Unacknowledged);
+            replace_status(&mut held.records, RecordStatus::Renewed, RecordStatus::Unacknowledged);
             records.extend(std::mem::take(&mut held.renewed).into_values());
         }
         records
@@ -222,14 +239,18 @@ impl Delivery {
     /// Drops the renewed records of a partition whose acknowledgements failed.
     pub(super) fn forget_renewed(&mut self, partition: &TopicPartition) {
         for held in self.partitions.iter_mut().filter(|held| held.partition == *partition) {
-            replace(&mut held.records, RecordStatus::Renewed, RecordStatus::Done);
+            replace_status(&mut held.records, RecordStatus::Renewed, RecordStatus::Done);
             held.renewed.clear();
         }
     }
 }
 
-fn replace(records: &mut [(Offset, RecordStatus)], old: RecordStatus, new: RecordStatus) {
-    records.iter_mut().filter(|(_, status)| *status == old).for_each(|(_, status)| *status = new);
+fn replace_status(records: &mut [(Offset, RecordStatus)], old: RecordStatus, new: RecordStatus) {
+    for (_, status) in records {
+        if *status == old {
+            *status = new;
+        }
+    }
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(super) struct ShareFetchDriver {
     /// The connection of each open session.
     connections: HashMap<NodeId, Connection>,
     requests: JoinSet<(NodeId, Result<(Connection, Response)>)>,
-    /// At most one metadata request, followed by the retry backoff.
+    /// Holds at most one task, which refreshes the metadata and then sleeps for the retry backoff.
     refresh: JoinSet<()>,
 }
 
@@ -50,15 +50,18 @@ impl ShareFetchDriver {
             if plan.is_closed {
                 return;
             }
+
             let stale_at = self.cluster.stale_at();
             if plan.needs_metadata || stale_at <= now {
                 self.refresh();
             }
+
             for (node, is_open, request) in plan.requests {
                 let connection = self.connections.remove(&node).filter(|_| is_open);
                 let cluster = self.cluster.clone();
                 self.requests.spawn(async move { (node, send(&cluster, node, connection, request).await) });
             }
+
             let wake = plan.wake.into_iter().chain((stale_at > now).then_some(stale_at)).min();
             tokio::select! {
                 () = self.shared.work.notified() => {}
@@ -82,6 +85,7 @@ impl ShareFetchDriver {
         }
     }
 
+    /// Starts a metadata refresh, unless one is in flight or in its backoff.
     fn refresh(&mut self) {
         if self.refresh.is_empty() {
             let cluster = self.cluster.clone();
@@ -95,6 +99,8 @@ impl ShareFetchDriver {
     }
 }
 
+/// Sends a request on the session's connection, or on the pooled fetch connection for a new session. Returns the
+/// connection too, because the session is bound to it.
 async fn send(
     cluster: &Cluster,
     node: NodeId,
@@ -120,12 +126,14 @@ async fn fetch(cluster: &Cluster, connection: &Connection, request: &ShareFetchR
             "The server does not support share.acquire.mode=record_limit.".to_owned(),
         ));
     }
+
     let time = cluster.options().request_timeout + millis(request.max_wait_ms).unwrap_or_default();
     let response = connection.call(request, time).await?;
     Error::check(response.error_code, response.error_message)?;
+
     let endpoints = response.node_endpoints.into_iter();
     let brokers: Vec<_> = endpoints
-        .map(|one| Broker { id: NodeId(one.node_id), host: one.host, port: one.port, rack: one.rack })
+        .map(|node| Broker { id: NodeId(node.node_id), host: node.host, port: node.port, rack: node.rack })
         .collect();
     let mut rows = Vec::new();
     for topic in response.responses {
@@ -155,6 +163,7 @@ async fn acknowledge(
 ) -> Result<Response> {
     let response = connection.call(request, cluster.options().request_timeout).await?;
     Error::check(response.error_code, response.error_message)?;
+
     let mut rows = Vec::new();
     for topic in response.responses {
         rows.extend(topic.partitions.into_iter().map(|row| PartitionResponse {
@@ -166,8 +175,8 @@ async fn acknowledge(
     Ok(Response { is_fetch: false, lock_timeout: millis(response.acquisition_lock_timeout_ms), rows })
 }
 
-/// Adopts a leader that a response names (KIP-951). The fields default to 0, so only one with an endpoint
-/// counts.
+/// Adopts a leader that a response names (KIP-951). The leader fields default to 0, which is a valid node ID, so a
+/// leader counts only if the response also has its endpoint.
 fn learn_leader(cluster: &Cluster, key: PartitionKey, (leader, epoch): (i32, i32), brokers: &[Broker]) {
     let Some(broker) = brokers.iter().find(|broker| broker.id.0 == leader) else { return };
     if let Some(name) = cluster.metadata().name_of(key.0) {

@@ -42,7 +42,9 @@ pub(super) struct ShareMember {
     confirmed: Topics,
     /// Whether the coordinator may have registered this member, even if no response confirmed it.
     may_be_member: bool,
+    /// The wait after a failed heartbeat.
     retry: Backoff,
+    /// The growing heartbeat interval of a member without partitions.
     unassigned: Backoff,
 }
 
@@ -87,18 +89,21 @@ impl ShareMember {
 
     /// Sends one heartbeat, and returns the time until the next.
     async fn heartbeat(&mut self, topics: Topics) -> Result<Duration> {
-        // After a failure the subscription is sent again, which also makes the coordinator repeat the
-        // assignment.
+        // `confirmed` stays empty unless this heartbeat succeeds. So after a failure the subscription is sent again,
+        // which also makes the coordinator repeat the assignment.
         let is_new = std::mem::take(&mut self.confirmed) != topics;
         let response = self.call(self.epoch, is_new.then_some(&topics)).await?;
-        (self.epoch, self.confirmed) = (response.member_epoch, topics);
+        self.epoch = response.member_epoch;
+        self.confirmed = topics;
         self.retry.reset();
+
         if let Some(assignment) = response.assignment {
             let keys = assignment.topic_partitions.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |index| (TopicId(topic.topic_id), index))
             });
             self.assign(keys.collect());
         }
+
         let interval = millis(response.heartbeat_interval_ms).unwrap_or(FIRST_INTERVAL);
         let is_unassigned = self.shared.state().assignment.is_empty();
         Ok(if is_unassigned { self.unassigned.next().min(interval) } else { interval })
@@ -130,8 +135,10 @@ impl ShareMember {
         }
     }
 
+    /// Discards the epoch and the assignment, so that the next heartbeat joins anew.
     fn reset(&mut self) {
-        (self.epoch, self.confirmed) = (JOINING_EPOCH, Topics::new());
+        self.epoch = JOINING_EPOCH;
+        self.confirmed = Topics::new();
         self.unassigned.reset();
         self.assign(BTreeSet::new());
     }
@@ -141,6 +148,7 @@ impl ShareMember {
         self.shared.work.notify_one();
     }
 
+    /// Sends one ShareGroupHeartbeat, with the subscription if `topics` is given.
     async fn call(
         &mut self,
         member_epoch: i32,
@@ -153,15 +161,18 @@ impl ShareMember {
             rack_id: topics.and(self.rack_id.clone()),
             subscribed_topic_names: topics.map(|topics| topics.iter().map(ToString::to_string).collect()),
         };
+
         let (node, connection) = self.coordinator.connection().await?;
         self.may_be_member = member_epoch != LEAVING_EPOCH;
         let response = connection.call(&request, self.coordinator.request_timeout()).await;
-        if response
-            .as_ref()
-            .map_or_else(Error::retriable, |response| is_coordinator_lost(response.error_code))
-        {
+        let is_lost = match &response {
+            Ok(response) => is_coordinator_lost(response.error_code),
+            Err(error) => error.retriable(),
+        };
+        if is_lost {
             self.coordinator.mark_unknown(node);
         }
+
         let mut response = response?;
         Error::check(response.error_code, response.error_message.take())?;
         Ok(response)

@@ -113,13 +113,14 @@ impl ShareConsumerOptions {
     /// Sets an option by Kafka's name; returns false if a share consumer has no such option.
     ///
     /// # Errors
-    /// A value of the wrong type, or a consumer config that does not apply to share groups.
+    /// If the value has the wrong type, or the name is a consumer config that does not apply to share groups.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         if let Some((_, instead)) = UNSUPPORTED.iter().find(|(known, _)| *known == name) {
             let hint =
                 instead.map(|config| format!(" Set the group config {config} instead.")).unwrap_or_default();
             return Err(Error::Invalid(format!("{name} cannot be set when using a share group.{hint}")));
         }
+
         match (name, value.trim().to_lowercase().as_str()) {
             ("share.acknowledgement.mode", "implicit") => {
                 self.acknowledgement_mode = AcknowledgementMode::Implicit
@@ -145,7 +146,7 @@ impl ShareConsumerOptions {
     /// Connects and returns the consumer.
     ///
     /// # Errors
-    /// Invalid options, or no bootstrap server responds in time.
+    /// If the options are invalid, or no bootstrap server responds in time.
     pub async fn build(self) -> Result<ShareConsumer> {
         ShareConsumer::start(self.into()).await
     }
@@ -171,7 +172,7 @@ impl Secured<ClientOptions> {
 }
 
 impl Secured<ShareConsumerOptions> {
-    /// Like [`ShareConsumerOptions::set`], and for security settings.
+    /// Like [`ShareConsumerOptions::set`], but also accepts security settings.
     pub fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         Ok(self.security.set(name, value)? || self.options.set(name, value)?)
     }

@@ -50,15 +50,17 @@ pub(super) struct PartitionResponse {
 /// The requests and wakeups that the driver must schedule.
 #[derive(Debug, Default)]
 pub(super) struct RequestPlan {
-    /// The requests to send. The flag is set if one continues a session, and so needs that session's
-    /// connection.
+    /// The requests to send, each with its leader and a flag. The flag is set if the request continues a session, and
+    /// so needs that session's connection.
     pub(super) requests: Vec<(NodeId, bool, Request)>,
     pub(super) needs_metadata: bool,
-    /// When a backoff ends.
+    /// When the earliest backoff ends.
     pub(super) wake: Option<Instant>,
+    /// Whether the consumer is closing and no session is open any more, so that the driver can end.
     pub(super) is_closed: bool,
 }
 
+/// A share consumer's sessions, acquired records and queued acknowledgements.
 pub(super) struct ShareConsumeState {
     options: ShareConsumerOptions,
     member_id: String,
@@ -67,14 +69,17 @@ pub(super) struct ShareConsumeState {
     subscription: BTreeSet<Arc<str>>,
     pub(super) assignment: BTreeSet<PartitionKey>,
     sessions: BTreeMap<NodeId, ShareSession>,
-    /// Acquired and not yet returned by a poll.
+    /// The deliveries that were acquired and that no poll has returned yet, oldest first.
     ready: VecDeque<(Delivery, Vec<ShareRecord>)>,
     /// The error for the next poll to return.
     pub(super) error: Option<Error>,
+    /// The acquisition lock duration that a leader last reported.
     pub(super) lock_timeout: Option<Duration>,
+    /// The channel of `ShareConsumer::acknowledgement_results`.
     pub(super) results: Option<mpsc::UnboundedSender<Acknowledged>>,
     /// The first acknowledgement that failed while closing and whose result had no receiver.
     pub(super) close_error: Option<Error>,
+    /// Whether a poll is waiting for records.
     is_polling: bool,
     /// Whether a poll found no records since the last plan, so that a poll with a zero timeout still causes a
     /// fetch.
@@ -82,7 +87,7 @@ pub(super) struct ShareConsumeState {
     is_closing: bool,
     /// The leader that was fetched from last, when leaders take turns.
     last_turn: Option<NodeId>,
-    /// Consecutive fetches without records.
+    /// The number of consecutive fetches without records.
     empty_fetches: usize,
 }
 
@@ -134,7 +139,8 @@ impl ShareConsumeState {
         }
         self.ready.retain(|(delivery, _)| delivery.expires > now);
         let taken = self.ready.pop_front();
-        (self.is_polling, self.has_polled) = (taken.is_none(), taken.is_none());
+        self.is_polling = taken.is_none();
+        self.has_polled = taken.is_none();
         Ok(taken)
     }
 
@@ -178,9 +184,11 @@ impl ShareConsumeState {
         receivers
     }
 
+    /// Returns the requests to send now: at most one for each session that is idle.
     pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata) -> RequestPlan {
         let (assigned, is_complete) = self.assigned(metadata);
         let mut plan = RequestPlan { needs_metadata: !is_complete, ..RequestPlan::default() };
+
         let mut leaders: BTreeMap<NodeId, Partitions> = BTreeMap::new();
         for (key, partition) in assigned {
             let Some(node) = metadata.leader(&partition) else {
@@ -190,10 +198,14 @@ impl ShareConsumeState {
             leaders.entry(node).or_default().insert(key, partition);
             self.sessions.entry(node).or_insert_with(|| ShareSession::new(self.backoff.clone()));
         }
+
         for session in self.sessions.values_mut() {
             session.not_before = session.not_before.filter(|at| *at > now);
         }
         plan.wake = self.sessions.values().filter_map(|session| session.not_before).min();
+
+        // From here on, `leaders` holds only those to fetch from. Fetching acquires records, so it needs a waiting
+        // poll. Under a record limit the leaders take turns, and share the wait once all are empty.
         let has_demand = std::mem::take(&mut self.has_polled) || self.is_polling;
         let mut wait = self.options.fetch_max_wait;
         if !has_demand || self.is_closing || !self.ready.is_empty() {
@@ -204,6 +216,7 @@ impl ShareConsumeState {
             let turn = self.next_turn(&leaders);
             leaders.retain(|node, _| Some(*node) == turn);
         }
+
         for (node, session) in &mut self.sessions {
             if session.in_flight.is_some() || session.not_before.is_some() {
                 continue;
@@ -220,11 +233,13 @@ impl ShareConsumeState {
             };
             plan.requests.push((*node, is_open, request));
         }
+
         plan.is_closed = self.is_closing && !self.sessions.values().any(ShareSession::is_open);
         plan
     }
 
-    /// Returns the next leader that is not backing off, or `None` while the last one's request is in flight.
+    /// Returns the next leader in turn that is not backing off, or `None` while a request to the previous leader is in
+    /// flight.
     fn next_turn(&self, leaders: &BTreeMap<NodeId, Partitions>) -> Option<NodeId> {
         if self.last_turn.is_some_and(|node| self.sessions[&node].in_flight.is_some()) {
             return None;
@@ -247,13 +262,17 @@ impl ShareConsumeState {
         };
         self.lock_timeout = response.lock_timeout.or(self.lock_timeout);
         let mut session = self.sessions.remove(&node).expect("a request belongs to a session");
-        let (mut is_stale, mut has_failed) = (false, false);
+
+        // Settle the acknowledgements that the request carried.
+        let mut is_stale = false;
+        let mut has_failed = false;
         for sent in session.advance() {
             let row = response.rows.iter().find(|row| row.key == sent.key);
             let missing =
                 || Err(Error::Corrupt(format!("The response has no result for {}", sent.partition)));
             let result = row.map_or_else(missing, |row| row.acknowledged.clone());
             is_stale |= result.as_ref().is_err_and(Error::needs_metadata);
+
             // After a leader change the records are no longer acquired, so only other errors are worth a
             // retry.
             if now < sent.deadline
@@ -265,29 +284,35 @@ impl ShareConsumeState {
                 self.complete(sent, result);
             }
         }
+
+        // Decode the records that the request acquired.
         let (mut held, mut records) = (Vec::new(), Vec::new());
         for row in response.rows {
             let Some(partition) = session.partitions.get(&row.key) else { continue };
             match row.fetched {
                 Ok((_, acquired)) if acquired.is_empty() => {}
                 Ok((bytes, acquired)) => {
-                    let (one, result) =
+                    let (acquired_partition, result) =
                         decoder.decode((row.key, partition.clone()), &bytes, acquired, &mut records);
-                    held.push(one);
+                    held.push(acquired_partition);
                     self.error = self.error.take().or(result.err());
                 }
                 Err(error) => {
                     tracing::debug!(%partition, %error, "share fetch failed");
-                    (is_stale, has_failed) = (is_stale || error.needs_metadata(), true);
+                    is_stale |= error.needs_metadata();
+                    has_failed = true;
                     self.report(error.at(partition, Offset::NONE));
                 }
             }
         }
+
         if has_failed && records.is_empty() {
             session.back_off(now);
         } else {
             session.backoff.reset();
         }
+
+        // A delivery without records has only gaps and releases, which are acknowledged right away.
         let expires = now + self.lock_timeout.unwrap_or(MAX_DURATION);
         let mut delivery = Delivery::new(node, session.generation, expires, held);
         self.sessions.insert(node, session);
@@ -301,6 +326,8 @@ impl ShareConsumeState {
         is_stale
     }
 
+    /// Fails all acknowledgements of a session that has ended, and drops its buffered records. Returns whether the
+    /// metadata is stale.
     fn on_session_lost(&mut self, now: Instant, node: NodeId, error: Error) -> bool {
         tracing::warn!(%node, %error, "share session lost");
         let session = self.sessions.get_mut(&node).expect("a request belongs to a session");
@@ -309,6 +336,7 @@ impl ShareConsumeState {
             self.complete(lost, Err(error.clone()));
         }
         self.ready.retain(|(delivery, _)| delivery.node != node);
+
         let is_stale = error.needs_metadata();
         self.report(error);
         is_stale
@@ -324,10 +352,12 @@ impl ShareConsumeState {
         }
     }
 
+    /// Reports the final result of acknowledgements to the results channel and to the caller that waits for it.
     fn complete(&mut self, sent: Acknowledgements, result: Result<()>) {
         if let Err(error) = &result {
             tracing::warn!(partition = %sent.partition, %error, "acknowledgement failed");
         }
+
         if let Some(results) = &self.results {
             let offsets = sent.offsets();
             if !offsets.is_empty() {
@@ -335,6 +365,8 @@ impl ShareConsumeState {
                     results.send(Acknowledged { partition: sent.partition, offsets, result: result.clone() });
             }
         }
+
+        // While closing, a failure that nobody receives is kept for `close` to return.
         let has_channel = self.results.as_ref().is_some_and(|results| !results.is_closed());
         if let Err(Err(error)) = sent.done.send(result)
             && self.is_closing

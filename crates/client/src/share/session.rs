@@ -21,12 +21,12 @@ use super::options::{AcquireMode, ShareConsumerOptions};
 use crate::cluster::Backoff;
 use crate::record::TopicPartition;
 
-/// The epoch of the request that opens a session. It cannot carry acknowledgements.
+/// The epoch of the request that opens a session. Such a request cannot carry acknowledgements.
 const OPENING_EPOCH: i32 = 0;
 /// The epoch of the request that closes a session and releases its records.
 const CLOSING_EPOCH: i32 = -1;
 
-/// Partitions with their names.
+/// Partitions by their key, each with its topic's name.
 pub(super) type Partitions = BTreeMap<PartitionKey, TopicPartition>;
 
 #[derive(Debug)]
@@ -43,9 +43,11 @@ pub(super) struct ShareSession {
     epoch: i32,
     /// The partitions that the leader has in the session.
     pub(super) partitions: Partitions,
+    /// The acknowledgements that wait for a request, oldest first.
     pub(super) queued: VecDeque<Acknowledgements>,
-    /// The acknowledgements of the request in flight.
+    /// The acknowledgements of the request in flight, or `None` if there is no such request.
     pub(super) in_flight: Option<Vec<Acknowledgements>>,
+    /// The end of the backoff, before which no request is sent.
     pub(super) not_before: Option<Instant>,
     pub(super) backoff: Backoff,
 }
@@ -72,9 +74,9 @@ impl ShareSession {
     /// piggybacked, because a fetch with a renewal acquires nothing.
     pub(super) fn can_piggyback(&self, wanted: &Partitions) -> bool {
         let mut seen = BTreeSet::new();
-        self.queued
-            .iter()
-            .all(|one| wanted.contains_key(&one.key) && !one.has_renewals() && seen.insert(one.key))
+        self.queued.iter().all(|queued| {
+            wanted.contains_key(&queued.key) && !queued.has_renewals() && seen.insert(queued.key)
+        })
     }
 
     /// Builds a ShareFetch request for `wanted`, listing only the changes to the session.
@@ -85,26 +87,24 @@ impl ShareSession {
         wanted: Partitions,
         wait: Duration,
     ) -> Request {
+        // A partition is listed if it is new to the session or has acknowledgements.
         let added = wanted.keys().filter(|key| !self.partitions.contains_key(key));
         let mut rows: BTreeMap<PartitionKey, &[AcknowledgementRange]> =
             added.map(|key| (*key, &[][..])).collect();
         let sent = self.take_queued();
-        rows.extend(sent.iter().map(|one| (one.key, &one.ranges[..])));
-        let batch = |run: &AcknowledgementRange| fetch::AcknowledgementBatch {
-            first_offset: run.first,
-            last_offset: run.last,
-            acknowledge_types: vec![run.code()],
+        rows.extend(sent.iter().map(|acknowledgements| (acknowledgements.key, &acknowledgements.ranges[..])));
+
+        let batch = |range: &AcknowledgementRange| fetch::AcknowledgementBatch {
+            first_offset: range.first,
+            last_offset: range.last,
+            acknowledge_types: vec![range.code()],
         };
         let rows = rows.into_iter().map(|((topic, partition_index), ranges)| {
-            (
-                topic,
-                FetchPartition {
-                    partition_index,
-                    acknowledgement_batches: ranges.iter().map(batch).collect(),
-                },
-            )
+            let acknowledgement_batches = ranges.iter().map(batch).collect();
+            (topic, FetchPartition { partition_index, acknowledgement_batches })
         });
         let forgotten = self.partitions.keys().filter(|key| !wanted.contains_key(key)).copied();
+
         let request = ShareFetchRequest {
             group_id: Some(options.group_id.clone()),
             member_id: Some(member_id.to_owned()),
@@ -123,22 +123,28 @@ impl ShareSession {
                 .map(|(id, partitions)| ForgottenTopic { topic_id: id.0, partitions })
                 .collect(),
         };
-        (self.partitions, self.in_flight) = (wanted, Some(sent));
+
+        self.partitions = wanted;
+        self.in_flight = Some(sent);
         Request::Fetch(request)
     }
 
     /// Builds a ShareAcknowledge request from the queued acknowledgements.
     pub(super) fn acknowledge(&mut self, options: &ShareConsumerOptions, member_id: &str) -> Request {
         let sent = self.take_queued();
-        let batch = |run: &AcknowledgementRange| acknowledge::AcknowledgementBatch {
-            first_offset: run.first,
-            last_offset: run.last,
-            acknowledge_types: vec![run.code()],
+        let batch = |range: &AcknowledgementRange| acknowledge::AcknowledgementBatch {
+            first_offset: range.first,
+            last_offset: range.last,
+            acknowledge_types: vec![range.code()],
         };
-        let rows = sent.iter().map(|one| {
-            let acknowledgement_batches = one.ranges.iter().map(batch).collect();
-            (one.key.0, AcknowledgePartition { partition_index: one.key.1, acknowledgement_batches })
+        let rows = sent.iter().map(|acknowledgements| {
+            let acknowledgement_batches = acknowledgements.ranges.iter().map(batch).collect();
+            (
+                acknowledgements.key.0,
+                AcknowledgePartition { partition_index: acknowledgements.key.1, acknowledgement_batches },
+            )
         });
+
         let request = ShareAcknowledgeRequest {
             group_id: Some(options.group_id.clone()),
             member_id: Some(member_id.to_owned()),
@@ -152,6 +158,7 @@ impl ShareSession {
         Request::Acknowledge(request)
     }
 
+    /// Builds the ShareAcknowledge request that closes the session.
     pub(super) fn close(&mut self, options: &ShareConsumerOptions, member_id: &str) -> Request {
         self.epoch = CLOSING_EPOCH;
         self.acknowledge(options, member_id)
@@ -165,7 +172,8 @@ impl ShareSession {
 
     /// Ends the session, and returns the acknowledgements that are lost with it.
     pub(super) fn reset(&mut self) -> Vec<Acknowledgements> {
-        (self.generation, self.epoch) = (self.generation + 1, OPENING_EPOCH);
+        self.generation += 1;
+        self.epoch = OPENING_EPOCH;
         self.partitions.clear();
         self.in_flight.take().into_iter().flatten().chain(self.queued.drain(..)).collect()
     }
@@ -178,7 +186,8 @@ impl ShareSession {
     fn take_queued(&mut self) -> Vec<Acknowledgements> {
         assert!(self.in_flight.is_none(), "a share session has one request in flight");
         let mut seen = BTreeSet::new();
-        let (taken, kept): (Vec<_>, Vec<_>) = self.queued.drain(..).partition(|one| seen.insert(one.key));
+        let (taken, kept): (Vec<_>, Vec<_>) =
+            self.queued.drain(..).partition(|queued| seen.insert(queued.key));
         self.queued = kept.into();
         taken
     }
@@ -186,6 +195,8 @@ impl ShareSession {
 
 fn by_topic<T>(rows: impl Iterator<Item = (TopicId, T)>) -> impl Iterator<Item = (TopicId, Vec<T>)> {
     let mut topics: BTreeMap<TopicId, Vec<T>> = BTreeMap::new();
-    rows.for_each(|(topic, row)| topics.entry(topic).or_default().push(row));
+    for (topic, row) in rows {
+        topics.entry(topic).or_default().push(row);
+    }
     topics.into_iter()
 }

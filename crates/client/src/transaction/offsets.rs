@@ -19,14 +19,15 @@ pub(super) fn request(
     offsets: HashMap<TopicPartition, OffsetAndMetadata>,
 ) -> TxnOffsetCommitRequest {
     let mut topics: BTreeMap<String, Vec<TxnOffsetCommitRequestPartition>> = BTreeMap::new();
-    for (partition, read) in offsets {
+    for (partition, next) in offsets {
         topics.entry(partition.topic.to_string()).or_default().push(TxnOffsetCommitRequestPartition {
             partition_index: partition.partition.0,
-            committed_offset: read.offset.0,
-            committed_leader_epoch: read.leader_epoch.0,
-            committed_metadata: Some(read.metadata),
+            committed_offset: next.offset.0,
+            committed_leader_epoch: next.leader_epoch.0,
+            committed_metadata: Some(next.metadata),
         });
     }
+
     let topic = |(name, partitions)| TxnOffsetCommitRequestTopic { name, partitions, ..Default::default() };
     TxnOffsetCommitRequest {
         transactional_id: transactional_id.to_owned(),

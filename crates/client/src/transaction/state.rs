@@ -15,13 +15,15 @@ use crate::error::Error;
 pub(super) enum TransactionState {
     /// Between transactions.
     Ready,
-    /// Begun, but unknown to the coordinator.
+    /// The transaction has begun, but the coordinator does not know of it yet.
     Empty,
+    /// The transaction has records or offsets.
     Open,
-    /// The offsets may or may not be part of the transaction.
+    /// `send_offsets` has not completed, so the offsets may or may not be part of the transaction.
     SendingOffsets,
-    /// The commit may or may not have happened.
+    /// `commit` has not completed, so the commit may or may not have happened.
     Committing,
+    /// `abort` has not completed.
     Aborting,
     /// The transaction can only be aborted.
     Failed(Error),
@@ -68,7 +70,10 @@ impl TransactionState {
 
     /// Records the result of a send. Whatever the error, the transaction lacks a record and must not commit.
     pub(super) fn sent<T>(&mut self, result: Result<T, Error>) -> TransactionResult<T> {
-        *self = result.as_ref().map_or_else(|error| Self::Failed(error.clone()), |_| Self::Open);
+        *self = match &result {
+            Ok(_) => Self::Open,
+            Err(error) => Self::Failed(error.clone()),
+        };
         result.map_err(|error| match self.fail(error) {
             TransactionError::Retriable(error) => TransactionError::Abortable(error),
             error => error,

@@ -16,11 +16,14 @@ fn foreign_types_are_exported() {
     assert_eq!(Error::refused(ErrorCode::INVALID_RECORD, None).code(), Some(ErrorCode::INVALID_RECORD));
     assert_eq!(Record::new("t").key("k").key, Some(Bytes::from("k")));
     assert_eq!(MetadataRequest::api_key(), ApiKey::METADATA);
-    let _: fn(ConsumerRecord) -> (PartitionIndex, TimestampType) = |one| (one.partition, one.timestamp_type);
-    let _: fn(Partition) -> (Option<NodeId>, LeaderEpoch) = |one| (one.leader, one.leader_epoch);
-    let _: fn(Topic) -> (TopicId, Uuid) = |one| (one.id, one.id.0);
-    let _: fn(ApiVersion) -> ApiKey = |one| one.key;
-    let _: fn(QuorumReplica) -> DirectoryId = |one| one.directory;
-    let _: fn(ProducerState) -> (ProducerId, ProducerEpoch) = |one| (one.producer_id, one.producer_epoch);
+    let _: fn(ConsumerRecord) -> (PartitionIndex, TimestampType) =
+        |record| (record.partition, record.timestamp_type);
+    let _: fn(Partition) -> (Option<NodeId>, LeaderEpoch) =
+        |partition| (partition.leader, partition.leader_epoch);
+    let _: fn(Topic) -> (TopicId, Uuid) = |topic| (topic.id, topic.id.0);
+    let _: fn(ApiVersion) -> ApiKey = |version| version.key;
+    let _: fn(QuorumReplica) -> DirectoryId = |replica| replica.directory;
+    let _: fn(ProducerState) -> (ProducerId, ProducerEpoch) =
+        |state| (state.producer_id, state.producer_epoch);
     let _: fn(&Security) -> &Properties = Security::properties;
 }

@@ -99,39 +99,43 @@ impl CoordinatorHandler for Describe {
         let request =
             ConsumerGroupDescribeRequest { group_ids: groups.clone(), include_authorized_operations: false };
         let mut outcomes = Vec::new();
-        // Groups to retry with DescribeGroups, each with its first error message, which is the more detailed
-        // one.
-        let mut others: HashMap<String, Option<String>> = HashMap::new();
+
+        // The groups to ask for again with DescribeGroups. Each keeps the error message of ConsumerGroupDescribe,
+        // which is more detailed than that of DescribeGroups.
+        let mut classic_groups: HashMap<String, Option<String>> = HashMap::new();
         match cluster.call(node, &request).await {
             Ok(response) => {
                 for row in response.groups {
                     match row.error_code {
                         ErrorCode::NONE => outcomes.push(described(row, &broker)),
                         ErrorCode::GROUP_ID_NOT_FOUND => {
-                            others.insert(row.group_id, row.error_message);
+                            classic_groups.insert(row.group_id, row.error_message);
                         }
-                        ErrorCode::UNSUPPORTED_VERSION => _ = others.insert(row.group_id, None),
+                        ErrorCode::UNSUPPORTED_VERSION => _ = classic_groups.insert(row.group_id, None),
                         code => {
                             outcomes.push((row.group_id, GroupOutcome::from_error(code, row.error_message)))
                         }
                     }
                 }
             }
-            Err(Error::Unsupported(_)) => others.extend(groups.into_iter().map(|group| (group, None))),
+            Err(Error::Unsupported(_)) => {
+                classic_groups.extend(groups.into_iter().map(|group| (group, None)))
+            }
             Err(error) => return Err(error),
         }
-        if others.is_empty() {
+        if classic_groups.is_empty() {
             return Ok(outcomes);
         }
+
         let request = DescribeGroupsRequest {
-            groups: others.keys().cloned().collect(),
+            groups: classic_groups.keys().cloned().collect(),
             include_authorized_operations: false,
         };
         for row in cluster.call(node, &request).await?.groups {
             outcomes.push(match row.error_code {
                 ErrorCode::NONE => described_classic(row, &broker),
                 ErrorCode::GROUP_ID_NOT_FOUND => {
-                    let message = others.remove(&row.group_id).flatten().or(row.error_message);
+                    let message = classic_groups.remove(&row.group_id).flatten().or(row.error_message);
                     (row.group_id, GroupOutcome::from_error(row.error_code, message))
                 }
                 code => (row.group_id, GroupOutcome::from_error(code, row.error_message)),
@@ -141,6 +145,7 @@ impl CoordinatorHandler for Describe {
     }
 }
 
+/// Returns the address and rack of a broker from the cached metadata.
 pub(super) fn broker_of(cluster: &Cluster, node: NodeId) -> Result<Broker> {
     let broker = cluster.metadata().brokers.get(&node).cloned();
     broker.ok_or_else(|| Error::Unavailable(format!("Broker {node} is not available.")))
@@ -178,10 +183,11 @@ fn member(row: Member) -> MemberDescription {
 
 fn partitions(assignment: Assignment) -> Vec<TopicPartition> {
     let rows = assignment.topic_partitions.into_iter().map(|row| (row.topic_name, row.partitions));
-    of_topics(rows)
+    flatten_partitions(rows)
 }
 
-pub(super) fn of_topics(rows: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {
+/// Expands each topic with its partition indexes into one `TopicPartition` per index.
+pub(super) fn flatten_partitions(rows: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {
     rows.flat_map(|(topic, partitions)| {
         let topic: std::sync::Arc<str> = topic.into();
         partitions.into_iter().map(move |index| TopicPartition::new(topic.clone(), index))
@@ -194,6 +200,7 @@ fn described_classic(row: classic::DescribedGroup, coordinator: &Broker) -> Desc
         let text = format!("GroupId {} is not a consumer group ({}).", row.group_id, row.protocol_type);
         return (row.group_id, GroupOutcome::Completed(Err(Error::Invalid(text))));
     }
+
     let members: Result<Vec<_>> = row.members.into_iter().map(classic_member).collect();
     let description = members.map(|members| ConsumerGroupDescription {
         group_id: row.group_id.clone(),
@@ -215,8 +222,10 @@ fn classic_member(row: DescribedGroupMember) -> Result<MemberDescription> {
         let mut reader = Reader::new(row.member_assignment);
         let version = reader.i16()?.min(ConsumerProtocolAssignment::SCHEMA.max);
         let read = ConsumerProtocolAssignment::decode(&mut reader, version)?;
-        assignment = of_topics(read.assigned_partitions.into_iter().map(|row| (row.topic, row.partitions)));
+        assignment =
+            flatten_partitions(read.assigned_partitions.into_iter().map(|row| (row.topic, row.partitions)));
     }
+
     Ok(MemberDescription {
         member_id: row.member_id,
         group_instance_id: row.group_instance_id,

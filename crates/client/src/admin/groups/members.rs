@@ -62,21 +62,22 @@ impl CoordinatorHandler for Remove<'_> {
             group_instance_id: member.group_instance_id.clone(),
             reason: Some("member was removed by an admin".to_owned()),
         };
+
         let mut outcomes = Vec::new();
         for group_id in groups {
             let members = self.0.iter().map(identity).collect();
             let request = LeaveGroupRequest { group_id: group_id.clone(), members, ..Default::default() };
             let response = cluster.call(node, &request).await?;
-            let refused = response.members.iter().map(|row| row.error_code).find(|code| !code.is_none());
-            outcomes.push((
-                group_id,
-                match refused {
-                    Some(code) if response.error_code.is_none() => {
-                        GroupOutcome::Completed(Err(Error::refused(code, None)))
-                    }
-                    _ => GroupOutcome::from_code(response.error_code, || ()),
-                },
-            ));
+
+            // An error of the whole group takes precedence over the errors of its members.
+            let member_error = response.members.iter().map(|row| row.error_code).find(|code| !code.is_none());
+            let outcome = match member_error {
+                Some(code) if response.error_code.is_none() => {
+                    GroupOutcome::Completed(Err(Error::refused(code, None)))
+                }
+                _ => GroupOutcome::from_code(response.error_code, || ()),
+            };
+            outcomes.push((group_id, outcome));
         }
         Ok(outcomes)
     }

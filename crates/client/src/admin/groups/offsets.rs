@@ -39,7 +39,8 @@ type CommittedOffsets = Vec<(TopicPartition, CommittedOffset)>;
 /// One result for each partition.
 type PartitionResults = BTreeMap<TopicPartition, Result<()>>;
 
-/// The last version that identifies topics by name. Later ones need a topic ID, which a deleted topic lacks.
+/// The last version of OffsetFetch and OffsetCommit that identifies topics by name. Later versions need a topic ID,
+/// which a deleted topic lacks.
 const LAST_VERSION_WITH_NAMES: i16 = 9;
 
 impl Admin {
@@ -114,12 +115,15 @@ impl CoordinatorHandler for Fetch {
         let connection = cluster.connection(node).await?;
         let version = connection.version_of::<OffsetFetchRequest>()?.min(LAST_VERSION_WITH_NAMES);
         let time = cluster.options().request_timeout;
+
+        // From version 8 on, one request can ask for several groups. Older brokers get one request per group.
         if version >= 8 {
             let group = |group_id| OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
             let request =
                 OffsetFetchRequest { groups: groups.into_iter().map(group).collect(), ..Default::default() };
-            return Ok(batched(connection.call_as(version, &request, time).await?));
+            return Ok(batched_outcomes(connection.call_as(version, &request, time).await?));
         }
+
         let mut outcomes = Vec::new();
         for group_id in groups {
             let request =
@@ -133,13 +137,14 @@ impl CoordinatorHandler for Fetch {
                     (partition, row.error_code, committed(offset, epoch, row.metadata))
                 })
             });
-            outcomes.push((group_id, GroupOutcome::from_code(response.error_code, || known(rows))));
+            outcomes.push((group_id, GroupOutcome::from_code(response.error_code, || valid_offsets(rows))));
         }
         Ok(outcomes)
     }
 }
 
-fn batched(response: OffsetFetchResponse) -> GroupOutcomes<CommittedOffsets> {
+/// Returns the outcome of each group in an OffsetFetch response of version 8 or later.
+fn batched_outcomes(response: OffsetFetchResponse) -> GroupOutcomes<CommittedOffsets> {
     let group = |group: protocol::messages::offset_fetch_response::OffsetFetchResponseGroup| {
         let rows = group.topics.into_iter().flat_map(|topic| {
             let name: Arc<str> = topic.name.into();
@@ -149,7 +154,7 @@ fn batched(response: OffsetFetchResponse) -> GroupOutcomes<CommittedOffsets> {
                 (partition, row.error_code, committed(offset, epoch, row.metadata))
             })
         });
-        (group.group_id, GroupOutcome::from_code(group.error_code, || known(rows)))
+        (group.group_id, GroupOutcome::from_code(group.error_code, || valid_offsets(rows)))
     };
     response.groups.into_iter().map(group).collect()
 }
@@ -160,7 +165,9 @@ fn committed(offset: i64, leader_epoch: i32, metadata: Option<String>) -> Commit
 }
 
 /// Collects the offsets, omitting partitions that have an error or no committed offset.
-fn known(rows: impl Iterator<Item = (TopicPartition, ErrorCode, CommittedOffset)>) -> CommittedOffsets {
+fn valid_offsets(
+    rows: impl Iterator<Item = (TopicPartition, ErrorCode, CommittedOffset)>,
+) -> CommittedOffsets {
     rows.filter(|(partition, code, committed)| {
         if !code.is_none() {
             tracing::warn!(%partition, error = code.message(), "no committed offset is known");
@@ -200,6 +207,7 @@ impl CoordinatorHandler for Commit<'_> {
             partitions,
             ..Default::default()
         };
+
         let mut outcomes = Vec::new();
         for group_id in groups {
             let request = OffsetCommitRequest {
@@ -208,6 +216,7 @@ impl CoordinatorHandler for Commit<'_> {
                 ..Default::default()
             };
             let response = connection.call_as(version, &request, cluster.options().request_timeout).await?;
+
             let rows = response.topics.into_iter().flat_map(|topic| {
                 let name: Arc<str> = topic.name.into();
                 topic
@@ -223,7 +232,7 @@ impl CoordinatorHandler for Commit<'_> {
 
 /// Classifies an OffsetCommit response, which reports group-level errors on each partition.
 fn commit_outcome(rows: impl Iterator<Item = (TopicPartition, ErrorCode)>) -> GroupOutcome<PartitionResults> {
-    let mut done = PartitionResults::new();
+    let mut results = PartitionResults::new();
     for (partition, code) in rows {
         match GroupOutcome::<()>::from_error(code, None) {
             GroupOutcome::CoordinatorMoved(error) => return GroupOutcome::CoordinatorMoved(error),
@@ -231,10 +240,10 @@ fn commit_outcome(rows: impl Iterator<Item = (TopicPartition, ErrorCode)>) -> Gr
             GroupOutcome::Completed(_) if code == ErrorCode::REBALANCE_IN_PROGRESS => {
                 return GroupOutcome::Retry(Error::refused(code, None));
             }
-            GroupOutcome::Completed(_) => _ = done.insert(partition, Error::check(code, None)),
+            GroupOutcome::Completed(_) => _ = results.insert(partition, Error::check(code, None)),
         }
     }
-    GroupOutcome::Completed(Ok(done))
+    GroupOutcome::Completed(Ok(results))
 }
 
 struct Delete<'a>(&'a [TopicPartition]);
@@ -265,20 +274,22 @@ impl CoordinatorHandler for Delete<'_> {
                 topics: by_topic(self.0.iter().map(row)).into_iter().map(topic).collect(),
             };
             let response = cluster.call(node, &request).await?;
-            let mut done = PartitionResults::new();
+
+            let mut results = PartitionResults::new();
             for topic in response.topics {
                 let name: Arc<str> = topic.name.into();
-                done.extend(topic.partitions.into_iter().map(|row| {
+                results.extend(topic.partitions.into_iter().map(|row| {
                     let partition = TopicPartition::new(name.clone(), row.partition_index);
                     (partition, Error::check(row.error_code, None))
                 }));
             }
-            outcomes.push((group_id, GroupOutcome::from_code(response.error_code, || done)));
+            outcomes.push((group_id, GroupOutcome::from_code(response.error_code, || results)));
         }
         Ok(outcomes)
     }
 }
 
+/// Groups the rows of a request by their topic.
 pub(super) fn by_topic<T>(rows: impl Iterator<Item = (Arc<str>, T)>) -> BTreeMap<Arc<str>, Vec<T>> {
     let mut topics: BTreeMap<Arc<str>, Vec<T>> = BTreeMap::new();
     for (topic, row) in rows {

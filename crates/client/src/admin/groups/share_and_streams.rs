@@ -10,7 +10,7 @@ use protocol::messages::share_group_describe_response as share;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_describe_response as streams;
 
-use super::describe::{broker_of, of_topics};
+use super::describe::{broker_of, flatten_partitions};
 use super::{ConsumerGroupDescription, GroupState, GroupType, MemberDescription};
 use crate::admin::Admin;
 use crate::admin::coordinators::{CoordinatorHandler, GroupOutcome, GroupOutcomes};
@@ -112,8 +112,10 @@ impl Admin {
 trait DescribeCall: Call + Send {
     type Description: Send;
 
+    /// Returns the request that describes these groups.
     fn of(group_ids: Vec<String>) -> Self;
 
+    /// Returns one row for each group in the response.
     fn rows(response: Self::Response, coordinator: &Broker) -> Vec<Row<Self::Description>>;
 }
 
@@ -177,7 +179,7 @@ fn share_member(row: share::Member) -> MemberDescription {
         rack_id: row.rack_id,
         client_id: row.client_id,
         host: row.client_host,
-        assignment: of_topics(topics),
+        assignment: flatten_partitions(topics),
         target_assignment: None,
         member_epoch: Some(row.member_epoch),
         upgraded: None,
@@ -197,7 +199,8 @@ impl DescribeCall for StreamsGroupDescribeRequest {
             let subtopologies = row.topology.and_then(|topology| topology.subtopologies).unwrap_or_default();
             let subtopologies: Vec<_> = subtopologies.into_iter().map(subtopology).collect();
             let (common, members) =
-                row.members.into_iter().map(|one| streams_member(one, &subtopologies)).unzip();
+                row.members.into_iter().map(|member| streams_member(member, &subtopologies)).unzip();
+
             let group = ConsumerGroupDescription {
                 group_id: row.group_id.clone(),
                 group_type: GroupType::Streams,
@@ -225,15 +228,17 @@ fn subtopology(row: streams::Subtopology) -> Subtopology {
     }
 }
 
+/// Splits a member into the fields that all group types share and the fields of streams groups.
 fn streams_member(row: streams::Member, subtopologies: &[Subtopology]) -> (MemberDescription, StreamsMember) {
-    let sources = |tasks: &StreamsTasks| {
-        of_topics(tasks.active.iter().flat_map(|(id, partitions)| {
+    let source_partitions = |tasks: &StreamsTasks| {
+        flatten_partitions(tasks.active.iter().flat_map(|(id, partitions)| {
             let parts = subtopologies.iter().filter(move |part| part.id == *id);
             let topics =
                 parts.flat_map(|part| part.source_topics.iter().chain(&part.repartition_source_topics));
             topics.map(|topic| (topic.clone(), partitions.clone()))
         }))
     };
+
     let (tasks, target_tasks) = (tasks(row.assignment), tasks(row.target_assignment));
     let common = MemberDescription {
         member_id: row.member_id,
@@ -241,8 +246,8 @@ fn streams_member(row: streams::Member, subtopologies: &[Subtopology]) -> (Membe
         rack_id: row.rack_id,
         client_id: row.client_id,
         host: row.client_host,
-        assignment: sources(&tasks),
-        target_assignment: Some(sources(&target_tasks)),
+        assignment: source_partitions(&tasks),
+        target_assignment: Some(source_partitions(&target_tasks)),
         member_epoch: Some(row.member_epoch),
         upgraded: Some(!row.is_classic),
     };

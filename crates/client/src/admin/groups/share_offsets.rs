@@ -61,7 +61,7 @@ impl Admin {
     /// per partition.
     ///
     /// # Errors
-    /// The coordinator does not respond in time, or rejects the whole request.
+    /// If the coordinator does not respond in time, or rejects the whole request.
     pub async fn alter_share_group_offsets(
         &self,
         group: &str,
@@ -73,7 +73,7 @@ impl Admin {
     /// Deletes an empty share group's state for these topics. Returns one result per topic.
     ///
     /// # Errors
-    /// The coordinator does not respond in time, or rejects the whole request.
+    /// If the coordinator does not respond in time, or rejects the whole request.
     pub async fn delete_share_group_offsets(
         &self,
         group: &str,
@@ -98,6 +98,7 @@ impl CoordinatorHandler for List {
     ) -> Result<GroupOutcomes<Self::Output>> {
         let group = |group_id| DescribeShareGroupOffsetsRequestGroup { group_id, topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: groups.into_iter().map(group).collect() };
+
         let groups = cluster.call(node, &request).await?.groups.into_iter().map(|group| {
             let mut offsets = Vec::new();
             for topic in group.topics {
@@ -107,6 +108,7 @@ impl CoordinatorHandler for List {
                         tracing::warn!(%partition, %error, "the start offset is not available");
                         continue;
                     }
+
                     let is_started = row.start_offset >= 0;
                     offsets.push(SharePartitionOffset {
                         partition,
@@ -141,12 +143,12 @@ impl CoordinatorHandler for Alter<'_> {
     ) -> Result<GroupOutcomes<Self::Output>> {
         let mut outcomes = Vec::new();
         for group_id in groups {
-            let rows = self.0.iter().map(|(one, offset)| {
+            let rows = self.0.iter().map(|(partition, offset)| {
                 let row = AlterShareGroupOffsetsRequestPartition {
-                    partition_index: one.partition.0,
+                    partition_index: partition.partition.0,
                     start_offset: offset.0,
                 };
-                (one.topic.clone(), row)
+                (partition.topic.clone(), row)
             });
             let topics = by_topic(rows).into_iter();
             let topics = topics.map(|(name, partitions)| AlterShareGroupOffsetsRequestTopic {
@@ -156,6 +158,7 @@ impl CoordinatorHandler for Alter<'_> {
             let request =
                 AlterShareGroupOffsetsRequest { group_id: group_id.clone(), topics: topics.collect() };
             let response = cluster.call(node, &request).await?;
+
             let mut results = BTreeMap::new();
             for topic in response.responses {
                 results.extend(topic.partitions.into_iter().map(|row| {
@@ -194,6 +197,7 @@ impl CoordinatorHandler for Delete<'_> {
             let request =
                 DeleteShareGroupOffsetsRequest { group_id: group_id.clone(), topics: topics.collect() };
             let response = cluster.call(node, &request).await?;
+
             let rows = response.responses.into_iter();
             let results =
                 rows.map(|row| (row.topic_name, Error::check(row.error_code, row.error_message))).collect();

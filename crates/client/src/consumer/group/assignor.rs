@@ -73,14 +73,15 @@ impl Assignor {
     /// Parses a comma-separated list of Java class names or protocol names.
     pub(super) fn parse_list(text: &str) -> Result<Vec<Self>> {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
-        let one = |name: &str| {
+        let parse_name = |name: &str| {
             let class = name.strip_prefix("org.apache.kafka.clients.consumer.").unwrap_or(name);
-            let found = Self::ALL.into_iter().find(|one| class == one.class() || name == one.name());
+            let found =
+                Self::ALL.into_iter().find(|assignor| class == assignor.class() || name == assignor.name());
             found.ok_or_else(|| {
                 Error::Unsupported(format!("partition.assignment.strategy={name} is not supported."))
             })
         };
-        names.map(one).collect()
+        names.map(parse_name).collect()
     }
 
     /// Assigns the topics' partitions to the members that subscribe to them.
@@ -91,6 +92,7 @@ impl Assignor {
     ) -> GroupAssignment {
         let mut members: Vec<&MemberSubscription> = members.iter().collect();
         members.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
+
         let assignment = match self {
             Self::Range => range(partition_counts, &members),
             Self::RoundRobin => round_robin(partition_counts, &members),
@@ -129,6 +131,7 @@ fn partitions(topic: &Arc<str>, indexes: std::ops::Range<i32>) -> impl Iterator<
     indexes.map(|index| TopicPartition::new(topic.clone(), index))
 }
 
+/// Splits each topic into contiguous ranges. The first members get one more partition if there is a remainder.
 fn range(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
     let mut assignments = empty_assignment(members);
     for (topic, size) in partition_counts {
@@ -147,6 +150,7 @@ fn range(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) ->
     assignments
 }
 
+/// Deals out all partitions in turn, skipping the members that do not subscribe to a partition's topic.
 fn round_robin(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
     let mut assignments = empty_assignment(members);
     let mut turn = 0;
@@ -154,6 +158,7 @@ fn round_robin(partition_counts: &PartitionCounts, members: &[&MemberSubscriptio
         if !members.iter().any(|member| member.topics.contains(topic)) {
             continue;
         }
+
         for partition in partitions(topic, 0..*size) {
             while !members[turn % members.len()].topics.contains(topic) {
                 turn += 1;

@@ -43,6 +43,7 @@ use crate::record::TopicPartition;
 /// The JoinGroup protocol type of consumer groups.
 const PROTOCOL_TYPE: &str = "consumer";
 
+/// A member of a classic group.
 #[derive(Debug)]
 pub(crate) struct ClassicMember {
     pub(super) application: ApplicationState,
@@ -58,15 +59,19 @@ pub(crate) struct ClassicMember {
     /// The assignor that the coordinator selected for this generation.
     assignor: Assignor,
     pattern: Option<Pattern>,
+    /// The subscribed topics: the named ones, or those that currently match `pattern`.
     topics: BTreeSet<Arc<str>>,
     /// The subscription sent in the last JoinGroup request.
     joined: BTreeSet<Arc<str>>,
+    /// The reason for a requested rebalance, which the next JoinGroup request carries.
     rejoin: Option<String>,
+    /// When the next heartbeat is due; `None` means immediately.
     heartbeat_at: Option<Instant>,
     /// The last assignment and its generation.
     last: Option<(Vec<TopicPartition>, i32)>,
     /// On the group leader: the group's topics, and the partition counts that the assignment was based on.
     leader_snapshot: Option<(BTreeSet<Arc<str>>, PartitionCounts)>,
+    /// Whether the next action must be a backoff, after a retriable failure.
     backoff_pending: bool,
 }
 
@@ -135,12 +140,14 @@ impl ClassicMember {
         Ok(())
     }
 
+    /// Clears the subscription and the assignment, and starts leaving the group as `membership` specifies.
     pub(super) fn leave(&mut self, membership: Membership) {
         let send_leave = match membership {
             Membership::Default => self.options.group_instance_id.is_none(),
             Membership::Leave => true,
             Membership::Remain => false,
         };
+
         self.pattern = None;
         self.topics.clear();
         self.application.forget();
@@ -200,16 +207,21 @@ impl ClassicMember {
         }
     }
 
+    /// Requests a rebalance. The first reason is kept until the member has rejoined.
     pub(super) fn rejoin(&mut self, reason: &str) {
         self.rejoin.get_or_insert_with(|| reason.to_owned());
     }
 
+    /// Handles the error of an OffsetCommit that was sent in generation `epoch`. Returns whether the commit can be
+    /// retried in a later generation.
     pub(super) fn on_commit_error(&mut self, code: ErrorCode, epoch: i32) -> bool {
         let is_generation_error =
             matches!(code, ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION);
+        // The member has moved on since the commit was sent, so the error says nothing about its present state.
         if self.state != MemberState::Stable || self.generation != epoch {
             return is_generation_error && !self.has_left();
         }
+
         match code {
             ErrorCode::REBALANCE_IN_PROGRESS => self.rejoin("offset commit failed: the group is rebalancing"),
             ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION => self.reset_and_rejoin(code),
@@ -225,8 +237,8 @@ impl ClassicMember {
             return;
         }
         if let Some((topics, partition_counts)) = &self.leader_snapshot {
-            let now = topics.iter().filter_map(|topic| Some((topic.clone(), partition_count(topic)?)));
-            if now.collect::<PartitionCounts>() != *partition_counts {
+            let current = topics.iter().filter_map(|topic| Some((topic.clone(), partition_count(topic)?)));
+            if current.collect::<PartitionCounts>() != *partition_counts {
                 self.rejoin("topics or their partitions have changed");
             }
         }
@@ -238,6 +250,7 @@ impl ClassicMember {
             .is_some_and(|(topics, partition_counts)| partition_counts.len() < topics.len())
     }
 
+    /// Returns the action that the driver must perform next.
     pub(super) fn next(&mut self, now: Instant) -> Action {
         if std::mem::take(&mut self.backoff_pending) {
             return Action::Backoff;
@@ -245,6 +258,7 @@ impl ClassicMember {
         if let Some(action) = self.maybe_start_join(now) {
             return action;
         }
+
         match &self.state {
             MemberState::Unjoined | MemberState::Failed(_) => Action::Wait(None),
             MemberState::Joining => match self.join_request() {
@@ -269,12 +283,8 @@ impl ClassicMember {
             }
             MemberState::Stable => {
                 let refresh_at = self.pattern.as_ref().and_then(|pattern| pattern.refresh_at);
-                Action::Wait(
-                    [self.heartbeat_at, self.application.poll_deadline(), refresh_at]
-                        .into_iter()
-                        .flatten()
-                        .min(),
-                )
+                let deadlines = [self.heartbeat_at, self.application.poll_deadline(), refresh_at];
+                Action::Wait(deadlines.into_iter().flatten().min())
             }
         }
     }
@@ -285,6 +295,8 @@ impl ClassicMember {
         if !matches!(self.state, MemberState::Unjoined | MemberState::Stable) {
             return None;
         }
+
+        // A member whose application has stopped polling leaves, and does not join until the next poll.
         if !self.application.is_alive(now) {
             if self.state == MemberState::Stable {
                 tracing::warn!(
@@ -299,15 +311,17 @@ impl ClassicMember {
             }
             return None;
         }
+
         if self.pattern.as_ref().is_some_and(|pattern| pattern.refresh_at.is_none_or(|at| at <= now)) {
             return Some(Action::ListTopics);
         }
+
         let subscribed = self.pattern.is_some() || !self.topics.is_empty();
         if self.state == MemberState::Stable && self.topics != self.joined {
             self.rejoin("the subscription has changed");
         }
-        let wanted = subscribed && (self.state == MemberState::Unjoined || self.rejoin.is_some());
-        if wanted && self.application.is_ready() && self.prepare_join() {
+        let needs_join = subscribed && (self.state == MemberState::Unjoined || self.rejoin.is_some());
+        if needs_join && self.application.is_ready() && self.prepare_join() {
             self.state = MemberState::Joining;
         }
         None
@@ -320,8 +334,10 @@ impl ClassicMember {
         } else {
             let all = self.application.partitions().iter();
             let cooperative = self.is_cooperative();
-            let revoked =
-                all.filter(|one| !cooperative || !self.topics.contains(&one.topic)).cloned().collect();
+            let revoked = all
+                .filter(|partition| !cooperative || !self.topics.contains(&partition.topic))
+                .cloned()
+                .collect();
             self.application.revoke(revoked);
         }
         self.application.is_ready()
@@ -334,7 +350,7 @@ impl ClassicMember {
 
     fn join_request(&mut self) -> Result<JoinGroupRequest> {
         self.joined = self.topics.clone();
-        let me = MemberSubscription {
+        let subscription = MemberSubscription {
             id: String::new(),
             instance_id: None,
             topics: self.joined.clone(),
@@ -342,9 +358,11 @@ impl ClassicMember {
             generation: self.generation,
         };
         let protocol = |assignor: &Assignor| {
-            let metadata = embedded_protocol::subscription(*assignor, &me, self.last.as_ref(), &self.rack)?;
+            let metadata =
+                embedded_protocol::subscription(*assignor, &subscription, self.last.as_ref(), &self.rack)?;
             Ok(JoinGroupRequestProtocol { name: assignor.name().to_owned(), metadata })
         };
+
         Ok(JoinGroupRequest {
             group_id: self.group_id.clone(),
             session_timeout_ms: ms(self.options.session_timeout()),
@@ -369,6 +387,7 @@ impl ClassicMember {
         }
     }
 
+    /// Gives up the membership after a fatal error, until the application subscribes again.
     fn fail(&mut self, error: Error) {
         tracing::error!(group = self.group_id, %error, "the member is out of its group");
         self.reset_generation();

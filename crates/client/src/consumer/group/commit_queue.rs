@@ -76,7 +76,9 @@ impl CommitTask {
                 true => Ok(()),
                 false => self.commit(&mut offsets, assignment_epoch, deadline, automatic).await,
             };
-            // The consumer has reset these positions, so only the application's own offsets are an error.
+
+            // Offsets of re-created topics were left out. For an auto-commit that is no error, because the consumer
+            // has reset those positions. For offsets from the application it is one.
             let result = result.and_then(|()| if automatic { Ok(()) } else { offsets.check_complete() });
             if let Err(error) = &result {
                 tracing::debug!(group = self.group.group_id, %error, ?offsets, "not committed");
@@ -85,6 +87,7 @@ impl CommitTask {
         }
     }
 
+    /// Sends a commit, and retries it with backoff until `deadline`.
     async fn commit(
         &self,
         offsets: &mut TopicOffsets,
@@ -94,11 +97,16 @@ impl CommitTask {
     ) -> Result<()> {
         let mut backoff = self.cluster.backoff();
         loop {
-            let tried = self.group.commit_once(&self.cluster, offsets, assignment_epoch).await;
-            let Err(CommitFailure { error, can_retry }) = tried else { return Ok(()) };
+            let attempt = self.group.commit_once(&self.cluster, offsets, assignment_epoch).await;
+            let Err(CommitFailure { error, can_retry }) = attempt else { return Ok(()) };
+
             let unknown_topic = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::UNKNOWN_TOPIC_ID];
             let topic_deleted = automatic && error.code().is_some_and(|code| unknown_topic.contains(&code));
-            let Some(deadline) = deadline.filter(|_| can_retry && !topic_deleted) else { return Err(error) };
+            let deadline = match deadline {
+                Some(deadline) if can_retry && !topic_deleted => deadline,
+                _ => return Err(error),
+            };
+
             let wake = Instant::now() + backoff.next();
             if wake >= deadline && error.retriable() {
                 return Err(Error::TimedOut(format!("Timed out while committing offsets: {error}")));

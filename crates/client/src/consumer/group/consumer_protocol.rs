@@ -41,11 +41,14 @@ use crate::record::TopicPartition;
 /// Partition numbers by topic ID.
 type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;
 
-/// Reserved member epochs.
+/// The member epoch of a heartbeat that joins the group.
 const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
+/// The member epoch of a heartbeat that leaves the group.
 const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
+/// The member epoch of a heartbeat by which a static member leaves temporarily, and keeps its partitions.
 const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
 
+/// A member of a group that uses the consumer protocol.
 #[derive(Debug)]
 pub(crate) struct ConsumerMember {
     pub(super) application: ApplicationState,
@@ -61,16 +64,19 @@ pub(crate) struct ConsumerMember {
     reconciling: Option<Partitions>,
     /// The last fully reconciled assignment.
     owned: Partitions,
+    /// The names of the topic IDs that have been resolved.
     names: BTreeMap<TopicId, Arc<str>>,
     /// Target topic IDs that the last Metadata response did not resolve: deleted, or not yet known to that
     /// broker.
     unresolved_topics: BTreeSet<TopicId>,
     /// The fields last sent to the coordinator. Heartbeats omit those that are unchanged.
     sent_fields: Option<SentFields>,
+    /// When the next heartbeat is due; `None` means immediately.
     heartbeat_at: Option<Instant>,
     /// A TOPIC_AUTHORIZATION_FAILED error. `poll` reports it, but heartbeats continue because ACLs may
     /// change.
     authorization_error: Option<Error>,
+    /// Whether the next action must be a backoff, after a retriable failure.
     backoff_pending: bool,
 }
 
@@ -116,7 +122,8 @@ impl ConsumerMember {
 
     pub(super) fn subscribe(&mut self, subscription: Subscription) -> Result<()> {
         self.subscription = Some(subscription);
-        (self.heartbeat_at, self.authorization_error) = (None, None);
+        self.heartbeat_at = None;
+        self.authorization_error = None;
         if let MemberState::Failed(_) = self.state {
             self.state = MemberState::Unjoined;
         }
@@ -134,6 +141,7 @@ impl ConsumerMember {
         self.leave_group(epoch);
     }
 
+    /// Discards the assignment. With an `epoch`, a member that has joined sends a last heartbeat with that epoch.
     fn leave_group(&mut self, epoch: Option<i32>) {
         self.state = match (&self.state, epoch) {
             (MemberState::Joining | MemberState::Member { .. }, Some(epoch)) => {
@@ -183,13 +191,17 @@ impl ConsumerMember {
         code == ErrorCode::STALE_MEMBER_EPOCH && matches!(self.state, MemberState::Member { .. })
     }
 
+    /// Returns the action that the driver must perform next.
     pub(super) fn next(&mut self, now: Instant) -> Action {
         if std::mem::take(&mut self.backoff_pending) {
             return Action::Backoff;
         }
+
         if !self.is_leaving() && !self.application.is_alive(now) {
             self.on_poll_timeout();
         }
+
+        // The member joins only while the application is polling and has no rebalance event pending.
         if self.state == MemberState::Unjoined
             && self.subscription.is_some()
             && self.application.is_ready()
@@ -198,6 +210,7 @@ impl ConsumerMember {
             self.state = MemberState::Joining;
         }
         self.complete_reconciliation();
+
         match self.state {
             MemberState::Unjoined | MemberState::Failed(_) => Action::Wait(None),
             MemberState::Joining => Action::ConsumerHeartbeat(self.heartbeat(JOIN_GROUP_MEMBER_EPOCH)),
@@ -206,9 +219,8 @@ impl ConsumerMember {
                 Action::ConsumerHeartbeat(self.heartbeat(epoch))
             }
             MemberState::Member { .. } => self.reconcile().unwrap_or_else(|| {
-                Action::Wait(
-                    [self.heartbeat_at, self.application.poll_deadline()].into_iter().flatten().min(),
-                )
+                let deadlines = [self.heartbeat_at, self.application.poll_deadline()];
+                Action::Wait(deadlines.into_iter().flatten().min())
             }),
         }
     }
@@ -222,12 +234,12 @@ impl ConsumerMember {
             group = self.group_id,
             "the application did not poll within max.poll.interval.ms: leaving"
         );
-        let dynamic = self.options.group_instance_id.is_none();
-        self.leave_group(Some(if dynamic {
-            LEAVE_GROUP_MEMBER_EPOCH
-        } else {
-            LEAVE_GROUP_STATIC_MEMBER_EPOCH
-        }));
+
+        let epoch = match self.options.group_instance_id {
+            None => LEAVE_GROUP_MEMBER_EPOCH,
+            Some(_) => LEAVE_GROUP_STATIC_MEMBER_EPOCH,
+        };
+        self.leave_group(Some(epoch));
         self.application.lose_all();
     }
 
@@ -237,6 +249,7 @@ impl ConsumerMember {
         if !self.application.is_ready() {
             return;
         }
+
         let unacknowledged = self.sent_fields.as_ref().is_some_and(|sent_fields| sent_fields.owned.is_none());
         if let Some(reached) = self.reconciling.take() {
             self.owned = reached;
@@ -255,36 +268,45 @@ impl ConsumerMember {
         held
     }
 
-    /// Starts reconciling the part of the target assignment whose topic IDs are resolved.
+    /// Starts reconciling the part of the target assignment whose topic IDs are resolved. Returns an action if names
+    /// must be looked up first, or if only unresolved topics remain.
     fn reconcile(&mut self) -> Option<Action> {
         if !self.application.is_ready() || self.target == self.owned {
             return None;
         }
+
+        // The coordinator assigns by topic ID, but the application knows partitions by topic name.
         let unknown = self.target.keys().filter(|id| !self.names.contains_key(id));
         let unknown: BTreeSet<_> =
             unknown.filter(|id| !self.unresolved_topics.contains(id)).copied().collect();
         if !unknown.is_empty() {
             return Some(Action::Name(unknown));
         }
+
+        // If only unresolved topics are left to reconcile, their lookup is repeated after a backoff.
         let named = self.target.iter().filter(|(id, _)| self.names.contains_key(id));
         let named: Partitions = named.map(|(id, indexes)| (*id, indexes.clone())).collect();
         if named == self.owned {
             self.unresolved_topics.clear();
             return Some(Action::Backoff);
         }
-        let all = named.iter().flat_map(|(id, indexes)| {
+
+        let target = named.iter().flat_map(|(id, indexes)| {
             indexes.iter().map(|index| TopicPartition::new(self.names[id].clone(), *index))
         });
-        let all: BTreeSet<TopicPartition> = all.collect();
-        let had = self.application.partitions();
-        let revoked = had.difference(&all).cloned().collect();
-        let added = all.difference(had).cloned().collect();
+        let target: BTreeSet<TopicPartition> = target.collect();
+        let current = self.application.partitions();
+        let revoked = current.difference(&target).cloned().collect();
+        let added = target.difference(current).cloned().collect();
+
         self.reconciling = Some(named);
         self.application.revoke(revoked);
         self.application.assign(added);
         None
     }
 
+    /// Builds a heartbeat with the fields that have changed since the last one. A heartbeat that leaves the group has
+    /// none of the optional fields.
     fn heartbeat(&mut self, epoch: i32) -> ConsumerGroupHeartbeatRequest {
         let mut request = ConsumerGroupHeartbeatRequest {
             group_id: self.group_id.clone(),
@@ -296,18 +318,24 @@ impl ConsumerMember {
         if epoch < JOIN_GROUP_MEMBER_EPOCH {
             return request;
         }
+
         let held = self.held();
-        let now = SentFields { subscription: self.subscription.clone(), owned: Some(held.clone()) };
-        let sent_fields = self.sent_fields.replace(now);
+        let current_fields =
+            SentFields { subscription: self.subscription.clone(), owned: Some(held.clone()) };
+        let sent_fields = self.sent_fields.replace(current_fields);
+
+        // These settings never change, so only a full heartbeat carries them.
         if sent_fields.is_none() {
             request.rack_id = (!self.rack.is_empty()).then(|| self.rack.clone());
             request.rebalance_timeout_ms =
                 i32::try_from(self.options.max_poll_interval.as_millis()).unwrap_or(i32::MAX);
             request.server_assignor = self.options.remote_assignor.clone();
         }
-        let before = sent_fields.as_ref().and_then(|sent_fields| sent_fields.subscription.as_ref());
-        if before != self.subscription.as_ref() {
-            let was_pattern = matches!(before, Some(Subscription::Pattern(_)));
+
+        let sent_subscription =
+            sent_fields.as_ref().and_then(|sent_fields| sent_fields.subscription.as_ref());
+        if sent_subscription != self.subscription.as_ref() {
+            let was_pattern = matches!(sent_subscription, Some(Subscription::Pattern(_)));
             match &self.subscription {
                 Some(Subscription::Topics(topics)) => {
                     request.subscribed_topic_names = Some(topics.iter().map(ToString::to_string).collect());
@@ -321,6 +349,7 @@ impl ConsumerMember {
                 None => {}
             }
         }
+
         if sent_fields.is_none_or(|sent_fields| sent_fields.owned.as_ref() != Some(&held)) {
             let row = |(id, indexes): (&TopicId, &BTreeSet<i32>)| TopicPartitions {
                 topic_id: id.0,
@@ -366,11 +395,15 @@ impl ConsumerMember {
                 self.heartbeat_at = Some(now + interval);
                 self.state = MemberState::Member { epoch: response.member_epoch };
                 self.member_id = response.member_id.unwrap_or(std::mem::take(&mut self.member_id));
+
                 if let Some(assignment) = response.assignment {
                     let rows = assignment.topic_partitions.into_iter();
                     let rows = rows.map(|row| (TopicId(row.topic_id), row.partitions.into_iter().collect()));
                     let target = rows.collect();
-                    if let Some(sent_fields) = self.sent_fields.as_mut().filter(|_| self.target != target) {
+                    // A changed target must be acknowledged, even if the owned partitions stay the same.
+                    if self.target != target
+                        && let Some(sent_fields) = &mut self.sent_fields
+                    {
                         sent_fields.owned = None;
                     }
                     self.target = target;
@@ -398,14 +431,16 @@ impl ConsumerMember {
         if !code.is_some_and(|code| refused.contains(&code)) {
             return None;
         }
+
         let mut member = ClassicMember::new(self.options.clone(), &self.rack, metadata_max_age);
-        let none = ApplicationState::new(self.options.max_poll_interval);
-        member.application = std::mem::replace(&mut self.application, none);
+        let placeholder = ApplicationState::new(self.options.max_poll_interval);
+        member.application = std::mem::replace(&mut self.application, placeholder);
         if let Some(Err(error)) = self.subscription.take().map(|subscription| member.subscribe(subscription))
         {
             self.state = MemberState::Failed(error);
             return None;
         }
+
         tracing::info!(
             group = self.group_id,
             "the group has no newer protocol: going on with the classic one"
@@ -413,6 +448,7 @@ impl ConsumerMember {
         Some(member)
     }
 
+    /// Gives up the membership after a fatal error, until the application subscribes again.
     fn fail(&mut self, error: Error) {
         tracing::error!(group = self.group_id, %error, "the member is out of its group");
         self.state = MemberState::Failed(error);

@@ -41,6 +41,7 @@ pub(super) fn subscription(
         }
         _ => None,
     };
+
     let owned = by_topic(&member.owned).into_iter();
     let message = ConsumerProtocolSubscription {
         topics: member.topics.iter().map(ToString::to_string).collect(),
@@ -67,6 +68,7 @@ pub(super) fn candidate(
         let topic: Arc<str> = row.topic.into();
         owned.extend(row.partitions.into_iter().map(|index| TopicPartition::new(topic.clone(), index)));
     }
+
     let mut generation = message.generation_id;
     let data = message.user_data.filter(|data| !data.is_empty());
     match (assignor, data) {
@@ -81,6 +83,7 @@ pub(super) fn candidate(
         }
         _ => {}
     }
+
     let topics = message.topics.into_iter().map(Into::into).collect();
     Ok(MemberSubscription { id, instance_id, topics, owned, generation })
 }
@@ -136,6 +139,7 @@ fn bytes(out: Output) -> Result<Bytes> {
     out.to_bytes().map_err(|error| Error::Invalid(error.to_string()))
 }
 
+/// Encodes the user data of the sticky assignor: the member's last assignment and its generation.
 fn sticky_data(partitions: &[TopicPartition], generation: i32) -> Result<Bytes> {
     let mut out = Output::new();
     let topics = by_topic(partitions);
@@ -150,6 +154,7 @@ fn sticky_data(partitions: &[TopicPartition], generation: i32) -> Result<Bytes> 
     bytes(out)
 }
 
+/// Decodes what `sticky_data` encodes.
 fn read_sticky_data(data: Bytes) -> std::result::Result<(Vec<TopicPartition>, i32), DecodeError> {
     let mut reader = Reader::new(data);
     let mut partitions = Vec::new();

@@ -1,7 +1,8 @@
-//! Leaves the group for a consumer that is dropped without `close`, so that its partitions do not wait for its session to expire.
+//! Leaves the group for a consumer that is dropped without `close`, so that its partitions are reassigned before its
+//! session expires.
 //!
-//! The consumer's runtime may end right after the drop, as when `main` returns an error. So the request has a thread and a
-//! connection of its own, and the runtime's shutdown waits for that thread.
+//! The consumer's runtime may end right after the drop, as when `main` returns an error. So the request has a thread
+//! and a connection of its own, and the runtime's shutdown waits for that thread.
 
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::Secured;
 use crate::connection::Connection;
 use crate::error::{Error, Result};
 
-/// The longest delay of a program's exit.
+/// How long leaving may take, and thus how long it can delay a program's exit.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct JoinOnDrop(Option<JoinHandle<()>>);
@@ -31,12 +32,14 @@ impl Drop for JoinOnDrop {
 }
 
 impl Group {
-    /// Commits nothing: the application may not have processed the records of its last poll.
+    /// Sends the leave request on a new thread. No offsets are committed, because the application may not have
+    /// processed the records of its last poll.
     pub(in crate::consumer) fn leave_on_drop(&self, options: &Secured) {
         let Some(request) = self.leave_request() else { return };
         let Some(address) = self.coordinator.cached_address() else {
             return warn(&self.group_id, &"its coordinator is unknown");
         };
+
         let options = options.clone();
         let group_id = self.group_id.clone();
         let leave = move || {
@@ -48,12 +51,15 @@ impl Group {
             Ok(thread) => JoinOnDrop(Some(thread)),
             Err(error) => return warn(&self.group_id, &error),
         };
+
         if let Ok(runtime) = Handle::try_current() {
             // A runtime that shuts down either finishes this task or drops it. Both join the thread.
             runtime.spawn_blocking(move || drop(thread));
         }
     }
 
+    /// Starts leaving, and returns the request to send. Returns `None` if the member needs none, as a static classic
+    /// member does.
     fn leave_request(&self) -> Option<Action> {
         let mut member = self.member();
         if !member.is_leaving() {
@@ -66,6 +72,7 @@ impl Group {
     }
 }
 
+/// Sends the leave request on a new connection, in a runtime of its own.
 fn send_blocking(address: &str, options: &Secured, group_id: &str, request: Action) -> Result<()> {
     let send = async {
         let connection = Connection::open_with(address, options, &options.security.connector()?).await?;
@@ -78,11 +85,13 @@ fn send_blocking(address: &str, options: &Secured, group_id: &str, request: Acti
             other => unreachable!("a leaving member asked for {other:?}"),
         }
     };
+
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Error::Unavailable(error.to_string()))?;
     let sent = runtime.block_on(async { timeout(LEAVE_TIMEOUT, send).await });
-    // A name lookup may still be running.
+    // A DNS lookup may still be running on a blocking thread, and a normal shutdown would wait for it.
     runtime.shutdown_background();
+
     match sent {
         Ok(Err(error)) if error.code() == Some(ErrorCode::UNKNOWN_MEMBER_ID) => Ok(()),
         Ok(result) => result,

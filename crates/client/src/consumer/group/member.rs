@@ -7,8 +7,8 @@
 //!           ◄─── rebalance events, failure, status                          on_result ◄── ActionResult
 //! ```
 //! Invariant: every [`Action`] except `Wait` and `Backoff` gets exactly one [`ActionResult`] before the next
-//! call to [`Member::next`]. That and [`Member::on_result`] assert it. A dropped consumer does not wait for the
-//! result: it takes its leave request from [`Member::last_request`].
+//! call to [`Member::next`]. Both `next` and [`Member::on_result`] assert this. A dropped consumer does not wait for
+//! the result, and takes its leave request from [`Member::last_request`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -103,6 +103,7 @@ pub enum Membership {
     Remain,
 }
 
+/// A group member, which forwards each call to the state machine of its protocol.
 #[derive(Debug)]
 pub(crate) struct Member {
     protocol: Protocol,
@@ -116,11 +117,12 @@ enum Protocol {
     Consumer(Box<ConsumerMember>),
 }
 
+/// Evaluates `$call` with `$name` bound to the state machine of whichever protocol the member uses.
 macro_rules! either {
-    ($member:expr, $one:ident => $call:expr) => {
+    ($member:expr, $name:ident => $call:expr) => {
         match $member {
-            Member { protocol: Protocol::Classic($one), .. } => $call,
-            Member { protocol: Protocol::Consumer($one), .. } => $call,
+            Member { protocol: Protocol::Classic($name), .. } => $call,
+            Member { protocol: Protocol::Consumer($name), .. } => $call,
         }
     };
 }
@@ -162,6 +164,7 @@ impl Member {
         either!(self, member => member.is_leaving())
     }
 
+    /// Returns the action that the driver must perform next.
     pub(super) fn next(&mut self, now: Instant) -> Action {
         assert!(!self.awaits_result, "an action gets its result before the next one begins");
         let action = either!(&mut *self, member => member.next(now));
@@ -169,7 +172,8 @@ impl Member {
         action
     }
 
-    /// Returns the request of a leaving member whose driver is being aborted, perhaps during an action.
+    /// Returns the leave request of a leaving member, and skips a pending backoff. Unlike `next`, this does not
+    /// require the last action to have its result, because the driver may have been aborted during that action.
     pub(super) fn last_request(&mut self, now: Instant) -> Action {
         match either!(&mut *self, member => member.next(now)) {
             Action::Backoff => either!(self, member => member.next(now)),

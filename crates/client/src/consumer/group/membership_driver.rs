@@ -53,13 +53,14 @@ impl MembershipDriver {
         let mut last_refresh = Instant::now();
         loop {
             let metadata = self.cluster.metadata();
-            let (action, incomplete) = {
+            let (action, has_missing_topics) = {
                 let mut member = self.group.member();
                 member.on_partition_counts(|topic| partition_count(&metadata, topic));
                 (member.next(Instant::now()), member.has_missing_topics())
             };
             // The member may have queued a rebalance event, or finished leaving.
             self.shared.application_wakeup.notify_waiters();
+
             match action {
                 Action::Wait(until) => {
                     self.backoff.reset();
@@ -67,7 +68,7 @@ impl MembershipDriver {
                         () = self.group.wakeup.notified() => {}
                         _ = changes.changed() => {}
                         () = wait(until) => {}
-                        () = self.refresh_missing_topics(last_refresh), if incomplete => last_refresh = Instant::now(),
+                        () = self.refresh_missing_topics(last_refresh), if has_missing_topics => last_refresh = Instant::now(),
                     }
                 }
                 Action::Backoff => {
@@ -93,31 +94,34 @@ impl MembershipDriver {
             Action::ConsumerHeartbeat(request) => request.member_epoch < 0,
             _ => false,
         };
+
         if is_leave {
             if let Err(error) = self.execute(action).await {
                 tracing::warn!(group = self.group.group_id, %error, "the coordinator may not know that this member left");
             }
             return ActionResult::Left;
         }
+
         tokio::select! {
             result = self.execute(action) => result.unwrap_or_else(ActionResult::Failed),
             () = self.leaving() => ActionResult::Done,
         }
     }
 
+    /// Completes once the member has started leaving.
     async fn leaving(&self) {
         while !self.group.member().is_leaving() {
             self.group.wakeup.notified().await;
         }
     }
 
+    /// Sends the request or makes the lookup that an action asks for.
     async fn execute(&self, action: Action) -> Result<ActionResult> {
         let time = self.cluster.options().request_timeout;
         match action {
             Action::Join(request) => {
-                let time = time.max(
-                    Duration::from_millis(request.rebalance_timeout_ms as u64) + JOIN_GROUP_TIMEOUT_LAPSE,
-                );
+                let rebalance_timeout = Duration::from_millis(request.rebalance_timeout_ms as u64);
+                let time = time.max(rebalance_timeout + JOIN_GROUP_TIMEOUT_LAPSE);
                 let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
                 Ok(ActionResult::Join(response))
             }
@@ -138,8 +142,10 @@ impl MembershipDriver {
                 let topics = response.topics.into_iter().filter(|topic| !topic.is_internal);
                 Ok(ActionResult::Topics(topics.filter_map(|topic| topic.name.map(Into::into)).collect()))
             }
-            Action::Describe(topics) => Ok(ActionResult::PartitionCounts(self.describe(topics).await?)),
-            Action::Name(ids) => Ok(ActionResult::Names(self.name(ids).await?)),
+            Action::Describe(topics) => {
+                Ok(ActionResult::PartitionCounts(self.fetch_partition_counts(topics).await?))
+            }
+            Action::Name(ids) => Ok(ActionResult::Names(self.resolve_topic_names(ids).await?)),
             Action::Backoff | Action::Wait(_) => Ok(ActionResult::Done),
         }
     }
@@ -172,8 +178,8 @@ impl MembershipDriver {
         Ok(ActionResult::Done)
     }
 
-    /// Refreshes metadata `retry.backoff.max.ms` after the last refresh, to discover subscribed topics that
-    /// were missing. Heartbeats in between do not postpone it.
+    /// Refreshes metadata `retry.backoff.max.ms` after the last refresh, to discover subscribed topics that were
+    /// missing. The wait counts from `last_refresh`, so heartbeats in between do not postpone the refresh.
     async fn refresh_missing_topics(&self, last_refresh: Instant) {
         sleep_until(last_refresh + self.cluster.options().retry_backoff_max).await;
         if let Err(error) = self.cluster.refresh().await {
@@ -181,7 +187,8 @@ impl MembershipDriver {
         }
     }
 
-    async fn describe(&self, topics: BTreeSet<Arc<str>>) -> Result<PartitionCounts> {
+    /// Returns the current partition count of each of these topics that exists.
+    async fn fetch_partition_counts(&self, topics: BTreeSet<Arc<str>>) -> Result<PartitionCounts> {
         topics.iter().for_each(|topic| self.cluster.track(topic));
         self.cluster.refresh().await?;
         let metadata = self.cluster.metadata();
@@ -192,18 +199,22 @@ impl MembershipDriver {
         Ok(partition_counts.collect())
     }
 
-    async fn name(&self, ids: BTreeSet<TopicId>) -> Result<BTreeMap<TopicId, Arc<str>>> {
+    /// Returns the names of these topic IDs, from the cache if it has them all. IDs that the broker does not know are
+    /// omitted.
+    async fn resolve_topic_names(&self, ids: BTreeSet<TopicId>) -> Result<BTreeMap<TopicId, Arc<str>>> {
         let metadata = self.cluster.metadata();
         let known = ids.iter().map(|id| Some((*id, metadata.name_of(*id)?.clone())));
         if let Some(all) = known.collect() {
             return Ok(all);
         }
+
         let topic = |id: &TopicId| MetadataRequestTopic { topic_id: id.0, name: None };
         let request = MetadataRequest {
             topics: Some(ids.iter().map(topic).collect()),
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
+
         let response = self.cluster.call_any(&request).await?;
         let named = response.topics.into_iter().filter(|topic| topic.error_code.is_none());
         Ok(named.filter_map(|topic| Some((TopicId(topic.topic_id), topic.name?.into()))).collect())

@@ -20,12 +20,12 @@ use crate::coordinator_lookup::is_coordinator_lost;
 use crate::error::{Error, Result};
 use crate::record::TopicPartition;
 
-/// The first version of both APIs that identifies topics by ID.
+/// The first version of OffsetCommit and OffsetFetch that identifies topics by ID.
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 
 /// The first OffsetFetch version with `require_stable`, which fails while a transaction has pending offsets
 /// (KIP-447).
-const FIRST_STABLE_VERSION: i16 = 7;
+const FIRST_VERSION_WITH_REQUIRE_STABLE: i16 = 7;
 
 /// The first OffsetFetch version with a list of groups.
 const FIRST_VERSION_WITH_GROUPS: i16 = 8;
@@ -61,7 +61,7 @@ pub(in super::super) type Offsets = HashMap<TopicPartition, OffsetAndMetadata>;
 #[derive(Debug, Default)]
 pub(in super::super) struct TopicOffsets {
     pub(in super::super) offsets: Offsets,
-    /// Has no entry for a topic whose ID is unknown.
+    /// The ID of each topic. A topic whose ID is unknown has no entry.
     pub(in super::super) topic_ids: HashMap<Arc<str>, TopicId>,
     /// Partitions that were removed from `offsets` because their offset belongs to a deleted topic.
     pub(in super::super) stale: Vec<TopicPartition>,
@@ -72,7 +72,7 @@ impl TopicOffsets {
         self.offsets.is_empty()
     }
 
-    /// Fails if offsets were left out.
+    /// Fails if an offset was left out because its topic was re-created.
     pub(super) fn check_complete(&self) -> Result<()> {
         let Some(partition) = self.stale.iter().min() else { return Ok(()) };
         Err(Error::Invalid(format!(
@@ -80,6 +80,7 @@ impl TopicOffsets {
         )))
     }
 
+    /// Moves the partitions of topics that now have another ID from `offsets` to `stale`.
     fn remove_recreated(&mut self, metadata: &Metadata) {
         let is_recreated = |topic: &str| {
             let current = metadata.topic_id(topic);
@@ -112,14 +113,19 @@ impl Group {
         offsets: &mut TopicOffsets,
         assignment_epoch: Option<u64>,
     ) -> std::result::Result<(), CommitFailure> {
-        let (member_id, epoch) = assignment_epoch
-            .map_or(Ok((String::new(), -1)), |assignment_epoch| self.committer(assignment_epoch))?;
+        let (member_id, epoch) = match assignment_epoch {
+            Some(assignment_epoch) => self.committer(assignment_epoch)?,
+            None => (String::new(), -1),
+        };
         let (node, connection) = self.coordinator.connection().await?;
+
         let mut version = connection.version_of::<OffsetCommitRequest>()?;
         if !offsets.offsets.keys().all(|partition| offsets.topic_ids.contains_key(&partition.topic)) {
             version = version.min(FIRST_VERSION_WITH_TOPIC_IDS - 1);
         }
-        // The coordinator cannot check the topic IDs in this version.
+
+        // In a version without topic IDs the coordinator cannot detect a re-created topic, so the client checks with
+        // fresh metadata.
         if version < FIRST_VERSION_WITH_TOPIC_IDS && !offsets.topic_ids.is_empty() {
             cluster.force_refresh().await?;
         }
@@ -127,6 +133,7 @@ impl Group {
         if offsets.is_empty() {
             return Ok(());
         }
+
         let instance_id = self.options.group.group_instance_id.clone().filter(|_| assignment_epoch.is_some());
         let request = OffsetCommitRequest {
             group_id: self.group_id.clone(),
@@ -138,6 +145,7 @@ impl Group {
         };
         let response = connection.call_as(version, &request, cluster.options().request_timeout).await;
         let response = response.inspect_err(|_| self.coordinator.mark_unknown(node))?;
+
         let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(code) = rows.map(|row| row.error_code).find(|code| !code.is_none()) else { return Ok(()) };
         if is_coordinator_lost(code) || code == ErrorCode::REQUEST_TIMED_OUT {
@@ -166,7 +174,7 @@ impl Group {
     }
 
     /// Sends one OffsetFetch request. A partition without a committed offset maps to `None`.
-    pub(in super::super) async fn committed_once(
+    pub(in super::super) async fn fetch_committed_once(
         &self,
         cluster: &Cluster,
         partitions: &[TopicPartition],
@@ -182,8 +190,12 @@ impl Group {
         if lost {
             self.coordinator.mark_unknown(node);
         }
+
         let mut committed = response?;
-        Ok(partitions.iter().map(|one| (one.clone(), committed.remove(one).flatten())).collect())
+        Ok(partitions
+            .iter()
+            .map(|partition| (partition.clone(), committed.remove(partition).flatten()))
+            .collect())
     }
 
     async fn send_offset_fetch(
@@ -199,8 +211,9 @@ impl Group {
         for partition in partitions {
             topics.entry(&partition.topic).or_default().push(partition.partition.0);
         }
+
         let mut request = OffsetFetchRequest {
-            require_stable: version >= FIRST_STABLE_VERSION,
+            require_stable: version >= FIRST_VERSION_WITH_REQUIRE_STABLE,
             ..OffsetFetchRequest::default()
         };
         if version >= FIRST_VERSION_WITH_GROUPS {
@@ -222,8 +235,9 @@ impl Group {
             request.group_id = self.group_id.clone();
             request.topics = Some(topics.into_iter().map(row).collect());
         }
+
         let response = connection.call_as(version, &request, cluster.options().request_timeout).await?;
-        read_committed(&metadata, response)
+        parse_offset_fetch(&metadata, response)
     }
 }
 
@@ -245,8 +259,8 @@ fn commit_error_message(code: ErrorCode) -> Option<String> {
 
 /// Returns the highest version up to `best`, avoiding topic IDs if any topic's ID is unknown.
 fn version_with<'a>(metadata: &Metadata, mut names: impl Iterator<Item = &'a Arc<str>>, best: i16) -> i16 {
-    let named = names.all(|name| metadata.topic_id(name) != TopicId::ZERO);
-    if named { best } else { best.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) }
+    let all_have_ids = names.all(|name| metadata.topic_id(name) != TopicId::ZERO);
+    if all_have_ids { best } else { best.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) }
 }
 
 fn commit_topics(offsets: &TopicOffsets) -> Vec<OffsetCommitRequestTopic> {
@@ -270,11 +284,13 @@ fn commit_topics(offsets: &TopicOffsets) -> Vec<OffsetCommitRequestTopic> {
 /// One partition of an OffsetFetch response of any version: index, error, offset, leader epoch, metadata.
 type Row = (i32, ErrorCode, i64, i32, Option<String>);
 
-fn read_committed(
+/// Returns the committed offsets in an OffsetFetch response of any version. Fails on the first error code.
+fn parse_offset_fetch(
     metadata: &Metadata,
     response: OffsetFetchResponse,
 ) -> Result<HashMap<TopicPartition, Option<OffsetAndMetadata>>> {
     Error::check(response.error_code, None)?;
+
     let mut all = HashMap::new();
     let mut add = |name: Arc<str>, rows: &mut dyn Iterator<Item = Row>| {
         for (index, code, offset, epoch, offset_metadata) in rows {
@@ -288,6 +304,8 @@ fn read_committed(
         }
         Ok::<(), Error>(())
     };
+
+    // Before version 8, the topics are at the top level of the response.
     for topic in response.topics {
         let rows = topic.partitions.into_iter();
         let row = |row: protocol::messages::offset_fetch_response::OffsetFetchResponsePartition| {
@@ -301,6 +319,8 @@ fn read_committed(
         };
         add(topic.name.into(), &mut rows.map(row))?;
     }
+
+    // From version 8 on they are listed by group, and from version 10 on by topic ID.
     for group in response.groups {
         Error::check(group.error_code, None)?;
         for topic in group.topics {

@@ -118,6 +118,7 @@ impl GroupOptions {
         if self.assignors.as_ref().is_some_and(Vec::is_empty) {
             return Err(invalid("partition.assignment.strategy", ""));
         }
+
         match (self.protocol, self.classic_only(), &self.remote_assignor) {
             (GroupProtocol::Consumer, Some(name), _) => {
                 return fail(format!("{name} cannot be set when group.protocol=CONSUMER"));
@@ -127,6 +128,7 @@ impl GroupOptions {
             }
             _ => {}
         }
+
         if self.session_timeout() <= self.heartbeat_interval() {
             return fail("session.timeout.ms must be greater than heartbeat.interval.ms".to_owned());
         }

@@ -28,11 +28,13 @@ pub(crate) enum RebalanceEvent {
     Assign(BTreeSet<TopicPartition>),
 }
 
+/// What a member knows about the application that polls it.
 #[derive(Debug)]
 pub(crate) struct ApplicationState {
     poll_timer: PollTimer,
     max_poll_interval: Duration,
     partitions: BTreeSet<TopicPartition>,
+    /// The pending rebalance events, oldest first, each with its ID.
     queue: VecDeque<(u64, RebalanceEvent)>,
     last_event_id: u64,
     assignment_epoch: u64,

@@ -12,10 +12,10 @@ pub type Told<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 /// Callbacks for partition assignment and revocation, like Java's `ConsumerRebalanceListener`. They run
 /// inside [`Consumer::poll`], [`Consumer::unsubscribe`] and [`Consumer::close`].
 ///
-/// A callback may use the consumer, for example to commit revoked partitions or to seek in assigned ones. If
-/// it fails, the enclosing call returns the error and the rebalance continues. If it takes longer than
-/// `max.poll.interval.ms`, the consumer loses its membership. If the enclosing call's future is dropped
-/// during a callback, the callback is invoked again.
+/// A callback may use the consumer, for example to commit revoked partitions or to seek in assigned ones. If a
+/// callback fails, the enclosing call returns the error and the rebalance continues. If a callback takes longer than
+/// `max.poll.interval.ms`, the consumer loses its membership. If the enclosing call's future is dropped during a
+/// callback, the callback is invoked again.
 ///
 /// ```no_run
 /// use client::{Consumer, RebalanceListener, Told, TopicPartition};

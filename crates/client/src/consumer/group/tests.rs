@@ -42,7 +42,7 @@ fn partitions<'a>(words: impl IntoIterator<Item = &'a str>) -> Vec<TopicPartitio
 }
 
 fn list<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> String {
-    partitions.into_iter().map(|one| format!(" {}{}", one.topic, one.partition)).collect()
+    partitions.into_iter().map(|partition| format!(" {}{}", partition.topic, partition.partition)).collect()
 }
 
 fn id(topic: &str) -> TopicId {
@@ -106,7 +106,8 @@ impl Script {
                 ..Default::default()
             }),
             "sizes" => {
-                let partition_counts = partitions(rest).into_iter().map(|one| (one.topic, one.partition.0));
+                let partition_counts =
+                    partitions(rest).into_iter().map(|count| (count.topic, count.partition.0));
                 ActionResult::PartitionCounts(partition_counts.collect())
             }
             "topics" => ActionResult::Topics(rest.iter().map(|topic| (*topic).into()).collect()),
@@ -136,8 +137,9 @@ impl Script {
         let row = |text: &&str| {
             let (id, topics) = text.split_once(':').unwrap();
             let topics = topics.split("").filter(|topic| !topic.is_empty()).map(Into::into).collect();
-            let one = MemberSubscription { id: id.to_owned(), topics, generation: -1, ..Default::default() };
-            let metadata = embedded_protocol::subscription(self.assignor, &one, None, "").unwrap();
+            let subscription =
+                MemberSubscription { id: id.to_owned(), topics, generation: -1, ..Default::default() };
+            let metadata = embedded_protocol::subscription(self.assignor, &subscription, None, "").unwrap();
             JoinGroupResponseMember { member_id: id.to_owned(), group_instance_id: None, metadata }
         };
         ActionResult::Join(JoinGroupResponse {
@@ -152,9 +154,9 @@ impl Script {
 
     /// Parses `beat EPOCH`, optionally followed by a target assignment: `none` or partitions.
     fn beat(&self, first: &str, words: &[&str]) -> ConsumerGroupHeartbeatResponse {
-        let row = |one: TopicPartition| TopicPartitions {
-            topic_id: id(&one.topic).0,
-            partitions: vec![one.partition.0],
+        let row = |partition: TopicPartition| TopicPartitions {
+            topic_id: id(&partition.topic).0,
+            partitions: vec![partition.partition.0],
         };
         let target = words.get(1).map(|_| words[1..].iter().filter(|word| **word != "none").copied());
         ConsumerGroupHeartbeatResponse {
@@ -164,10 +166,10 @@ impl Script {
             heartbeat_interval_ms: 5000,
             assignment: target.map(|words| {
                 let mut rows: Vec<TopicPartitions> = Vec::new();
-                for one in partitions(words).into_iter().map(row) {
-                    match rows.iter_mut().find(|other| other.topic_id == one.topic_id) {
-                        Some(other) => other.partitions.extend(one.partitions),
-                        None => rows.push(one),
+                for new_row in partitions(words).into_iter().map(row) {
+                    match rows.iter_mut().find(|other| other.topic_id == new_row.topic_id) {
+                        Some(other) => other.partitions.extend(new_row.partitions),
+                        None => rows.push(new_row),
                     }
                 }
                 Assignment { topic_partitions: rows }
@@ -224,11 +226,11 @@ fn beat_text(request: &ConsumerGroupHeartbeatRequest) -> String {
         text += &format!(" regex {regex}.");
     }
     if let Some(owned) = &request.topic_partitions {
-        let one = |row: &protocol::messages::consumer_group_heartbeat_request::TopicPartitions| {
+        let describe = |row: &protocol::messages::consumer_group_heartbeat_request::TopicPartitions| {
             let topic = name(row.topic_id);
             row.partitions.iter().map(|index| format!(" {topic}{index}")).collect::<String>()
         };
-        text += &format!(" owns{}", owned.iter().map(one).collect::<String>());
+        text += &format!(" owns{}", owned.iter().map(describe).collect::<String>());
     }
     text.trim_end().to_owned()
 }

@@ -23,7 +23,10 @@ impl Consumer {
     /// Queues an auto-commit if one is due, and returns the time of the next.
     pub(in crate::consumer) fn maybe_auto_commit(&mut self) -> Option<Instant> {
         let options = &self.options.group;
-        self.group_runtime.as_ref().filter(|_| options.enable_auto_commit)?;
+        if !options.enable_auto_commit || self.group_runtime.is_none() {
+            return None;
+        }
+
         let (now, interval) = (Instant::now(), options.auto_commit_interval);
         if self.group_runtime.as_ref()?.auto_commit_at <= now {
             let consumed = self.offsets_to_commit(None);
@@ -32,7 +35,7 @@ impl Consumer {
             if !consumed.offsets.is_empty() {
                 let group_id = group_runtime.group.group_id.clone();
                 let then = CommitCallback::new(move |result| log_failure(&group_id, &result));
-                // Retried until the next auto-commit is due.
+                // The commit is retried until the next auto-commit is due.
                 group_runtime.queue(consumed, Some(now + interval), true, then);
             }
         }
@@ -49,13 +52,15 @@ impl Consumer {
         };
         let retry_deadline = Instant::now() + self.options.group.max_poll_interval;
         let Some(group_runtime) = &mut self.group_runtime else { return true };
-        let mut last = group_runtime
+
+        // If an earlier poll timed out while waiting for this commit, the wait continues instead of committing again.
+        let mut commit_result = group_runtime
             .last_commit
             .take()
             .unwrap_or_else(|| group_runtime.commit(consumed, Some(retry_deadline), true));
-        match timeout_at(deadline, &mut last).await {
+        match timeout_at(deadline, &mut commit_result).await {
             Err(_) => {
-                group_runtime.last_commit = Some(last);
+                group_runtime.last_commit = Some(commit_result);
                 false
             }
             Ok(result) => {
@@ -70,10 +75,12 @@ impl Consumer {
         let consumed = self.offsets_to_commit(None);
         let is_due = self.options.group.enable_auto_commit && !consumed.offsets.is_empty();
         let Some(group_runtime) = self.group_runtime.as_ref().filter(|_| is_due) else { return Ok(()) };
+
         let Ok(result) = timeout_at(deadline, group_runtime.commit(consumed, Some(deadline), true)).await
         else {
             return Err(Error::TimedOut("Timed out while committing offsets".to_owned()));
         };
+
         let result = result.unwrap_or(Err(Error::Closed));
         log_failure(&group_runtime.group.group_id, &result);
         result.or_else(|error| match error.code() {

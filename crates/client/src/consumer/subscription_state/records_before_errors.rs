@@ -7,9 +7,10 @@ use super::{Position, SubscriptionState, no_position};
 use crate::error::Result;
 use crate::record::{ConsumerRecord, TopicPartition};
 
-/// With a decompression limit, a poll ends once its records have this fraction of it.
-const POLLS_PER_LIMIT: usize = 8;
+/// With a decompression limit, a poll ends once its records exceed that limit divided by this number.
+const POLL_SIZE_DIVISOR: usize = 8;
 
+/// Returns the approximate size of a record's key, value and headers, in bytes.
 fn size(record: &ConsumerRecord) -> usize {
     let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
     let headers = record.headers.iter().map(|header| 2 + header.key.len() + length(&header.value));
@@ -21,27 +22,24 @@ impl SubscriptionState {
     /// partition's error is returned only if no record has been collected before it.
     pub(in crate::consumer) fn take(&mut self, max_records: usize) -> Result<Vec<ConsumerRecord>> {
         let mut records = Vec::new();
-        let mut order: Vec<TopicPartition> = match &self.last {
-            None => self.partitions.keys().cloned().collect(),
-            Some(last) => {
-                use std::ops::Bound::{Excluded, Included, Unbounded};
-                let after = self.partitions.range((Excluded(last.clone()), Unbounded));
-                let before = self.partitions.range((Unbounded, Included(last.clone())));
-                after.chain(before).map(|(partition, _)| partition.clone()).collect()
-            }
-        };
-        let (limit, mut bytes) = (self.decompression_limit, 0);
-        let max_bytes = limit.map_or(usize::MAX, |limit| limit / POLLS_PER_LIMIT);
-        // An open batch is finished first, or every partition could keep one in memory.
-        let last =
-            self.last.as_ref().filter(|_| limit.is_some()).and_then(|last| self.partitions.get_mut(last));
-        let mut is_finishing = last.is_some_and(|last| !last.paused && last.is_inside_batch());
-        order.rotate_right(usize::from(is_finishing));
+        let mut order = self.poll_order();
+        let limit = self.decompression_limit;
+        let max_bytes = limit.map_or(usize::MAX, |limit| limit / POLL_SIZE_DIVISOR);
+        let mut bytes = 0;
+
+        // Under a limit, the partition that was served last first finishes its open batch. Otherwise every
+        // partition could keep a decompressed batch in memory.
+        let mut is_finishing = limit.is_some() && self.last_partition_has_open_batch();
+        if is_finishing {
+            order.rotate_right(1);
+        }
+
         for partition in order {
             let assigned = self.partitions.get_mut(&partition).expect("the key was just read from this map");
             if assigned.paused {
                 continue;
             }
+
             let before = records.len();
             let ends_with_batch = std::mem::take(&mut is_finishing);
             while records.len() < max_records && bytes <= max_bytes {
@@ -60,9 +58,12 @@ impl SubscriptionState {
                     }
                 }
             }
+
             if records.len() > before {
                 assigned.returned_topic_id = self.topics.get(&partition.topic).map(|topic| topic.id);
             }
+
+            // An error is returned only by a poll that has no records to return.
             if records.is_empty() {
                 if let Some(error) = &assigned.error {
                     // The next poll serves the other partitions before it returns this error again.
@@ -79,9 +80,26 @@ impl SubscriptionState {
                 break;
             }
         }
+
         match &self.subscription_error {
             Some(error) if records.is_empty() => Err(error.clone()),
             _ => Ok(records),
         }
+    }
+
+    /// Returns all partitions, beginning after the one that was served last and ending with it.
+    fn poll_order(&self) -> Vec<TopicPartition> {
+        use std::ops::Bound::{Excluded, Included, Unbounded};
+
+        let Some(last) = &self.last else { return self.partitions.keys().cloned().collect() };
+        let after = self.partitions.range((Excluded(last.clone()), Unbounded));
+        let before = self.partitions.range((Unbounded, Included(last.clone())));
+        after.chain(before).map(|(partition, _)| partition.clone()).collect()
+    }
+
+    /// Returns whether the partition that was served last stopped within a batch, and is not paused.
+    fn last_partition_has_open_batch(&mut self) -> bool {
+        let last = self.last.as_ref().and_then(|last| self.partitions.get_mut(last));
+        last.is_some_and(|last| !last.paused && last.is_inside_batch())
     }
 }

@@ -38,15 +38,18 @@ pub(super) struct TopicIdentity {
 }
 
 impl SubscriptionState {
-    /// Resets the partitions of every topic whose ID has changed. Returns whether there was one.
+    /// Resets the partitions of every topic whose ID has changed. Returns whether any ID has changed.
     pub(in crate::consumer) fn on_metadata(&mut self, metadata: &Metadata, reset: AutoOffsetReset) -> bool {
-        if std::mem::replace(&mut self.metadata_version, metadata.version) == metadata.version {
+        if self.metadata_version == metadata.version {
             return false;
         }
+        self.metadata_version = metadata.version;
+
         let assigned = self.partitions.keys().map(|partition| &partition.topic);
         let names: BTreeSet<_> =
             assigned.chain(&self.subscribed).chain(self.topics.keys()).cloned().collect();
         self.partition_counts.update(&names, metadata);
+
         let mut has_changed = false;
         for name in names {
             let id = metadata.topic_id(&name);
@@ -58,7 +61,7 @@ impl SubscriptionState {
         has_changed
     }
 
-    /// Records a topic's ID if none is known. Returns false if a different one is known.
+    /// Records a topic's ID if none is known. Returns false if a different ID is known.
     pub(in crate::consumer) fn adopt_topic_id(&mut self, topic: &Arc<str>, id: TopicId) -> bool {
         id == TopicId::ZERO
             || self.topics.entry(topic.clone()).or_insert(TopicIdentity { id, previous: None }).id == id
@@ -69,8 +72,8 @@ impl SubscriptionState {
         self.topics.get(topic).map(|topic| topic.id)
     }
 
-    /// Forgets the IDs of topics without an assigned partition. A rebalance must not do this, because a
-    /// group revokes the partitions of a deleted topic and assigns those of the new one.
+    /// Forgets the IDs of topics without an assigned partition. A rebalance must not do this: a group revokes the
+    /// partitions of a deleted topic before it assigns those of the new topic, and the changed ID would go unnoticed.
     pub(in crate::consumer) fn forget_unassigned_topics(&mut self) {
         let assigned: BTreeSet<_> = self.partitions.keys().map(|partition| &partition.topic).collect();
         self.topics.retain(|name, _| assigned.contains(name));
@@ -105,18 +108,25 @@ impl SubscriptionState {
         self.topics.get(topic).is_some_and(|topic| topic.previous.is_some())
     }
 
+    /// Switches a topic to a new ID. Its positions are saved under the old ID, and are then reset, or restored if the
+    /// new ID is the previous one.
     fn on_recreated(&mut self, topic: &Arc<str>, id: TopicId, reset: AutoOffsetReset) {
         let of_topic = self.partitions.iter().filter(|(partition, _)| partition.topic == *topic);
         let positions = of_topic.map(|(partition, assigned)| (partition.clone(), assigned.offset()));
         let positions = positions.filter(|(_, offset)| *offset != Offset::NONE).collect();
+
         let identity = self.topics.get_mut(topic).expect("only a known ID can change");
         let old_id = std::mem::replace(&mut identity.id, id);
         let previous = identity.previous.replace((old_id, positions));
-        let restored = previous.filter(|(previous, _)| *previous == id).unwrap_or_default().1;
+        let restored = match previous {
+            Some((previous_id, positions)) if previous_id == id => positions,
+            _ => HashMap::new(),
+        };
         tracing::warn!(%topic, %old_id, new_id = %id, "the topic was re-created: resetting its positions");
+
         let start = self.initial_position(&TopicPartition::new(topic.clone(), 0), reset);
         for (partition, assigned) in self.partitions.iter_mut().filter(|(key, _)| key.topic == *topic) {
-            self.versions += 1;
+            self.last_version += 1;
             let (position, is_reset) = match (restored.get(partition), assigned.position) {
                 (Some(offset), _) => (Position::At(*offset), false),
                 (None, kept @ (Position::Committed | Position::Unresolved(OffsetSpec::Earliest))) => {
@@ -124,9 +134,12 @@ impl SubscriptionState {
                 }
                 (None, _) => (start, true),
             };
-            assigned.move_to(position, self.versions);
+
+            assigned.move_to(position, self.last_version);
             assigned.clear_preferred_replica();
-            (assigned.high_watermark, assigned.last_stable_offset) = (Offset::NONE, Offset::NONE);
+            assigned.high_watermark = Offset::NONE;
+            assigned.last_stable_offset = Offset::NONE;
+
             if is_reset && position == Position::Missing {
                 let text = format!(
                     "Topic {topic} was deleted and created again, so the position of partition {partition} \

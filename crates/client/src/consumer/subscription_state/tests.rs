@@ -207,7 +207,7 @@ fn a_decompression_limit_bounds_a_batch_a_poll_and_the_open_batches() {
     state.decompression_limit = Some(8000);
     let mut poll = || {
         let places = |records: Vec<ConsumerRecord>| {
-            records.iter().map(|one| (one.partition.0, one.offset.0)).collect()
+            records.iter().map(|record| (record.partition.0, record.offset.0)).collect()
         };
         state.take(100).map::<Vec<_>, _>(places)
     };

@@ -24,19 +24,21 @@ use crate::producer::batch::{BatchId, ProducerBatch, ProducerIdAndEpoch};
 /// Number of batches per producer and partition that a broker retains for deduplication (KIP-98).
 const NUM_BATCHES_TO_RETAIN: usize = 5;
 
+/// The sequence numbers of one partition's batches.
 #[derive(Debug)]
 pub(super) struct SequenceTracker {
     /// The producer ID and epoch in use for this partition.
     producer: Option<ProducerIdAndEpoch>,
+    /// The sequence number of the next new batch.
     next: Sequence,
     /// Batches from the oldest unacknowledged one on, in sequence order. The flag is true if unacknowledged.
     window: VecDeque<(BatchId, bool)>,
     /// The newest batch acknowledged under this producer epoch, and its last sequence number.
     last_acked: Option<(BatchId, Sequence)>,
-    /// A batch failed and may or may not have been appended. The sequence number that the broker expects is
-    /// unknown until the later batches complete.
+    /// Whether a batch has failed that may or may not have been appended. The sequence number that the broker expects
+    /// is then unknown until the later batches complete.
     unresolved: bool,
-    /// The epoch is to be bumped, and sequence numbers restarted at 0, once nothing is in flight.
+    /// Whether the epoch is to be bumped, and sequence numbers restarted at 0, once nothing is in flight.
     epoch_bump_pending: bool,
     /// The batches that were certainly not appended, with their record counts. Once nothing is in flight, the
     /// later batches take over their sequence numbers.
@@ -69,8 +71,8 @@ impl SequenceTracker {
     /// acknowledged: a broker accepts any sequence number from an unknown producer, so it could append the
     /// second batch without the first.
     pub(super) fn can_send_new_batch(&self) -> bool {
-        let known = self.last_acked.is_some() && !self.unresolved;
-        self.window.is_empty() || known && self.window.len() < NUM_BATCHES_TO_RETAIN
+        let is_sequence_known = self.last_acked.is_some() && !self.unresolved;
+        self.window.is_empty() || (is_sequence_known && self.window.len() < NUM_BATCHES_TO_RETAIN)
     }
 
     /// Ensures that the partition has a producer ID, taking it from `latest` and applying a pending epoch
@@ -85,6 +87,7 @@ impl SequenceTracker {
             let Some(current) = *latest else { return false };
             *latest = next_epoch(current);
             let Some(next) = *latest else { return false };
+
             *self = Self { producer: Some(next), ..Self::new() };
             sent_before.for_each(|batch| self.assign_sequence(batch));
         } else if self.producer.is_none() {
@@ -137,15 +140,18 @@ impl SequenceTracker {
         !self.gaps.is_empty()
     }
 
-    /// Returns whether an earlier batch explains a sequence error of this one.
+    /// Returns whether a sequence error of the batch `id` is explained by an earlier batch that is unacknowledged or
+    /// was skipped.
     pub(super) fn follows_gap(&self, id: BatchId) -> bool {
         self.has_gaps() || self.window.front().is_some_and(|(oldest, _)| *oldest < id)
     }
 
-    /// Moves the batches after each gap down by its length. `queued` must have all unacknowledged batches.
+    /// Renumbers the batches after each gap, so that their sequence numbers follow on without it. `queued` must hold
+    /// all unacknowledged batches.
     pub(super) fn close_gaps(&mut self, queued: &mut VecDeque<ProducerBatch>) {
         let gaps = std::mem::take(&mut self.gaps);
         let Some(&(first_gap, _)) = gaps.iter().min() else { return };
+
         let is_later_acked = self.last_acked.is_some_and(|(newest, _)| newest > first_gap);
         let is_later_in_doubt = queued.iter().any(|batch| batch.id > first_gap && batch.is_in_doubt);
         if self.unresolved || is_later_acked || is_later_in_doubt {
@@ -153,6 +159,7 @@ impl SequenceTracker {
             self.unresolved = true;
             return self.trim_window();
         }
+
         let moved_down = |sequence: Sequence, count: i32| Sequence((sequence.0 - count) & i32::MAX);
         for batch in queued {
             let Some((producer, sequence)) = batch.producer_state else { break };
@@ -169,15 +176,18 @@ impl SequenceTracker {
         self.window.insert(index + 1, (halves[1], true));
     }
 
-    /// Handles OUT_OF_ORDER_SEQUENCE_NUMBER or UNKNOWN_PRODUCER_ID for `batch`, and returns whether it newly
-    /// requests an epoch bump (KIP-360). It does so only for the oldest unacknowledged batch, since no retry
-    /// can then fill the gap. If a later batch was acknowledged there is no gap: the broker appended this
-    /// batch and no longer retains its metadata.
+    /// Handles OUT_OF_ORDER_SEQUENCE_NUMBER or UNKNOWN_PRODUCER_ID for `batch`, and returns whether an epoch bump is
+    /// newly requested (KIP-360).
+    ///
+    /// Only the oldest unacknowledged batch requests a bump, since no retry of an earlier batch can then fill the gap.
+    /// If a later batch was acknowledged there is no gap: the broker appended this batch and no longer retains its
+    /// metadata.
     pub(super) fn request_epoch_bump(&mut self, batch: &ProducerBatch) -> bool {
         assert!(
             self.window.front().is_none_or(|(_, unacked)| *unacked),
             "the window starts with an unacknowledged batch"
         );
+
         let oldest = self.window.front().is_some_and(|(id, _)| *id == batch.id);
         let later_acked = self.last_acked.is_some_and(|(newest, _)| newest > batch.id);
         let requested = oldest && !later_acked && !self.epoch_bump_pending && !self.has_gaps();
@@ -189,10 +199,13 @@ impl SequenceTracker {
         self.window.iter().position(|(other, _)| *other == id)
     }
 
+    /// Drops the acknowledged batches from the front of the window. Once the window is empty, decides whether an
+    /// earlier failure needs an epoch bump.
     fn trim_window(&mut self) {
         while self.window.front().is_some_and(|(_, unacked)| !unacked) {
             self.window.pop_front();
         }
+
         if self.window.is_empty() && self.unresolved {
             self.unresolved = false;
             // If the newest batch was acknowledged, the broker also has the failed ones and no bump is

@@ -67,9 +67,9 @@ impl PartitionQueue {
         self.queued.back().expect("a batch was just pushed")
     }
 
-    /// Sets the ID that batches are sent to. A re-created topic has no producer state and accepts any
-    /// sequence number first, so the sequence restarts once no batch is in flight. In a transaction only the
-    /// coordinator can restart it.
+    /// Sets the topic ID that batches are sent to. A re-created topic has no producer state and accepts any sequence
+    /// number first, so after a change the sequence restarts once no batch is in flight. In a transaction, only the
+    /// coordinator can restart the sequence.
     pub(super) fn set_topic_id(&mut self, id: TopicId, settings: &AccumulatorSettings) {
         if id == TopicId::ZERO {
             return;
@@ -117,6 +117,7 @@ impl PartitionQueue {
             assert!(self.sequences.can_send_new_batch(), "a new batch must fit the sequence window");
             self.sequences.assign_sequence(&mut batch);
         }
+
         batch.attempts += 1;
         batch.topic_id = self.topic_id;
         self.in_flight.push(batch.id);

@@ -190,7 +190,7 @@ impl State {
             Some(Fault::DropBefore) => return Reply::Drop,
             Some(Fault::Silence) => return Reply::Later(Bytes::new(), Duration::from_secs(3600)),
             Some(Fault::Forget | Fault::ForgetStrictly) => {
-                self.partitions.iter_mut().for_each(|one| one.producers.clear())
+                self.partitions.iter_mut().for_each(|partition| partition.producers.clear())
             }
             _ => {}
         }

@@ -1,7 +1,7 @@
 //! An in-memory broker with a prefilled topic `t`, and a coordinator for one KIP-848 group with random
 //! faults.
 //!
-//! It asserts that a member commits only partitions that it owns or is still revoking, and that no committed
+//! The broker asserts that a member commits only partitions that it owns or is still revoking, and that no committed
 //! offset decreases.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -345,7 +345,7 @@ impl State {
         let row = |partition_index| OffsetCommitResponsePartition { partition_index, error_code: code };
         let topic = OffsetCommitResponseTopic {
             topic_id: TOPIC_ID,
-            partitions: rows.map(|one| row(one.partition_index)).collect(),
+            partitions: rows.map(|requested| row(requested.partition_index)).collect(),
             ..Default::default()
         };
         OffsetCommitResponse { topics: vec![topic], ..Default::default() }
@@ -381,11 +381,12 @@ impl State {
 fn fetch(header: &RequestHeader, request: &FetchRequest) -> Reply {
     let mut empty = true;
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|one| {
-            let records = (one.fetch_offset < RECORDS).then(|| batch(one.partition, one.fetch_offset));
+        let partitions = topic.partitions.iter().map(|requested| {
+            let records = (requested.fetch_offset < RECORDS)
+                .then(|| batch(requested.partition, requested.fetch_offset));
             empty &= records.is_none();
             PartitionData {
-                partition_index: one.partition,
+                partition_index: requested.partition,
                 high_watermark: RECORDS,
                 last_stable_offset: RECORDS,
                 records: records.map(Piece::Memory),
@@ -414,10 +415,10 @@ fn batch(partition: i32, offset: i64) -> Bytes {
 
 fn list_offsets(header: &RequestHeader, request: &ListOffsetsRequest) -> Reply {
     let topics = request.topics.iter().map(|topic| {
-        let row = |one: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
-            let offset = if one.timestamp == -2 { 0 } else { RECORDS };
+        let row = |requested: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
+            let offset = if requested.timestamp == -2 { 0 } else { RECORDS };
             ListOffsetsPartitionResponse {
-                partition_index: one.partition_index,
+                partition_index: requested.partition_index,
                 offset,
                 ..Default::default()
             }

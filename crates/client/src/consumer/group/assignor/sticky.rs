@@ -16,18 +16,24 @@ use crate::record::TopicPartition;
 /// An assignment under construction.
 struct Balance<'a> {
     members: &'a [&'a MemberSubscription],
-    /// Partitions by member index, sorted so that the highest partition numbers move first.
+    /// The partitions of each member, by member index. Each entry begins with the partition number, so that the set is
+    /// ordered by it and the highest numbers can move first.
     assignments: Vec<BTreeSet<(i32, TopicPartition)>>,
 }
 
+/// Returns a balanced assignment in which members keep as many of their partitions as possible.
 pub(super) fn assign(partition_counts: &PartitionCounts, members: &[&MemberSubscription]) -> GroupAssignment {
     let mut balance = Balance { members, assignments: vec![BTreeSet::new(); members.len()] };
     let owners = owners(partition_counts, members);
+
+    // An owner keeps a partition as long as it still subscribes to the topic.
     for (partition, owner) in &owners {
         if let Some(index) = owner.filter(|index| members[*index].topics.contains(&partition.topic)) {
             balance.add(index, partition.clone());
         }
     }
+
+    // Every other partition goes to the subscriber that has the fewest.
     for partition in partition_counts.iter().flat_map(|(topic, size)| partitions(topic, 0..*size)) {
         let kept = owners.get(&partition).copied().flatten();
         if kept.is_some_and(|index| members[index].topics.contains(&partition.topic)) {
@@ -37,7 +43,9 @@ pub(super) fn assign(partition_counts: &PartitionCounts, members: &[&MemberSubsc
             balance.add(index, partition);
         }
     }
+
     while balance.improve() {}
+
     let mut assignments = empty_assignment(members);
     for (member, share) in members.iter().zip(balance.assignments) {
         let mut share: Vec<_> = share.into_iter().map(|(_, partition)| partition).collect();
@@ -55,17 +63,19 @@ pub(super) fn assign_cooperatively(
 ) -> GroupAssignment {
     let owners = owners(partition_counts, members);
     let mut assignments = assign(partition_counts, members);
+
     for (index, member) in members.iter().enumerate() {
-        let free = |partition: &TopicPartition| match owners.get(partition) {
+        let needs_no_revocation = |partition: &TopicPartition| match owners.get(partition) {
             None => true,
             Some(owner) => *owner == Some(index),
         };
-        assignments.get_mut(&member.id).expect("every member has an entry").retain(free);
+        assignments.get_mut(&member.id).expect("every member has an entry").retain(needs_no_revocation);
     }
     assignments
 }
 
-/// Returns the owner of each claimed partition: the member with the highest generation, or `None` on a tie.
+/// Returns the owner of each claimed partition, as an index into `members`. The owner is the claimant with the highest
+/// generation, or `None` if two claim it in that generation.
 fn owners(
     partition_counts: &PartitionCounts,
     members: &[&MemberSubscription],
@@ -73,12 +83,12 @@ fn owners(
     let mut claims: BTreeMap<TopicPartition, (i32, Option<usize>)> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
         for partition in &member.owned {
-            if !partition_counts
-                .get(&partition.topic)
-                .is_some_and(|size| (0..*size).contains(&partition.partition.0))
-            {
+            let partition_count = partition_counts.get(&partition.topic);
+            let exists = partition_count.is_some_and(|size| (0..*size).contains(&partition.partition.0));
+            if !exists {
                 continue;
             }
+
             let claim = claims.entry(partition.clone()).or_insert((i32::MIN, None));
             if member.generation > claim.0 {
                 *claim = (member.generation, Some(index));
@@ -107,14 +117,15 @@ impl Balance<'_> {
         let mut order: Vec<usize> = (0..self.members.len()).collect();
         // On a tie the later member loses a partition, because remainders go to the first members.
         order.sort_by_key(|index| std::cmp::Reverse((self.assignments[*index].len(), *index)));
+
         let mut moved = false;
         for from in order {
             let share: Vec<_> = self.assignments[from].iter().rev().cloned().collect();
-            for one in share {
-                let to = self.least_loaded(&one.1).expect("the current owner subscribes to the topic");
+            for entry in share {
+                let to = self.least_loaded(&entry.1).expect("the current owner subscribes to the topic");
                 if self.assignments[to].len() + 1 < self.assignments[from].len() {
-                    self.assignments[from].remove(&one);
-                    self.assignments[to].insert(one);
+                    self.assignments[from].remove(&entry);
+                    self.assignments[to].insert(entry);
                     moved = true;
                 }
             }

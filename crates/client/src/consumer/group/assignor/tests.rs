@@ -7,7 +7,7 @@ fn member(text: &str) -> MemberSubscription {
     let id = parts.next().unwrap();
     let topics = parts.next().unwrap().split_whitespace().map(Into::into).collect();
     let owned = parts.next().unwrap_or("").split_whitespace();
-    let owned = owned.map(|one| TopicPartition::new(&one[..1], one[1..].parse().unwrap())).collect();
+    let owned = owned.map(|word| TopicPartition::new(&word[..1], word[1..].parse().unwrap())).collect();
     let generation = parts.next().map_or(-1, |text| text.parse().unwrap());
     let instance_id = id.ends_with('!').then(|| id.to_owned());
     MemberSubscription { id: id.to_owned(), instance_id, topics, owned, generation }
@@ -16,7 +16,8 @@ fn member(text: &str) -> MemberSubscription {
 /// Formats an assignment as `a: x0 x1 | b: y0`.
 fn text(assignments: GroupAssignment) -> String {
     let share = |(id, partitions): (String, Vec<TopicPartition>)| {
-        let partitions = partitions.iter().map(|one| format!(" {}{}", one.topic, one.partition));
+        let partitions =
+            partitions.iter().map(|assigned| format!(" {}{}", assigned.topic, assigned.partition));
         format!("{id}:{}", partitions.collect::<String>())
     };
     assignments.into_iter().map(share).collect::<Vec<_>>().join(" | ")
@@ -107,7 +108,8 @@ fn sticky_stays_balanced_whatever_comes() {
             members.swap_remove(rng.usize(..members.len()));
         }
         let assignments = Assignor::Sticky.assign(&partition_counts, &members);
-        let subscribers = |topic: &Arc<str>| members.iter().filter(|one| one.topics.contains(topic)).count();
+        let subscribers =
+            |topic: &Arc<str>| members.iter().filter(|member| member.topics.contains(topic)).count();
         let expected: i32 =
             partition_counts.iter().filter(|(topic, _)| subscribers(topic) > 0).map(|(_, size)| size).sum();
         let all: BTreeSet<_> = assignments.values().flatten().collect();

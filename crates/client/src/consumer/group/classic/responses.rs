@@ -66,13 +66,16 @@ impl ClassicMember {
         }
     }
 
+    /// Adopts the generation and the assignor of a successful JoinGroup response.
     fn on_joined(&mut self, response: JoinGroupResponse) -> Result<()> {
         let name = response.protocol_name.unwrap_or_default();
         let chosen = self.options.assignors().iter().find(|assignor| assignor.name() == name);
-        let typed = response.protocol_type.is_none_or(|name| name == PROTOCOL_TYPE);
-        let Some(assignor) = chosen.copied().filter(|_| typed) else {
-            return Err(Error::refused(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, None));
+        let is_consumer_group = response.protocol_type.is_none_or(|name| name == PROTOCOL_TYPE);
+        let assignor = match chosen {
+            Some(assignor) if is_consumer_group => *assignor,
+            _ => return Err(Error::refused(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, None)),
         };
+
         self.assignor = assignor;
         self.generation = response.generation_id;
         self.member_id = response.member_id;
@@ -83,6 +86,8 @@ impl ClassicMember {
             generation = self.generation,
             "joined"
         );
+
+        // The leader computes the assignment first. A follower sends an empty SyncGroup request and waits for it.
         self.state = if response.leader == self.member_id {
             let members = response.members.into_iter();
             let members = members.map(|row| {
@@ -126,18 +131,21 @@ impl ClassicMember {
         }
     }
 
+    /// Queues the rebalance events that take the application from its partitions to those of a SyncGroup response.
     fn on_assigned(&mut self, now: Instant, partitions: Vec<TopicPartition>) {
         self.state = MemberState::Stable;
         self.rejoin = None;
         self.heartbeat_at = Some(now + self.options.heartbeat_interval());
-        let wanted = |partition: &TopicPartition| match &self.pattern {
+
+        let is_subscribed = |partition: &TopicPartition| match &self.pattern {
             Some(pattern) => pattern.regex.is_match(&partition.topic),
             None => self.topics.contains(&partition.topic),
         };
-        if !partitions.iter().all(wanted) {
+        if !partitions.iter().all(is_subscribed) {
             self.rejoin("the assignment does not match the subscription any more");
             return;
         }
+
         let assigned: BTreeSet<_> = partitions.iter().cloned().collect();
         let owned = self.application.partitions();
         let revoked: BTreeSet<_> = owned.difference(&assigned).cloned().collect();
@@ -146,6 +154,7 @@ impl ClassicMember {
             // Revoked partitions are reassigned in a second rebalance.
             self.rejoin("partitions were given up");
         }
+
         self.application.revoke(revoked);
         self.application.assign(added);
         self.last = Some((partitions, self.generation));
@@ -169,6 +178,7 @@ impl ClassicMember {
     }
 }
 
+/// Runs the assignor and encodes each member's share for the leader's SyncGroup request.
 fn assignments(
     assignor: Assignor,
     partition_counts: &PartitionCounts,

@@ -16,6 +16,9 @@ impl PartitionQueue {
     ) -> Option<Instant> {
         let front = self.queued.front()?;
         let sent_before = front.attempts > 0;
+
+        // Renumbering waits for all batches in flight, a retry waits for the earlier ones, and a new batch waits for
+        // room in the sequence window.
         let blocked = if self.sequences.epoch_bump_pending()
             || self.sequences.has_gaps()
             || settings.one_batch_in_flight
@@ -29,6 +32,7 @@ impl PartitionQueue {
         if blocked {
             return None;
         }
+
         let full = self.queued.len() > 1 || front.size() >= settings.batch_size;
         let ready_at = if sent_before || full || skip_linger { now } else { front.created + settings.linger };
         Some(self.not_before.map_or(ready_at, |at| ready_at.max(at)))
