@@ -60,7 +60,7 @@ impl PasswordFile {
         let is_right = match expected {
             Password::Plain(expected) => secrets_match(expected, password.as_bytes()),
             Password::Md5(expected) => {
-                let digest: String = Md5::digest(password).iter().map(|byte| format!("{byte:02x}")).collect();
+                let digest = hex::encode(Md5::digest(password));
                 secrets_match(expected.as_bytes(), digest.as_bytes())
             }
         };

@@ -92,9 +92,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     };
     let Some(text) = text(attribute).filter(|_| keyword != oid) else {
         let value = attribute.attr_value();
-        let hex: Vec<_> =
-            der::encode(value.tag().0 as u8, value.data).iter().map(|byte| format!("{byte:02x}")).collect();
-        return format!("{keyword}=#{}", hex.concat());
+        let encoded = der::encode(value.tag().0 as u8, value.data);
+        return format!("{keyword}=#{}", hex::encode(encoded));
     };
     let inner =
         text.len() - text.trim_start_matches([' ', '\r']).len()..text.trim_end_matches([' ', '\r']).len();
