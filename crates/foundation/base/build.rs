@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-/// Runs in the crate's directory.
+/// Cargo runs a build script in the crate's directory, so the path of `defs` is relative to that.
 fn main() {
     let defs = Path::new("../../../defs");
     codegen::output::write("configs.rs", codegen::configs::generate(&defs.join("configs")));

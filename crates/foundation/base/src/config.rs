@@ -43,7 +43,8 @@ pub use unsupported_security::unbuilt_security;
 
 /// The free space that a log directory keeps. Brokers enforce these limits, and the balancer plans with them.
 pub mod disk_limits {
-    /// Returns the free space below which writes are refused. `configured` is `ottla.disk.reserve.bytes`.
+    /// Returns the free space below which writes are refused. `configured` is `ottla.disk.reserve.bytes`; a negative
+    /// value means 5% of the volume, up to 256 MiB.
     pub fn reserve_bytes(configured: i64, total_bytes: u64) -> u64 {
         u64::try_from(configured).unwrap_or((total_bytes / 20).min(256 << 20))
     }
@@ -54,15 +55,17 @@ pub mod disk_limits {
     }
 }
 
-/// The balancer keeps its state in the names of dynamic broker configs, because Kafka hides the values of configs that it
-/// does not know.
+/// The prefixes of the dynamic broker configs in which the balancer keeps its state. The state is in the configs'
+/// names, because Kafka hides the values of configs that it does not know.
 #[doc(hidden)]
 pub mod balancer_records {
-    /// Followed by `FACTOR.PARTITION.TOPIC_ID.TOPIC`: the replication factor of a partition under repair.
+    /// The prefix of a record that holds the replication factor of a partition under repair. The name continues with
+    /// `FACTOR.PARTITION.TOPIC_ID.TOPIC`.
     pub const FACTOR: &str = "ottla.balancer.factor.";
-    /// Followed by the id of a broker whose round has not ended.
+    /// The prefix of a record for a broker whose balancing round has not ended. The name continues with the broker's
+    /// id.
     pub const ROUND: &str = "ottla.balancer.round.";
-    /// Followed by a time. It is written only to be read back.
+    /// The prefix of a record that the balancer writes only in order to read it back. The name continues with a time.
     pub const BARRIER: &str = "ottla.balancer.barrier.";
 
     /// Returns whether a config is one of these records.
@@ -79,8 +82,9 @@ pub mod balancer_records {
     }
 }
 
-/// A read-only broker config that every client may request by name: where the services are, as
-/// `registry=URL,connect=URL,…`. It is null while they start. The host 0.0.0.0 or `[::]` stands for the broker's.
+/// A read-only broker config that every client may request by name. Its value says where the services are, as
+/// `registry=URL,connect=URL,…`, and is null while they start. The host 0.0.0.0 or `[::]` stands for the broker's
+/// host.
 pub const SERVICE_URLS: &str = "ottla.services.urls";
 
 /// Read-only broker configs that DescribeConfigs returns only when they are requested by name, with one finding per line.
@@ -91,11 +95,12 @@ pub mod health_keys {
     pub const CLUSTER: &str = "ottla.health.cluster";
     /// Facts that need attention but harm no client.
     pub const NOTICES: &str = "ottla.health.notices";
-    /// The reassignments to this broker that make no progress. They are among the broker's problems too.
+    /// The reassignments to this broker that make no progress. [`BROKER`] lists these too.
     pub const MOVES: &str = "ottla.health.moves";
-    /// The time of the newest backup in milliseconds, or nothing.
+    /// The time of the newest backup in milliseconds, or nothing if there is no backup.
     pub const BACKUP: &str = "ottla.health.backup";
-    /// Followed by `TOPIC-PARTITION`: the state of this broker's replica of a tiered partition, as JSON.
+    /// The prefix of the state of this broker's replica of a tiered partition, as JSON. The name continues with
+    /// `TOPIC-PARTITION`.
     pub const TIERS: &str = "ottla.health.tiers.";
     /// `super.users`, which Kafka does not describe.
     pub const SUPER_USERS: &str = "ottla.authorizer.super.users";

@@ -3,13 +3,15 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The first bucket ends at 2^16 ns, about 66 µs, and each further one at twice that, up to 34 s.
+/// The first bucket ends at 2^16 ns, about 66 µs. Each further bucket ends at twice the previous bound, up to 34 s,
+/// and the last one is unbounded.
 const FIRST_BUCKET_BITS: u32 = 16;
 const BUCKETS: usize = 21;
 
 /// Counts durations in buckets of doubling width.
 #[derive(Debug, Default)]
 pub struct Histogram {
+    /// The sum of all recorded durations.
     nanoseconds: AtomicU64,
     buckets: [AtomicU64; BUCKETS],
 }

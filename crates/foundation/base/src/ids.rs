@@ -84,8 +84,8 @@ impl ProducerId {
     /// The batch has no producer id: it is not idempotent.
     pub const NONE: Self = Self(-1);
 
-    /// Returns an id above all that were issued before `time`: the time in microseconds. No cluster issues a
-    /// million ids a second for long.
+    /// Returns an id above all that were issued before `time`, namely the time in microseconds. This works because no
+    /// cluster issues a million ids a second for long.
     #[must_use]
     pub const fn unused_at(time: WallTime) -> Self {
         Self(time.0.saturating_mul(1000))
@@ -152,7 +152,8 @@ impl DirectoryId {
     pub const UNASSIGNED: Self = Self(Uuid::ONE);
     /// The replica is in a directory that failed.
     pub const LOST: Self = Self(Uuid::from_u128(2));
-    /// The replica is intact, but its directory is full. Kafka treats it like any directory that is not online.
+    /// The replica is intact, but its directory is full. Kafka treats this id like that of any directory that is not
+    /// online.
     pub const FULL: Self = Self(Uuid::from_u128(99));
 }
 

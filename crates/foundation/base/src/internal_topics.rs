@@ -1,14 +1,16 @@
 //! The topics in which Kafka and the services keep their state, by their default names.
 
-/// How the topics begin that hold the schemas of the records which Connect writes as plain JSON.
+/// The prefix of the topics that hold the schemas of the records which Connect writes as plain JSON.
 pub const CONNECT_SCHEMAS_PREFIX: &str = "_ottla_connect_schemas";
 
-/// The topic of schemas that a cluster writes, by the CRC-32C of the cluster's id.
+/// Returns the name of the topic to which a cluster's Connect writes schemas. `checksum` is the CRC-32C of the
+/// cluster's id.
 pub fn connect_schemas_topic(checksum: u32) -> String {
     format!("{CONNECT_SCHEMAS_PREFIX}_{checksum:08x}")
 }
 
-/// Each name with what keeps its state there. A final `*` stands for any text.
+/// The names of the internal topics, each with the component that keeps its state there. A final `*` stands for any
+/// text.
 const TOPICS: [(&str, &str); 16] = [
     ("__cluster_metadata", "Kafka"),
     ("__consumer_offsets", "Kafka"),
@@ -28,7 +30,7 @@ const TOPICS: [(&str, &str); 16] = [
     ("_ottla_*", "Ottla"),
 ];
 
-/// Returns what keeps its state in a topic, or `None` for an ordinary topic.
+/// Returns the component that keeps its state in a topic, or `None` for an ordinary topic.
 pub fn owner(topic: &str) -> Option<&'static str> {
     let matches =
         |pattern: &str| pattern.strip_suffix('*').map_or(pattern == topic, |start| topic.starts_with(start));
@@ -45,17 +47,18 @@ pub fn is_query_topic(topic: &str) -> bool {
     topic.starts_with("_confluent-ksql-") && (topic.contains("query_") || topic.contains("transient_"))
 }
 
-/// Returns whether the name has the form of a Kafka Streams repartition topic. Its application deletes what it has read.
+/// Returns whether the name has the form of a Kafka Streams repartition topic. An application deletes the records that
+/// it has read from such a topic.
 pub fn is_repartition_topic(topic: &str) -> bool {
     let ends = ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
     let numbered = ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
-    let joins = |middle: &&str| {
+    let has_numbered_join_name = |middle: &&str| {
         let rest = topic.strip_suffix("-topic").and_then(|topic| topic.rsplit_once(middle));
         rest.is_some_and(|(before, number)| {
             !before.is_empty() && !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
         })
     };
-    ends.iter().any(|end| topic.ends_with(end)) || numbered.iter().any(joins)
+    ends.iter().any(|end| topic.ends_with(end)) || numbered.iter().any(has_numbered_join_name)
 }
 
 /// The key of the record with which Connect's workers sign their requests to each other.

@@ -1,7 +1,10 @@
 //! Basic types shared by all crates: ids, time, error codes and configs.
 //!
-//! This crate does no I/O, reads no clock and knows no protocol message. A type belongs here once three
-//! crates use it.
+//! This crate knows no protocol message, and apart from [`platform`] it does no I/O and reads no clock. A type belongs
+//! here once three crates use it.
+//!
+//! Read [`ids`], [`error_code`], [`time`] and [`sync`] first, because nearly every other crate uses them. [`config`]
+//! is the largest part. The other modules are small and independent of each other.
 
 pub mod config;
 pub mod error_code;

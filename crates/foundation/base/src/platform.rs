@@ -7,8 +7,8 @@ use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Whether this process avoids the interfaces that only Linux has. `OTTLA_PORTABLE=1` sets it on Linux, so that tests can
-/// run the code that macOS uses.
+/// Returns whether this process avoids the interfaces that only Linux has. `OTTLA_PORTABLE=1` makes this true on Linux
+/// too, so that tests can run the code that macOS uses.
 #[inline]
 pub fn is_portable() -> bool {
     static IS_SET: LazyLock<bool> = LazyLock::new(|| {
@@ -17,8 +17,8 @@ pub fn is_portable() -> bool {
     !cfg!(target_os = "linux") || *IS_SET
 }
 
-/// Call this before binding `address`. On macOS a bind succeeds although another process listens on the port with a more
-/// or a less specific address, and one of the two then takes the other's clients.
+/// Checks that no process listens on `address`, before it is bound. On macOS a bind succeeds although another process
+/// listens on the port with a more or a less specific address, and one of the two then takes the other's clients.
 ///
 /// # Errors
 /// `AddrInUse` if a process accepts connections there.

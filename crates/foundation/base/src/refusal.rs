@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::error_code::ErrorCode;
 
-/// An error to return to a client: a code and an optional message. It is part of a response, not an internal
+/// An error to return to a client: a code and an optional message. A refusal is part of a response, not an internal
 /// failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {

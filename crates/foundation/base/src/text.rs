@@ -9,9 +9,9 @@ pub use decoding::{InvalidText, LineCounter, decode, decode_as, decode_lossy, de
 
 /// Returns the name that is most similar to `word`, if any is close enough to suggest.
 pub fn nearest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let plain = |text: &str| text.trim().to_lowercase().replace(['_', '-', ' '], ".");
-    let word = plain(word);
-    let distance = |name: &'a str| (strsim::osa_distance(&word, &plain(name)), name);
+    let normalize = |text: &str| text.trim().to_lowercase().replace(['_', '-', ' '], ".");
+    let word = normalize(word);
+    let distance = |name: &'a str| (strsim::osa_distance(&word, &normalize(name)), name);
     let (distance, name) = names.into_iter().map(distance).min_by_key(|(distance, _)| *distance)?;
     (distance <= (word.chars().count() / 4).clamp(1, 3)).then_some(name)
 }
@@ -22,9 +22,11 @@ pub fn without_logins(mut message: String) -> String {
     while let Some(position) = message[from..].find("://") {
         let is_http = ["http", "https"].iter().any(|scheme| message[..from + position].ends_with(scheme));
         from += position + "://".len();
+
         let ends_authority = |letter: char| letter.is_whitespace() || matches!(letter, '/' | '?' | '#' | '"');
         let authority = message[from..].split(ends_authority).next().unwrap_or_default();
-        // Other schemes put the name of a container there.
+        // Schemes other than HTTP put the name of a container before the `@`, so there only `user:password` is
+        // removed.
         if let Some(at) = authority.rfind('@').filter(|at| is_http || authority[..*at].contains(':')) {
             message.replace_range(from..=from + at, "");
         }

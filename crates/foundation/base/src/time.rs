@@ -5,8 +5,8 @@
 use std::fmt;
 use std::time::Duration;
 
-/// Milliseconds since the Unix epoch, as in record timestamps. It may jump, so never measure a duration with
-/// it.
+/// Milliseconds since the Unix epoch, as in record timestamps. The wall clock may jump, so never measure a duration
+/// with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WallTime(pub i64);
 

@@ -93,6 +93,8 @@ impl FromStr for Uuid {
         if digits.len() != 22 {
             return Err(invalid());
         }
+
+        // The last character carries only 2 of the 128 bits.
         let mut value: u128 = 0;
         for (index, digit) in digits.iter().enumerate() {
             let bits = ALPHABET.iter().position(|c| c == digit).ok_or_else(invalid)? as u128;

@@ -40,6 +40,7 @@ pub fn check(name: &str, configs: &Properties) -> Result<(), ClientMetricsError>
     if let Some(name) = configs.keys().find(|name| CLIENT_METRICS.index(name).is_none()) {
         return Err(Request(format!("Unknown client metrics configuration: {name}")));
     }
+
     let values = CLIENT_METRICS.parse(configs).map_err(Config)?;
     let interval = value(&values, "interval.ms").and_then(Value::integer);
     if let Some(interval) = interval.filter(|interval| !INTERVAL_MS.contains(interval)) {
@@ -47,6 +48,7 @@ pub fn check(name: &str, configs: &Properties) -> Result<(), ClientMetricsError>
             "Invalid value {interval} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
         )));
     }
+
     match value(&values, "match") {
         Some(Value::List(patterns)) => match patterns.iter().find(|pattern| !is_pattern(pattern)) {
             Some(pattern) => {
@@ -71,15 +73,18 @@ fn is_pattern(text: &str) -> bool {
             SELECTORS.contains(&selector)
                 && !pattern.is_empty()
                 && !pattern.contains('=')
-                && is_closed(pattern)
+                && has_balanced_brackets(pattern)
         }
         None => false,
     }
 }
 
-/// Whether every bracket is closed.
-fn is_closed(pattern: &str) -> bool {
-    let (mut depth, mut in_class, mut characters) = (0_usize, false, pattern.chars());
+/// Returns whether a regular expression closes every bracket, and neither starts with a quantifier nor ends in a lone
+/// backslash.
+fn has_balanced_brackets(pattern: &str) -> bool {
+    let mut depth = 0_usize;
+    let mut in_class = false;
+    let mut characters = pattern.chars();
     while let Some(character) = characters.next() {
         match character {
             '\\' if characters.next().is_none() => return false,

@@ -1,6 +1,6 @@
 //! Config definitions, like Kafka's `ConfigDef`, and values validated against them.
 //!
-//! `codegen` emits the variant names of these enums.
+//! The crate `codegen` emits the variant names of these enums, so a variant must be renamed there too.
 
 use super::error::ConfigError;
 use super::properties::Properties;
@@ -26,32 +26,32 @@ pub struct Table {
 pub struct Definition {
     /// Kafka's name.
     pub name: &'static str,
-    /// Its section in the config reference.
+    /// The config's section in the config reference.
     pub section: &'static str,
-    /// Its type.
+    /// The type of the value.
     pub kind: Kind,
-    /// Its value when it is not set.
+    /// The value when the config is not set.
     pub default: Default,
-    /// Its validator.
+    /// The validator of the value.
     pub check: Check,
-    /// Its dynamic update mode. Applies only to the broker table.
+    /// The dynamic update mode. Applies only to the broker table.
     pub mode: Mode,
-    /// Whether it can be overridden per listener, with the prefix `listener.name.NAME.`.
+    /// Whether the config can be overridden per listener, with the prefix `listener.name.NAME.`.
     pub listener: bool,
-    /// Its documented importance.
+    /// The importance that Kafka documents.
     pub importance: Importance,
-    /// Whether it is internal, and so described only if it is set.
+    /// Whether the config is internal, and so described only if it is set.
     pub internal: bool,
-    /// Whether it is implemented. If not, its value is validated but has no effect.
+    /// Whether the config is implemented. If not, its value is validated but has no effect.
     pub built: bool,
     /// Whether only the startup value takes effect. A dynamic update is stored and described, but not
     /// applied.
     pub at_start: bool,
-    /// Its synonyms in the same table, in order of precedence. For most configs, only the config itself.
+    /// The config's synonyms in the same table, in order of precedence. For most configs, only the config itself.
     pub chain: &'static [&'static str],
     /// The broker configs that supply the default for a topic or group, in order of precedence.
     pub inherits: &'static [Inherited],
-    /// Its documentation.
+    /// The config's documentation.
     pub doc: &'static str,
 }
 
@@ -191,7 +191,7 @@ impl Definition {
     /// Parses and validates a value.
     ///
     /// # Errors
-    /// The value is invalid. The message matches Kafka's.
+    /// If the value is invalid. The message matches Kafka's.
     pub fn parse(&self, text: &str) -> Result<Value, ConfigError> {
         let shown = if self.sensitive() { "[hidden]" } else { text };
         let mut value =
@@ -244,7 +244,7 @@ impl Table {
         self.parse_with(|definition| properties.get(definition.name).cloned())
     }
 
-    /// As [`Table::parse`], with the text of each config from `text`.
+    /// Like [`Table::parse`], but calls `text` for the value of each config.
     ///
     /// # Errors
     /// The first error in table order, with Kafka's message.

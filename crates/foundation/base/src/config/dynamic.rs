@@ -84,14 +84,16 @@ pub fn check_values(proposed: &Properties, scope: Scope) -> Result<(), ConfigErr
         |name| RELOADED_PER_LISTENER.contains(&name),
         "These security configs can be dynamically updated only per-listener using the listener prefix",
     )?;
+
     proposed.iter().try_for_each(|(name, text)| check_value(name, text))?;
     if scope == Scope::AllBrokers {
         let sentence = "Cannot update these configs at default cluster level, broker id must be specified";
-        refuse(proposed, is_of_one_broker, sentence)?;
+        refuse(proposed, is_per_broker, sentence)?;
     }
     Ok(())
 }
 
+/// Fails with `sentence` and the offending names if any proposed config `is_refused`.
 fn refuse(
     proposed: &Properties,
     is_refused: impl Fn(&str) -> bool,
@@ -110,13 +112,15 @@ fn base_name(name: &str) -> &str {
     behind.map_or(name, |(_, base)| base)
 }
 
-fn is_of_one_broker(name: &str) -> bool {
+/// Returns whether a config can be set only for a single broker, and not as a cluster-wide default.
+fn is_per_broker(name: &str) -> bool {
     match BROKER.get(name) {
         Some(definition) => definition.mode == Mode::PerBroker,
         None => base_name(name) != name && !CLUSTER_PER_LISTENER.contains(&base_name(name)),
     }
 }
 
+/// Validates one value. Unknown names pass, and a class other than the default is refused because none can be loaded.
 fn check_value(name: &str, text: &str) -> Result<(), ConfigError> {
     let Some(definition) = BROKER.get(base_name(name)) else { return Ok(()) };
     let value = definition.parse(text)?;
@@ -132,6 +136,7 @@ fn check_value(name: &str, text: &str) -> Result<(), ConfigError> {
 /// Validates the configs in combination, and applies the checks of Kafka's reconfigurable components.
 fn check_together(now: &Layers, next: &Layers) -> Result<(), ConfigError> {
     check_overrides(proposed(next, OVERRIDES))?;
+
     let current = NodeConfig::parse(now.effective())?;
     let wanted = NodeConfig::parse(next.effective()).map_err(|error| match error {
         // As in Kafka, only errors that involve several configs get the prefix "requirement failed".
@@ -140,6 +145,7 @@ fn check_together(now: &Layers, next: &Layers) -> Result<(), ConfigError> {
         }
         error => error,
     })?;
+
     let (before, after) = (now.effective(), next.effective());
     POOLS.iter().try_for_each(|name| check_pool(name, &before, &after))?;
     check_cleaner_threads(&before, &after)?;
@@ -148,11 +154,12 @@ fn check_together(now: &Layers, next: &Layers) -> Result<(), ConfigError> {
     if after.get("metric.reporters").is_some_and(|classes| !classes.trim().is_empty())
         && after.get("metric.reporters") != before.get("metric.reporters")
     {
-        return Err(refused(
+        return Err(reconfiguration_error(
             "Validation of dynamic config update of Set(metric.reporters) failed with class class \
              kafka.server.DynamicMetricsReporters",
         ));
     }
+
     if current.listeners != wanted.listeners {
         let sentence = "listeners: a running broker cannot open or close listeners yet; set them in its \
                         server.properties and start it again";
@@ -161,6 +168,7 @@ fn check_together(now: &Layers, next: &Layers) -> Result<(), ConfigError> {
     Ok(())
 }
 
+/// Returns the dynamic value of a config, or the empty string if it has none.
 fn proposed<'a>(layers: &'a Layers, name: &str) -> &'a str {
     let set = [&layers.dynamic_broker, &layers.dynamic_default];
     set.into_iter().find_map(|layer| layer.get(name)).map_or("", String::as_str)
@@ -189,13 +197,14 @@ fn check_overrides(text: &str) -> Result<(), ConfigError> {
 }
 
 /// Formats an error as Kafka does, including the exception's class name.
-fn refused(sentence: &str) -> ConfigError {
+fn reconfiguration_error(sentence: &str) -> ConfigError {
     ConfigError::Rule(format!(
         "Invalid value org.apache.kafka.common.config.ConfigException: {sentence} for configuration Invalid dynamic \
          configuration"
     ))
 }
 
+/// Returns the value of an integer broker config in `properties`, or its default.
 fn number(name: &str, properties: &Properties) -> Option<i64> {
     let definition = BROKER.get(name)?;
     match properties.get(name) {
@@ -204,18 +213,20 @@ fn number(name: &str, properties: &Properties) -> Option<i64> {
     }
 }
 
+/// Checks that an update at most doubles or halves a thread pool.
 fn check_pool(name: &str, before: &Properties, after: &Properties) -> Result<(), ConfigError> {
     let (Some(current), Some(wanted)) = (number(name, before), number(name, after)) else { return Ok(()) };
-    let limit = match wanted {
+    let complaint = match wanted {
         wanted if wanted < current / 2 => "value should be at least half the current value",
         wanted if wanted > current * 2 => "value should not be greater than double the current value",
         _ => return Ok(()),
     };
-    Err(refused(&format!(
-        "Dynamic thread count update validation failed for {name}={wanted}, {limit} {current}"
+    Err(reconfiguration_error(&format!(
+        "Dynamic thread count update validation failed for {name}={wanted}, {complaint} {current}"
     )))
 }
 
+/// Checks that each cleaner thread has enough deduplication buffer, and that the threads at most double or halve.
 fn check_cleaner_threads(before: &Properties, after: &Properties) -> Result<(), ConfigError> {
     let name = "log.cleaner.threads";
     let threads = number(name, after).unwrap_or(1);
@@ -226,17 +237,19 @@ fn check_cleaner_threads(before: &Properties, after: &Properties) -> Result<(), 
             "requirement failed: log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.";
         return Err(ConfigError::Rule(sentence.into()));
     }
+
     match number(name, before).unwrap_or(1) {
-        current if threads < current / 2 => Err(refused(&format!(
+        current if threads < current / 2 => Err(reconfiguration_error(&format!(
             "Log cleaner threads cannot be reduced below half the current value {current}"
         ))),
-        current if threads > current * 2 => Err(refused(&format!(
+        current if threads > current * 2 => Err(reconfiguration_error(&format!(
             "Log cleaner threads cannot be increased to more than double the current value {current}"
         ))),
         _ => Ok(()),
     }
 }
 
+/// Checks that each changed connection limit is positive.
 fn check_connections(before: &Properties, after: &Properties) -> Result<(), ConfigError> {
     for (name, text) in after {
         let base = base_name(name);
@@ -245,7 +258,7 @@ fn check_connections(before: &Properties, after: &Properties) -> Result<(), Conf
         {
             let wanted = BROKER.get(base).and_then(|definition| definition.parse(text).ok()?.integer());
             if let Some(wanted) = wanted.filter(|wanted| *wanted <= 0) {
-                return Err(refused(&format!("Invalid {base} {wanted}")));
+                return Err(reconfiguration_error(&format!("Invalid {base} {wanted}")));
             }
         }
     }
@@ -254,27 +267,28 @@ fn check_connections(before: &Properties, after: &Properties) -> Result<(), Conf
 
 /// Checks that local retention does not exceed total retention.
 fn check_local_retention(after: &Properties) -> Result<(), ConfigError> {
-    const SAME: i64 = -2;
+    const SAME_AS_TOTAL: i64 = -2;
     let minutes = || number("log.retention.minutes", after).map(|minutes| minutes * 60_000);
     let hours = || number("log.retention.hours", after).map(|hours| hours * 3_600_000);
-    let whole_ms = number("log.retention.ms", after).or_else(minutes).or_else(hours);
+    let total_ms = number("log.retention.ms", after).or_else(minutes).or_else(hours);
+
     let pairs = [
-        ("log.local.retention.ms", "log.retention.ms", whole_ms),
+        ("log.local.retention.ms", "log.retention.ms", total_ms),
         ("log.local.retention.bytes", "log.retention.bytes", number("log.retention.bytes", after)),
     ];
-    for (name, whole_name, whole) in pairs {
-        let (Some(local), Some(whole)) = (number(name, after), whole.filter(|whole| *whole >= 0)) else {
+    for (name, total_name, total) in pairs {
+        let (Some(local), Some(total)) = (number(name, after), total.filter(|total| *total >= 0)) else {
             continue;
         };
         let why = match local {
-            SAME => continue,
-            -1 => format!("Value must not be -1 as {whole_name} value is set as {whole}."),
-            local if local > whole => {
-                format!("Value must not be more than {whole_name} property value: {whole}")
+            SAME_AS_TOTAL => continue,
+            -1 => format!("Value must not be -1 as {total_name} value is set as {total}."),
+            local if local > total => {
+                format!("Value must not be more than {total_name} property value: {total}")
             }
             _ => continue,
         };
-        return Err(refused(&format!("Invalid value {local} for configuration {name}: {why}")));
+        return Err(reconfiguration_error(&format!("Invalid value {local} for configuration {name}: {why}")));
     }
     Ok(())
 }

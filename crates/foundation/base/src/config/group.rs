@@ -16,7 +16,7 @@ const fn between(name: &'static str, least: &'static str, most: &'static str) ->
     Bounds { name, least: Some(least), most: Some(most) }
 }
 
-/// In Kafka's validation order.
+/// The bounded group configs, in Kafka's validation order.
 const BOUNDS: [Bounds; 13] = [
     between(
         "consumer.heartbeat.interval.ms",
@@ -110,17 +110,20 @@ impl OffsetReset {
         let duration = text.strip_prefix("by_duration:")?.to_ascii_uppercase().replace(',', ".");
         let duration = duration.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
         let (date, time) = duration.split_once('T').unwrap_or((duration, ""));
-        let sum = |mut text: &str, units: &[(char, f64)]| {
+
+        let sum_ms = |mut text: &str, units: &[(char, f64)]| {
             let mut ms = 0.0;
             for (unit, factor) in units {
                 let Some((number, rest)) = text.split_once(*unit) else { continue };
-                number.chars().all(|c| c.is_ascii_digit() || (c == '.' && *unit == 'S')).then_some(())?;
+                if !number.chars().all(|c| c.is_ascii_digit() || (c == '.' && *unit == 'S')) {
+                    return None;
+                }
                 ms += number.parse::<f64>().ok()? * factor;
                 text = rest;
             }
             text.is_empty().then_some(ms)
         };
-        let ms = sum(date, &[('D', 864e5)])? + sum(time, &[('H', 36e5), ('M', 6e4), ('S', 1e3)])?;
+        let ms = sum_ms(date, &[('D', 864e5)])? + sum_ms(time, &[('H', 36e5), ('M', 6e4), ('S', 1e3)])?;
         Some(Self::ByDuration(ms as i64))
     }
 }
@@ -128,7 +131,7 @@ impl OffsetReset {
 /// Checks the name of a group's dead-letter topic against `errors.deadletterqueue.topic.name.prefix`.
 ///
 /// # Errors
-/// The name is reserved or lacks the prefix.
+/// If the name is reserved or lacks the prefix.
 pub fn check_dead_letter_topic(name: &str, prefix: &str) -> Result<(), ConfigError> {
     let invalid = |why: String| Err(ConfigError::invalid("errors.deadletterqueue.topic.name", name, why));
     if name.starts_with("__") {
@@ -148,12 +151,13 @@ pub fn check(overrides: &Properties, layers: &Layers) -> Result<(), ConfigError>
     if let Some(name) = overrides.keys().find(|name| GROUP.index(name).is_none()) {
         return Err(ConfigError::Unknown { table: "group", name: name.clone() });
     }
+
     let broker = layers.effective();
     let values = GROUP.parse_with(|definition| {
         let own = overrides.get(definition.name).cloned();
         own.or_else(|| layers.inherited(definition).map(|(_, text)| text))
     })?;
-    let own = |name: &str| GROUP.index(name).and_then(|index| values.at(index).integer());
+    let group_value = |name: &str| GROUP.index(name).and_then(|index| values.at(index).integer());
     let bound = |name: Option<&str>| {
         let definition = BROKER.get(name?)?;
         match broker.get(definition.name) {
@@ -161,26 +165,30 @@ pub fn check(overrides: &Properties, layers: &Layers) -> Result<(), ConfigError>
             None => definition.default_value()?.integer(),
         }
     };
+
+    // Each config must lie within the bounds that the broker's configs set.
     for Bounds { name, least, most } in BOUNDS {
         let refuse = |how: &str, bound: Option<&str>| {
             let bound = bound.unwrap_or_default();
             Err(ConfigError::Rule(format!("{name} must be {how} than or equal to {bound}")))
         };
-        if bound(least).is_some_and(|least| own(name) < Some(least)) {
+        if bound(least).is_some_and(|least| group_value(name) < Some(least)) {
             return refuse("greater", least);
         }
-        if bound(most).is_some_and(|most| own(name) > Some(most)) {
+        if bound(most).is_some_and(|most| group_value(name) > Some(most)) {
             return refuse("less", most);
         }
     }
+
     if let Some(text) = overrides.get(OFFSET_RESET).filter(|text| OffsetReset::parse(text.trim()).is_none()) {
         let why = "expected a duration in days, hours, minutes and seconds, such as P1DT12H";
         return Err(ConfigError::invalid(OFFSET_RESET, text, why));
     }
+
     for kind in ["consumer", "share", "streams"] {
         let (session, heartbeat) =
             (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
-        if own(&session) <= own(&heartbeat) {
+        if group_value(&session) <= group_value(&heartbeat) {
             return Err(ConfigError::Rule(format!("{session} must be greater than {heartbeat}")));
         }
     }

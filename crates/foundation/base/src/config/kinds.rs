@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::value::{Field, Value};
 
-/// `cleanup.policy`: what is done with old segments. Both, one or neither.
+/// `cleanup.policy`: what is done with old segments. A topic can have both policies, one or neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// Keep the last record of every key.

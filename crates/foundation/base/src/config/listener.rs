@@ -19,7 +19,7 @@ pub struct Listener {
     pub host: Option<String>,
     /// The port; 0 lets the system choose one.
     pub port: u16,
-    /// Its security protocol.
+    /// The listener's security protocol.
     pub security_protocol: SecurityProtocol,
 }
 
@@ -49,7 +49,7 @@ impl SecurityProtocol {
     /// All security protocols.
     pub const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
 
-    /// Kafka's name for it.
+    /// Returns Kafka's name for the protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",
@@ -103,7 +103,7 @@ pub struct HostPort {
 pub struct Voter {
     /// The voter's node id.
     pub id: NodeId,
-    /// The address of its controller listener.
+    /// The address of the voter's controller listener.
     pub address: HostPort,
 }
 
@@ -147,7 +147,7 @@ impl ProtocolMap {
 /// if one is IPv4 and the other IPv6.
 ///
 /// # Errors
-/// An entry is invalid. The message matches Kafka's.
+/// If an entry is invalid. The message matches Kafka's.
 pub fn listeners(
     entries: &[String],
     protocols: &ProtocolMap,
@@ -156,10 +156,12 @@ pub fn listeners(
     let all = entries.join(", ");
     let refuse =
         |why: String| ConfigError::Rule(format!("Error creating broker listeners from '[{all}]': {why}"));
+
     let mut listeners: Vec<Listener> = Vec::with_capacity(entries.len());
     for entry in entries {
         listeners.push(listener(entry, protocols).map_err(refuse)?);
     }
+
     for (index, listener) in listeners.iter().enumerate() {
         if listeners[..index].iter().any(|other| other.name == listener.name) {
             return Err(refuse(format!("Each listener must have a different name, listeners: [{all}]")));
@@ -171,33 +173,39 @@ pub fn listeners(
     Ok(listeners)
 }
 
+/// Parses one `NAME://HOST:PORT` entry.
 fn listener(entry: &str, protocols: &ProtocolMap) -> Result<Listener, String> {
     let fail = || format!("Unable to parse {entry} to a broker endpoint");
     let (name, address) = entry.rsplit_once("://").ok_or_else(fail)?;
     let (host, port) = address.rsplit_once(':').ok_or_else(fail)?;
+
     let host = host.strip_prefix('[').unwrap_or(host);
     let host = host.strip_suffix(']').unwrap_or(host);
     if !host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-%._:".contains(&byte)) {
         return Err(fail());
     }
+
     let port: i64 = port.parse().map_err(|_| fail())?;
     let port = u16::try_from(port)
         .map_err(|_| format!("{entry} has port {port}, which is not within 0 and 65535"))?;
+
     let name = name.to_uppercase();
     let security_protocol =
         protocols.get(&name).ok_or_else(|| format!("No security protocol defined for listener {name}"))?;
     Ok(Listener { name, host: (!host.is_empty()).then(|| host.to_owned()), port, security_protocol })
 }
 
-/// A port may serve two listeners when one has an IPv4 and the other an IPv6 address.
+/// Checks that listeners have distinct ports. A port may serve two listeners if one has an IPv4 and the other an IPv6
+/// address. `all` is the list for the error message.
 fn check_ports(listeners: &[Listener], all: &str) -> Result<(), String> {
     let v4 =
         |listener: &Listener| listener.host.as_ref().is_some_and(|host| host.parse::<Ipv4Addr>().is_ok());
     let v6 =
         |listener: &Listener| listener.host.as_ref().is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
+
     for listener in listeners.iter().filter(|listener| listener.port != 0) {
         let same: Vec<&Listener> = listeners.iter().filter(|other| other.port == listener.port).collect();
-        let addresses: Vec<&Listener> = same.iter().copied().filter(|one| v4(one) || v6(one)).collect();
+        let addresses: Vec<&Listener> = same.iter().copied().filter(|other| v4(other) || v6(other)).collect();
         let why = match addresses.as_slice() {
             _ if same.len() == 1 => continue,
             [a, b] if same.len() == 2 && v4(a) != v4(b) => continue,
@@ -218,7 +226,7 @@ fn check_ports(listeners: &[Listener], all: &str) -> Result<(), String> {
 /// Reads an entry of `controller.quorum.bootstrap.servers`.
 ///
 /// # Errors
-/// The entry is invalid. The message matches Kafka's.
+/// If the entry is invalid. The message matches Kafka's.
 pub fn host_port(entry: &str) -> Result<HostPort, ConfigError> {
     split_host_port(entry).ok_or_else(|| {
         ConfigError::Rule(format!(
@@ -231,7 +239,7 @@ pub fn host_port(entry: &str) -> Result<HostPort, ConfigError> {
 /// Reads an entry of `controller.quorum.voters`.
 ///
 /// # Errors
-/// The entry is invalid. The message matches Kafka's.
+/// If the entry is invalid. The message matches Kafka's.
 pub fn voter(entry: &str) -> Result<Voter, ConfigError> {
     const FORM: &str = "Each entry should be in the form `{id}@{host}:{port}`.";
     let rule = |sentence: String| Err(ConfigError::Rule(sentence));

@@ -71,15 +71,18 @@ impl NodeConfig {
     /// # Errors
     /// The first error. Its message names the config and its value.
     pub fn parse(mut properties: Properties) -> Result<Self, ConfigError> {
-        unite_ids(&mut properties)?;
+        sync_node_and_broker_id(&mut properties)?;
         let values = BROKER.parse(&properties)?;
         let broker = BrokerConfig::of(&values);
         let roles = Roles {
             broker: broker.process_roles.iter().any(|role| role == "broker"),
             controller: broker.process_roles.iter().any(|role| role == "controller"),
         };
+
         let protocols = effective_protocols(&broker, &properties)?;
         let listeners = listener::listeners(&broker.listeners, &protocols, true)?;
+
+        // Advertised listeners are kept apart by whom they serve: controllers or brokers.
         let advertised = broker.advertised_listeners.as_ref();
         let advertised =
             advertised.map(|entries| listener::listeners(entries, &protocols, false)).transpose()?;
@@ -93,6 +96,7 @@ impl NodeConfig {
                 (controllers, Some(brokers))
             }
         };
+
         let log_dirs = broker.log_dirs.clone().unwrap_or_else(|| broker.log_dir.clone());
         let metadata_log_dir = broker.metadata_log_dir.clone().filter(|dir| !dir.is_empty());
         let node = Self {
@@ -104,21 +108,26 @@ impl NodeConfig {
             host_name: "localhost".to_owned(),
             inter_broker_listener: rules::inter_broker_listener(&broker, &properties, &protocols)?,
             controller_listener_names,
-            voters: each(&broker.controller_quorum_voters, listener::voter)?,
-            bootstrap_servers: each(&broker.controller_quorum_bootstrap_servers, listener::host_port)?,
+            voters: parse_entries(&broker.controller_quorum_voters, listener::voter)?,
+            bootstrap_servers: parse_entries(
+                &broker.controller_quorum_bootstrap_servers,
+                listener::host_port,
+            )?,
             metadata_log_dir: metadata_log_dir.unwrap_or_else(|| log_dirs[0].clone()),
             log_dirs,
             connections_per_ip_overrides: connection_overrides(&broker.max_connections_per_ip_overrides)?,
             layers: Layers::of_static(properties),
             broker,
         };
+
         rules::check(&node, &values, &protocols)?;
+        // The broker's defaults must also make a valid topic config.
         node.layers.topic_config(&Properties::new())?;
         Ok(node)
     }
 
-    /// Adds single-node defaults if `process.roles` is not set. Also returns a notice if ZooKeeper-era
-    /// settings were replaced.
+    /// Adds single-node defaults if `process.roles` is not set. Also returns a notice if ZooKeeper-era settings were
+    /// replaced.
     pub fn complete(mut given: Properties) -> (Properties, Option<String>) {
         if given.contains_key("process.roles") {
             return (given, None);
@@ -130,10 +139,12 @@ impl NodeConfig {
     /// Returns the defaults of a local single node with both roles and data in `log_dir`, overridden by
     /// `given`. If `given` has only client listeners, the default controller listener is kept.
     pub fn without_file(log_dir: &str, mut given: Properties) -> Properties {
+        // The controller listens on 9093, unless a client listener already has that port.
         let listeners = given.get("listeners").map(|listeners| listeners.to_uppercase()).unwrap_or_default();
-        let taken = !listeners.contains("CONTROLLER:") && listeners.contains(":9093");
-        let address = if taken { "127.0.0.1:9094" } else { "127.0.0.1:9093" };
+        let is_port_taken = !listeners.contains("CONTROLLER:") && listeners.contains(":9093");
+        let address = if is_port_taken { "127.0.0.1:9094" } else { "127.0.0.1:9093" };
         let controller = format!("CONTROLLER://{address}");
+
         complete_secured_listeners(&listeners, &mut given);
         for (name, entry) in
             [("listeners", controller.as_str()), ("listener.security.protocol.map", "CONTROLLER:PLAINTEXT")]
@@ -144,6 +155,7 @@ impl NodeConfig {
                 *entries = format!("{entries},{entry}");
             }
         }
+
         // `broker.id` and `log.dir` also set their synonyms, `node.id` and `log.dirs`.
         let id = given.get("broker.id").map_or("1", |id| id).to_owned();
         let log_dir = given.get("log.dir").map_or(log_dir, |dir| dir).to_owned();
@@ -181,26 +193,30 @@ impl NodeConfig {
     /// Returns the advertised controller listeners, each with a host. The one that brokers connect to is
     /// first.
     pub fn controllers_as_told(&self) -> Vec<Listener> {
-        let told = |name: &String| {
+        let advertised_listener = |name: &String| {
             let own = self.controller_listeners().find(|listener| listener.name == *name)?;
             let advertised = self.advertised_controllers.iter().find(|listener| listener.name == *name);
             let listener = advertised.unwrap_or(own);
             let host = Some(listener.named_host().unwrap_or(&self.host_name).to_owned());
             Some(Listener { host, ..listener.clone() })
         };
-        self.controller_listener_names.iter().filter_map(told).collect()
+        self.controller_listener_names.iter().filter_map(advertised_listener).collect()
     }
 
     /// Returns whether [`NodeConfig::host_name`] is advertised to other nodes.
     pub fn needs_host_name(&self) -> bool {
         self.listeners.iter().any(|own| {
-            let mut advertised =
+            let mut all_advertised =
                 self.advertised_listeners.iter().flatten().chain(&self.advertised_controllers);
-            advertised.find(|told| told.name == own.name).unwrap_or(own).named_host().is_none()
+            all_advertised
+                .find(|advertised| advertised.name == own.name)
+                .unwrap_or(own)
+                .named_host()
+                .is_none()
         })
     }
 
-    /// The security protocol of a listener, which may be one of other nodes.
+    /// Returns the security protocol of a listener name, which need not be one of this node's listeners.
     pub fn protocol_of(&self, listener: &str) -> Option<super::SecurityProtocol> {
         effective_protocols(&self.broker, &self.layers.static_broker).ok()?.get(listener)
     }
@@ -210,7 +226,7 @@ impl NodeConfig {
         self.controller_listener_names.iter().any(|other| other == name)
     }
 
-    /// Returns startup warnings for names that are unknown to Kafka 4.3 and for quoted values.
+    /// Returns startup warnings for names that are unknown to Kafka and for quoted values.
     pub fn warnings(&self) -> Vec<String> {
         let given = &self.layers.static_broker;
         let quoted = given
@@ -224,6 +240,8 @@ impl NodeConfig {
             };
             format!("{name}={value}: the quotes are part of the value")
         });
+
+        // The settings of tiered storage have their own parser, which warns about them.
         let prefixes = [
             &self.broker.remote_log_storage_manager_impl_prefix,
             &self.broker.remote_log_metadata_manager_impl_prefix,
@@ -240,7 +258,7 @@ impl NodeConfig {
 }
 
 /// Makes `broker.id` and its newer name `node.id` default to each other.
-fn unite_ids(properties: &mut Properties) -> Result<(), ConfigError> {
+fn sync_node_and_broker_id(properties: &mut Properties) -> Result<(), ConfigError> {
     match (properties.get("node.id").cloned(), properties.get("broker.id").cloned()) {
         (Some(node), Some(broker)) if trim(&node) != trim(&broker) => {
             return Err(ConfigError::Rule("You must set `node.id` to the same value as `broker.id`.".into()));
@@ -252,8 +270,8 @@ fn unite_ids(properties: &mut Properties) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Adds what a single node needs if its `listeners`, in upper case, are not the usual PLAINTEXT one. It has no other node
-/// to talk to, so the user should not have to configure that.
+/// Adds the settings that a single node needs if its `listeners` (in upper case) are not the usual PLAINTEXT one. Such
+/// a node has no other node to talk to, so the user should not have to configure inter-broker traffic.
 fn complete_secured_listeners(listeners: &str, given: &mut Properties) {
     const PROTOCOL_MAP: &str = "listener.security.protocol.map";
     const INTER_BROKER: [&str; 2] = ["inter.broker.listener.name", "security.inter.broker.protocol"];
@@ -262,14 +280,19 @@ fn complete_secured_listeners(listeners: &str, given: &mut Properties) {
     if names.contains(&"CONTROLLER") || given.contains_key("controller.listener.names") {
         return;
     }
+
+    // Listeners that are named after a security protocol use that protocol.
     if names.iter().any(|name| SECURED_PROTOCOLS.contains(name)) && !given.contains_key(PROTOCOL_MAP) {
         let by_own_name = SECURED_PROTOCOLS.iter().chain(&["PLAINTEXT"]).map(|name| format!("{name}:{name}"));
         given.insert(PROTOCOL_MAP.to_owned(), by_own_name.collect::<Vec<_>>().join(","));
     }
+
+    // Without a PLAINTEXT listener, the first listener and its first SASL mechanism serve inter-broker traffic.
     let Some(first) = names.first() else { return };
     if names.contains(&"PLAINTEXT") || INTER_BROKER.iter().any(|name| given.contains_key(*name)) {
         return;
     }
+
     given.insert(INTER_BROKER[0].to_owned(), (*first).to_owned());
     let of_listener = format!("listener.name.{}.sasl.enabled.mechanisms", first.to_lowercase());
     let mechanisms = given.get(&of_listener).or(given.get("sasl.enabled.mechanisms"));
@@ -298,7 +321,7 @@ fn effective_protocols(broker: &BrokerConfig, properties: &Properties) -> Result
 /// Reads `max.connections.per.ip.overrides`: host or address, and its limit.
 ///
 /// # Errors
-/// An entry is not `HOST:CONNECTIONS`.
+/// If an entry is not `HOST:CONNECTIONS`.
 pub fn connection_overrides(text: &str) -> Result<Vec<(String, i32)>, ConfigError> {
     let entry = |entry: &str| {
         let (host, limit) = entry.rsplit_once(':')?;
@@ -315,7 +338,10 @@ pub fn connection_overrides(text: &str) -> Result<Vec<(String, i32)>, ConfigErro
         .collect()
 }
 
-fn each<T>(entries: &[String], read: impl Fn(&str) -> Result<T, ConfigError>) -> Result<Vec<T>, ConfigError> {
+fn parse_entries<T>(
+    entries: &[String],
+    read: impl Fn(&str) -> Result<T, ConfigError>,
+) -> Result<Vec<T>, ConfigError> {
     entries.iter().map(|entry| read(entry)).collect()
 }
 

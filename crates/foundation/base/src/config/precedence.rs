@@ -54,7 +54,7 @@ pub struct Layers {
 pub struct CreatedConfig {
     /// The config.
     pub name: &'static str,
-    /// Its unparsed value; `None` if it is unset or sensitive.
+    /// The unparsed value; `None` if it is unset or sensitive.
     pub value: Option<String>,
     /// The source of the value.
     pub source: ConfigSource,
@@ -67,19 +67,19 @@ pub struct CreatedConfig {
 pub struct DescribedConfig {
     /// The config.
     pub name: String,
-    /// Its normalized value; `None` if it is unset or sensitive.
+    /// The normalized value; `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Whether it cannot be updated dynamically.
+    /// Whether the config cannot be updated dynamically.
     pub read_only: bool,
     /// Where the value came from.
     pub source: ConfigSource,
     /// Whether the value is sensitive.
     pub sensitive: bool,
-    /// Its value in each layer, in order of precedence.
+    /// The config's value in each layer, in order of precedence.
     pub synonyms: Vec<Synonym>,
-    /// Its type; `None` for an unknown config.
+    /// The config's type; `None` for an unknown config.
     pub kind: Option<Kind>,
-    /// Its documentation.
+    /// The config's documentation.
     pub documentation: Option<&'static str>,
 }
 
@@ -88,7 +88,7 @@ pub struct DescribedConfig {
 pub struct Synonym {
     /// The name set in that layer, which may be a synonym.
     pub name: String,
-    /// Its unparsed value; `None` if it is sensitive.
+    /// The unparsed value; `None` if it is sensitive.
     pub value: Option<String>,
     /// The layer.
     pub source: ConfigSource,
@@ -108,7 +108,7 @@ impl Layers {
     /// Returns the effective broker config.
     ///
     /// # Errors
-    /// A value is invalid.
+    /// If a value is invalid.
     pub fn broker_config(&self) -> Result<BrokerConfig, ConfigError> {
         Ok(BrokerConfig::of(&BROKER.parse(&self.effective())?))
     }
@@ -116,7 +116,7 @@ impl Layers {
     /// Returns the effective config of a topic with these overrides.
     ///
     /// # Errors
-    /// A value is invalid.
+    /// If a value is invalid.
     pub fn topic_config(&self, overrides: &Properties) -> Result<TopicConfig, ConfigError> {
         Ok(TopicConfig::of(&self.topic_values(overrides)?))
     }
@@ -124,7 +124,7 @@ impl Layers {
     /// Returns the effective config of a group with these overrides.
     ///
     /// # Errors
-    /// A value is invalid.
+    /// If a value is invalid.
     pub fn group_config(&self, overrides: &Properties) -> Result<GroupConfig, ConfigError> {
         Ok(GroupConfig::of(&self.inheriting(&GROUP, overrides)?))
     }
@@ -133,10 +133,11 @@ impl Layers {
         self.inheriting(&TOPIC, overrides)
     }
 
+    /// Parses a table's configs from `overrides`, and takes the others from the broker's layers or their defaults.
     fn inheriting(&self, table: &'static Table, overrides: &Properties) -> Result<Values, ConfigError> {
         table.parse_with(|definition| match overrides.get(definition.name) {
             Some(text) => Some(text.clone()),
-            None => self.inherited(definition).map(|(_, text)| understood(definition, text)),
+            None => self.inherited(definition).map(|(_, text)| normalize_retention(definition, text)),
         })
     }
 
@@ -153,6 +154,7 @@ impl Layers {
             let sensitive = definition.sensitive();
             CreatedConfig { name: definition.name, value: value.filter(|_| !sensitive), source, sensitive }
         };
+
         by_name(&TOPIC)
             .filter(|definition| !definition.internal || overrides.contains_key(definition.name))
             .map(entry)
@@ -184,6 +186,7 @@ impl Layers {
         let describe = |definition: &'static Definition| {
             let own = overrides.get(definition.name);
             let text = own.cloned().or_else(|| self.inherited(definition).map(|(_, text)| text));
+
             let mut synonyms = Vec::new();
             if let Some(text) = own {
                 let value = shown(Some(definition), Some(text));
@@ -200,6 +203,7 @@ impl Layers {
             }
             described(definition.name, Some(definition), text.as_ref(), false, synonyms)
         };
+
         by_name(table)
             .filter(|definition| !definition.internal || overrides.contains_key(definition.name))
             .map(describe)
@@ -215,6 +219,7 @@ impl Layers {
         );
         names.sort_unstable();
         names.dedup();
+
         names
             .into_iter()
             .map(|name| described_broker(name, effective.get(name), self.synonyms(name)))
@@ -243,6 +248,7 @@ impl Layers {
         None
     }
 
+    /// Returns the layers in order of precedence.
     fn layers(&self) -> [(&Properties, ConfigSource); 3] {
         [
             (&self.dynamic_broker, ConfigSource::DynamicBroker),
@@ -254,22 +260,25 @@ impl Layers {
     /// Returns the values of a broker config and its synonyms in all layers. The list starts at the first
     /// entry for the config itself; synonyms before it are omitted.
     fn synonyms(&self, name: &str) -> Vec<Synonym> {
-        let family = family(name);
+        let synonym_names = synonym_names(name);
         let mut synonyms = Vec::new();
         for (layer, source) in self.layers() {
-            for member in &family {
+            for member in &synonym_names {
                 if let Some(text) = layer.get(*member) {
-                    let value = shown_raw(definition_behind(member), text);
+                    let value = shown_raw(definition_ignoring_listener(member), text);
                     synonyms.push(Synonym { name: (*member).to_owned(), value, source });
                 }
             }
         }
-        for member in &family {
+
+        // The defaults come last.
+        for member in &synonym_names {
             if let Some(Default::Text(text)) = BROKER.get(member).map(|definition| definition.default) {
                 let value = shown_raw(BROKER.get(member), text);
                 synonyms.push(Synonym { name: (*member).to_owned(), value, source: ConfigSource::Default });
             }
         }
+
         let first = synonyms.iter().position(|synonym| synonym.name == name);
         synonyms.drain(..first.unwrap_or(synonyms.len()));
         synonyms
@@ -279,7 +288,7 @@ impl Layers {
     /// listener name.
     pub fn of_listeners(&self, config: &str) -> Vec<(String, i64)> {
         let effective = self.effective();
-        let set = effective.iter().filter(|(name, _)| behind_listener(name) == Some(config));
+        let set = effective.iter().filter(|(name, _)| strip_listener_prefix(name) == Some(config));
         set.filter_map(|(name, text)| {
             let listener = name.strip_prefix("listener.name.")?.split('.').next()?;
             Some((listener.to_uppercase(), BROKER.get(config)?.parse(text).ok()?.integer()?))
@@ -294,7 +303,9 @@ impl Layers {
         for layer in [&self.dynamic_default, &self.dynamic_broker] {
             for (name, text) in layer {
                 if let Some(definition) = BROKER.get(name) {
-                    definition.chain.iter().for_each(|member| drop(effective.remove(*member)));
+                    for synonym in definition.chain {
+                        effective.remove(*synonym);
+                    }
                 }
                 effective.insert(name.clone(), text.clone());
             }
@@ -304,7 +315,7 @@ impl Layers {
 }
 
 /// Normalizes an inherited retention: any negative broker value means unlimited, but a topic's must be -1.
-fn understood(definition: &Definition, inherited: String) -> String {
+fn normalize_retention(definition: &Definition, inherited: String) -> String {
     let negative = trim(&inherited).parse::<i64>().is_ok_and(|number| number < 0);
     if definition.name == "retention.ms" && negative { "-1".to_owned() } else { inherited }
 }
@@ -314,22 +325,22 @@ fn by_name(table: &'static Table) -> impl Iterator<Item = &'static Definition> {
 }
 
 /// Returns a config's synonyms: its chain, or for `listener.name.NAME.x` that name and `x`.
-fn family(name: &str) -> Vec<&str> {
+fn synonym_names(name: &str) -> Vec<&str> {
     match BROKER.get(name) {
         Some(definition) => definition.chain.to_vec(),
-        None => std::iter::once(name).chain(behind_listener(name)).collect(),
+        None => std::iter::once(name).chain(strip_listener_prefix(name)).collect(),
     }
 }
 
 /// Strips the `listener.name.NAME.` prefix, or returns `None` if there is none.
-fn behind_listener(name: &str) -> Option<&str> {
+fn strip_listener_prefix(name: &str) -> Option<&str> {
     let (_, config) = name.strip_prefix("listener.name.")?.split_once('.')?;
     Some(config)
 }
 
 /// Returns the definition of a broker config, with or without a listener prefix.
-fn definition_behind(name: &str) -> Option<&'static Definition> {
-    BROKER.get(name).or_else(|| BROKER.get(behind_listener(name)?))
+fn definition_ignoring_listener(name: &str) -> Option<&'static Definition> {
+    BROKER.get(name).or_else(|| BROKER.get(strip_listener_prefix(name)?))
 }
 
 fn described_broker(name: &str, text: Option<&String>, synonyms: Vec<Synonym>) -> DescribedConfig {
@@ -337,7 +348,7 @@ fn described_broker(name: &str, text: Option<&String>, synonyms: Vec<Synonym>) -
     let read_only = exact.is_none_or(|definition| definition.mode == super::definition::Mode::Static);
     DescribedConfig {
         documentation: exact.map(|definition| definition.doc),
-        ..described(name, definition_behind(name), text, read_only, synonyms)
+        ..described(name, definition_ignoring_listener(name), text, read_only, synonyms)
     }
 }
 

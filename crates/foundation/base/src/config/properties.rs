@@ -24,7 +24,7 @@ pub type Properties = BTreeMap<String, String>;
 /// Decodes and parses a properties file.
 ///
 /// # Errors
-/// An escape sequence is malformed, or the file is not in the encoding that its byte-order mark states.
+/// If an escape sequence is malformed, or the file is not in the encoding that its byte-order mark states.
 pub fn read(file: &[u8]) -> Result<Properties, ConfigError> {
     let text = decode_or_latin1(file).map_err(|error| ConfigError::Syntax {
         line: error.line,
@@ -36,7 +36,7 @@ pub fn read(file: &[u8]) -> Result<Properties, ConfigError> {
 /// Reads the text of a properties file.
 ///
 /// # Errors
-/// An escape sequence is malformed.
+/// If an escape sequence is malformed.
 pub fn parse(text: &str) -> Result<Properties, ConfigError> {
     let mut properties = Properties::new();
     let text = text.replace("\r\n", "\n");
@@ -46,6 +46,7 @@ pub fn parse(text: &str) -> Result<Properties, ConfigError> {
         if logical.is_empty() || logical.starts_with(['#', '!']) {
             continue;
         }
+
         while ends_in_continuation(&logical) {
             logical.pop();
             match lines.next() {
@@ -53,13 +54,15 @@ pub fn parse(text: &str) -> Result<Properties, ConfigError> {
                 None => break,
             }
         }
+
         let (key, value) = pair(&logical).map_err(|why| ConfigError::Syntax { line: number, why })?;
         properties.insert(key, value);
     }
     Ok(properties)
 }
 
-/// Writes one line per pair, in ASCII, so that Java reads the same values. Keys need no escapes.
+/// Writes one line per pair, in ASCII, so that Java reads the same values. Keys are written as they are, so they must
+/// not need escapes.
 pub fn write<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let escape = |(at, unit): (usize, u16)| match u8::try_from(unit) {
         Ok(b'\\') => r"\\".to_owned(),
@@ -85,7 +88,8 @@ pub fn parse_override(argument: &str) -> Result<(String, String), ConfigError> {
     }
 }
 
-/// Unlike Java, also treats the no-break space as whitespace. It appears in text copied from web pages.
+/// Returns whether `c` is whitespace. Unlike in Java this includes the no-break space, which appears in text copied
+/// from web pages.
 fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\u{c}' | '\u{a0}')
 }
@@ -94,16 +98,20 @@ fn ends_in_continuation(line: &str) -> bool {
     line.bytes().rev().take_while(|&byte| byte == b'\\').count() % 2 == 1
 }
 
+/// Splits a logical line into its unescaped key and value.
 fn pair(line: &str) -> Result<(String, String), String> {
     let mut rest = line.chars().peekable();
     let mut key = String::new();
     while let Some(c) = rest.next_if(|&c| !is_blank(c) && c != '=' && c != ':') {
         key.push(unescape(c, &mut rest)?);
     }
+
+    // The separator is whitespace, with at most one `=` or `:` in it.
     while rest.next_if(|&c| is_blank(c)).is_some() {}
     if rest.next_if(|&c| c == '=' || c == ':').is_some() {
         while rest.next_if(|&c| is_blank(c)).is_some() {}
     }
+
     let mut value = String::new();
     while let Some(c) = rest.next() {
         value.push(unescape(c, &mut rest)?);
@@ -133,6 +141,7 @@ fn unicode(rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     if !(0xd800..0xdc00).contains(&high) {
         return char::from_u32(high).ok_or_else(|| format!("\\u{high:04x} is half a character"));
     }
+
     let half = || format!("\\u{high:04x} is half a character");
     if rest.next() != Some('\\') || rest.next() != Some('u') {
         return Err(half());
@@ -144,6 +153,7 @@ fn unicode(rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     char::from_u32(0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00)).ok_or_else(half)
 }
 
+/// Parses four hexadecimal digits as one UTF-16 code unit.
 fn unit(rest: &mut Peekable<Chars<'_>>) -> Result<u32, String> {
     let mut unit = 0;
     for _ in 0..4 {

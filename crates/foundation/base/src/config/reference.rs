@@ -28,10 +28,14 @@ pub fn page() -> String {
     for (title, table) in TABLES {
         let _ = write!(page, "\n## {title}\n");
         let mut section = "";
+
         // Ottla's configs are internal only so that `DescribeConfigs` lists what Kafka lists.
-        for definition in table.definitions.iter().filter(|one| {
-            !one.internal || one.name.starts_with("ottla.") || one.name.starts_with("confluent.")
-        }) {
+        let is_listed = |definition: &&Definition| {
+            !definition.internal
+                || definition.name.starts_with("ottla.")
+                || definition.name.starts_with("confluent.")
+        };
+        for definition in table.definitions.iter().filter(is_listed) {
             if section != definition.section {
                 section = definition.section;
                 let running = if table.name == "broker" { " While running |" } else { "" };
@@ -55,6 +59,7 @@ const TABLES: [(&str, &Table); 4] = [
     ("Client metrics subscription", &CLIENT_METRICS),
 ];
 
+/// Appends one config's table row to the page.
 fn row(page: &mut String, table: &Table, definition: &Definition) {
     let mark = if definition.built { "" } else { " \u{25cb}" };
     let default = match definition.default {
@@ -67,6 +72,7 @@ fn row(page: &mut String, table: &Table, definition: &Definition) {
         ("broker", mode) => format!(" {} |", running(mode, definition)),
         _ => String::new(),
     };
+
     let _ = writeln!(
         page,
         "| `{}`{mark} | {} | {default} | {} |{running} {}{} |",
@@ -78,6 +84,7 @@ fn row(page: &mut String, table: &Table, definition: &Definition) {
     );
 }
 
+/// Returns the cell of the column "While running".
 fn running(mode: Mode, definition: &Definition) -> String {
     let mode = match mode {
         Mode::Static => "",
@@ -120,6 +127,7 @@ fn kind(kind: Kind) -> &'static str {
     }
 }
 
+/// Describes the values that a validator accepts.
 fn values(check: Check) -> String {
     match check {
         Check::Any | Check::List { values: [], empty: true } => String::new(),

@@ -13,16 +13,16 @@ pub const NEEDS_STORE: &str = "ottla.replication.mode=store needs an object stor
     remote.log.storage.system.enable=true and the store, such as rsm.config.storage.s3.bucket.name=BUCKET, to the \
     configuration of every broker and controller.";
 
-/// The names of Kafka (KIP-1150) and Redpanda for topics without local logs.
+/// The topic configs with which Kafka (KIP-1150) and Redpanda ask for topics without local logs.
 const DISKLESS: [&str; 2] = ["diskless.enable", "redpanda.storage.mode"];
 
 /// How records travel from a leader to its followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ReplicationMode {
-    /// In fetch responses.
+    /// The records travel in fetch responses.
     Direct,
-    /// In objects of the store.
+    /// The records travel through the object store.
     Store,
 }
 
@@ -54,7 +54,8 @@ pub fn asks_for_store(overrides: &Properties) -> bool {
     overrides.get(MODE).and_then(|text| ReplicationMode::parse(text)) == Some(ReplicationMode::Store)
 }
 
-/// Checks that the coordinators and the services never wait for the store.
+/// Checks that an internal topic does not replicate through the store, so that the coordinators and the services never
+/// wait for the store.
 ///
 /// # Errors
 /// An error to return to the client with INVALID_CONFIG.
@@ -65,6 +66,7 @@ pub fn check_topic(topic: &str, overrides: &Properties) -> Result<(), ConfigErro
     Ok(())
 }
 
+/// Refuses the configs for diskless topics, and replication through the store on a node without a store.
 pub(super) fn check(overrides: &Properties, has_store: bool) -> Result<(), ConfigError> {
     if let Some(name) = DISKLESS.into_iter().find(|name| overrides.contains_key(*name)) {
         return Err(ConfigError::Rule(format!(

@@ -58,9 +58,9 @@ impl SubjectNameStrategy {
 /// How much of a key or value is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValidationLevel {
-    /// Its schema id.
+    /// Only the schema id is checked.
     Id,
-    /// Its schema id and its data.
+    /// The schema id and the data are checked.
     Body,
 }
 
@@ -79,7 +79,7 @@ impl Field for ValidationLevel {
 pub enum ValidationAction {
     /// The producer gets INVALID_RECORD.
     Refuse,
-    /// It is appended.
+    /// The batch is appended, and the invalid record is counted.
     Count,
 }
 
@@ -121,7 +121,7 @@ impl ValidationRules {
     /// Returns the rules of a topic, or `None` if neither its keys nor its values are checked.
     ///
     /// # Errors
-    /// A strategy is unknown.
+    /// If a strategy is unknown.
     pub fn of(config: &TopicConfig) -> Result<Option<Self>, ConfigError> {
         let key = strategy(KEY_STRATEGY, &config.confluent_key_subject_name_strategy)?;
         let value = strategy(VALUE_STRATEGY, &config.confluent_value_subject_name_strategy)?;

@@ -83,13 +83,13 @@ impl Backend {
 pub struct S3 {
     /// The bucket's name.
     pub bucket: String,
-    /// Its region.
+    /// The bucket's region.
     pub region: Option<String>,
     /// The URL of a store other than AWS.
     pub endpoint: Option<String>,
     /// Whether the bucket is named in the path and not in the host name.
     pub is_path_style: bool,
-    /// Whether that is configured, and not the default.
+    /// Whether `is_path_style` was set explicitly, instead of being the default.
     pub is_style_configured: bool,
     /// The access key id and its secret.
     pub keys: Option<(String, Password)>,
@@ -103,79 +103,54 @@ pub struct S3 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MetadataTopic {
-    /// Its partitions.
+    /// The topic's partition count.
     pub partitions: i32,
-    /// Its replication factor.
+    /// The topic's replication factor.
     pub replication_factor: i16,
-    /// Its `min.insync.replicas`.
+    /// The topic's `min.insync.replicas`.
     pub min_in_sync: i16,
-    /// Its `retention.ms`.
+    /// The topic's `retention.ms`.
     pub retention_ms: i64,
 }
 
-/// The value of [`RESTORE`], as `TOPIC_ID:LEADER_EPOCH:PRODUCER_ID`. The topic is created with the id of its objects, and continues above the
-/// leader epochs and producer ids in their records.
+/// The value of [`RESTORE`], as `TOPIC_ID:LEADER_EPOCH:PRODUCER_ID`. A restored topic is created with the id under
+/// which its objects are stored, and continues above the leader epochs and producer ids in their records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Restore {
     /// The topic's id.
     pub topic_id: TopicId,
-    /// The first leader epoch of its partitions.
+    /// The first leader epoch of the topic's partitions.
     pub leader_epoch: LeaderEpoch,
     /// The least producer id that the cluster may assign.
     pub producer_id: ProducerId,
 }
 
-/// The settings under one prefix that were not read yet.
-struct Unread<'a> {
+/// The settings under one prefix that were not read yet. Reading a setting removes it, so those that remain at the end
+/// have no effect.
+struct UnreadSettings<'a> {
     prefix: &'a str,
     settings: Properties,
 }
 
 impl RemoteSettings {
-    /// Reads them from a broker's properties.
+    /// Reads the settings from a broker's properties.
     ///
     /// # Errors
-    /// A setting is missing or invalid, or asks for something that Ottla cannot do.
+    /// If a setting is missing or invalid, or asks for something that Ottla cannot do.
     pub fn parse(broker: &BrokerConfig, properties: &Properties) -> Result<Self, ConfigError> {
-        let mut store = Unread::new(&broker.remote_log_storage_manager_impl_prefix, properties);
-        let mut topic = Unread::new(&broker.remote_log_metadata_manager_impl_prefix, properties);
+        let mut store = UnreadSettings::new(&broker.remote_log_storage_manager_impl_prefix, properties);
+        let mut topic = UnreadSettings::new(&broker.remote_log_metadata_manager_impl_prefix, properties);
         let mut warnings = Vec::new();
-        match broker.remote_log_storage_manager_class_name.as_deref() {
-            None | Some("io.aiven.kafka.tieredstorage.RemoteStorageManager") => {}
-            Some(class) if class.ends_with(".LocalTieredStorage") => {
-                warnings.push("LocalTieredStorage: Ottla uses its directory, but does not read the files that Apache Kafka put there".to_owned());
-            }
-            Some(class) => {
-                return Err(ConfigError::invalid(
-                    "remote.log.storage.manager.class.name",
-                    class,
-                    "Ottla loads no Java classes; remove it, and see the manual on tiered storage",
-                ));
-            }
-        }
-        let class = &broker.remote_log_metadata_manager_class_name;
-        if !class.ends_with(".TopicBasedRemoteLogMetadataManager") {
-            return Err(ConfigError::invalid(
-                "remote.log.metadata.manager.class.name",
-                class,
-                "only the topic-based manager is supported",
-            ));
-        }
-        for (name, supported) in [
-            ("compression.enabled", "false"),
-            ("encryption.enabled", "false"),
-            ("segment.format", "kafka"),
-            ("storage.aws.certificate.check.enabled", "true"),
-        ] {
-            if let Some(value) = store.text(name).filter(|value| !value.eq_ignore_ascii_case(supported)) {
-                return Err(store.invalid(name, &value, format!("only {supported} is supported")));
-            }
-        }
+
+        check_plugin_classes(broker, &mut warnings)?;
+        check_unsupported_options(&mut store)?;
+
         let key_prefix = store.text("key.prefix").unwrap_or_default();
         if key_prefix.rsplit('/').skip(1).any(|folder| matches!(folder, "" | "." | "..")) {
             return Err(store.invalid("key.prefix", &key_prefix, "a folder in it is empty, . or .."));
         }
+
         let chunk_size = store.number("chunk.size", 64..=1 << 30)?.unwrap_or(4 * MIB);
         let cache_size = store.number("fetch.chunk.cache.size", -1..=i64::MAX)?.map(u64::try_from);
         if matches!(cache_size, Some(Err(_))) {
@@ -189,19 +164,9 @@ impl RemoteSettings {
         if is_on_disk {
             warnings.push(format!("{}fetch.chunk.cache.class: Ottla caches chunks in memory, and at most 256 MiB in place of a disk cache", store.prefix));
         }
-        let replication_factor = topic
-            .number("remote.log.metadata.topic.replication.factor", 1..=i16::MAX)?
-            .unwrap_or(broker.offsets_topic_replication_factor);
-        let metadata_topic = MetadataTopic {
-            partitions: topic.number("remote.log.metadata.topic.num.partitions", 1..=i32::MAX)?.unwrap_or(50),
-            replication_factor,
-            min_in_sync: topic
-                .number("remote.log.metadata.topic.min.isr", 1..=i16::MAX)?
-                .unwrap_or(replication_factor.min(2)),
-            retention_ms: topic
-                .number("remote.log.metadata.topic.retention.ms", -1..=i64::MAX)?
-                .unwrap_or(-1),
-        };
+
+        let metadata_topic = metadata_topic(&mut topic, broker)?;
+
         for name in ["storage.proxy.host", "proxy.host"] {
             if store.text(name).is_some() {
                 warnings.push(format!(
@@ -210,8 +175,9 @@ impl RemoteSettings {
                 ));
             }
         }
+
         let backend = backend(&mut store)?;
-        let (part_size, least) = match backend {
+        let (part_size_name, least) = match backend {
             Backend::Azure(_) => ("storage.azure.upload.block.size", 100 << 10),
             _ => ("storage.s3.multipart.upload.part.size", 5 * MIB),
         };
@@ -219,7 +185,7 @@ impl RemoteSettings {
             backend,
             key_prefix,
             chunk_size,
-            part_size: store.number(part_size, least..=1 << 30)?.unwrap_or(8 * MIB),
+            part_size: store.number(part_size_name, least..=1 << 30)?.unwrap_or(8 * MIB),
             cache_size: if is_on_disk { cache_size.min((256 * MIB).max(4 * chunk_size)) } else { cache_size },
             cache_retention_ms: store
                 .number("fetch.chunk.cache.retention.ms", -1..=i64::MAX)?
@@ -232,6 +198,7 @@ impl RemoteSettings {
             metadata_topic,
             warnings,
         };
+
         let unread = [&store, &topic].into_iter().flat_map(|unread| {
             unread.settings.keys().map(|name| format!("{}{name} has no effect", unread.prefix))
         });
@@ -240,7 +207,68 @@ impl RemoteSettings {
     }
 }
 
-fn backend(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
+/// Checks that the configured plugins are ones whose work Ottla does itself.
+fn check_plugin_classes(broker: &BrokerConfig, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
+    match broker.remote_log_storage_manager_class_name.as_deref() {
+        None | Some("io.aiven.kafka.tieredstorage.RemoteStorageManager") => {}
+        Some(class) if class.ends_with(".LocalTieredStorage") => {
+            warnings.push("LocalTieredStorage: Ottla uses its directory, but does not read the files that Apache Kafka put there".to_owned());
+        }
+        Some(class) => {
+            return Err(ConfigError::invalid(
+                "remote.log.storage.manager.class.name",
+                class,
+                "Ottla loads no Java classes; remove it, and see the manual on tiered storage",
+            ));
+        }
+    }
+
+    let class = &broker.remote_log_metadata_manager_class_name;
+    if !class.ends_with(".TopicBasedRemoteLogMetadataManager") {
+        return Err(ConfigError::invalid(
+            "remote.log.metadata.manager.class.name",
+            class,
+            "only the topic-based manager is supported",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses the options of Aiven's plugin for which Ottla supports only one value, if they have another.
+fn check_unsupported_options(store: &mut UnreadSettings<'_>) -> Result<(), ConfigError> {
+    for (name, supported) in [
+        ("compression.enabled", "false"),
+        ("encryption.enabled", "false"),
+        ("segment.format", "kafka"),
+        ("storage.aws.certificate.check.enabled", "true"),
+    ] {
+        if let Some(value) = store.text(name).filter(|value| !value.eq_ignore_ascii_case(supported)) {
+            return Err(store.invalid(name, &value, format!("only {supported} is supported")));
+        }
+    }
+    Ok(())
+}
+
+/// Reads the settings of the metadata topic. The replication factor defaults to that of the offsets topic.
+fn metadata_topic(
+    topic: &mut UnreadSettings<'_>,
+    broker: &BrokerConfig,
+) -> Result<MetadataTopic, ConfigError> {
+    let replication_factor = topic
+        .number("remote.log.metadata.topic.replication.factor", 1..=i16::MAX)?
+        .unwrap_or(broker.offsets_topic_replication_factor);
+    Ok(MetadataTopic {
+        partitions: topic.number("remote.log.metadata.topic.num.partitions", 1..=i32::MAX)?.unwrap_or(50),
+        replication_factor,
+        min_in_sync: topic
+            .number("remote.log.metadata.topic.min.isr", 1..=i16::MAX)?
+            .unwrap_or(replication_factor.min(2)),
+        retention_ms: topic.number("remote.log.metadata.topic.retention.ms", -1..=i64::MAX)?.unwrap_or(-1),
+    })
+}
+
+/// Reads the backend that `storage.backend.class` names, or else the one whose bucket is set, or else a directory.
+fn backend(store: &mut UnreadSettings<'_>) -> Result<Backend, ConfigError> {
     let class = store.text("storage.backend.class");
     let is_s3 = match class.as_deref().map(|class| class.rsplit('.').next().unwrap_or(class)) {
         Some("GcsStorage") => return clouds::gcs(store),
@@ -266,19 +294,21 @@ fn backend(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
             ));
         }
     };
+    if is_s3 { s3(store) } else { directory(store) }
+}
+
+fn directory(store: &mut UnreadSettings<'_>) -> Result<Backend, ConfigError> {
     let prefix = store.prefix;
-    if !is_s3 {
-        let missing = || {
-            ConfigError::Rule(format!(
-                "Tiered storage needs a store: set {prefix}storage.s3.bucket.name for a bucket, or {prefix}storage.root for a directory."
-            ))
-        };
-        return store
-            .text("storage.root")
-            .or_else(|| store.text("dir"))
-            .map(Backend::Directory)
-            .ok_or_else(missing);
-    }
+    let missing = || {
+        ConfigError::Rule(format!(
+            "Tiered storage needs a store: set {prefix}storage.s3.bucket.name for a bucket, or {prefix}storage.root for a directory."
+        ))
+    };
+    store.text("storage.root").or_else(|| store.text("dir")).map(Backend::Directory).ok_or_else(missing)
+}
+
+fn s3(store: &mut UnreadSettings<'_>) -> Result<Backend, ConfigError> {
+    let prefix = store.prefix;
     if let Some(file) = store.text("storage.aws.credentials.file") {
         return Err(store.invalid(
             "storage.aws.credentials.file",
@@ -295,12 +325,14 @@ fn backend(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
             )));
         }
     };
+
     let endpoint = store.text("storage.s3.endpoint.url");
     if let Some(url) =
         endpoint.as_ref().filter(|url| !url.starts_with("http://") && !url.starts_with("https://"))
     {
         return Err(store.invalid("storage.s3.endpoint.url", url, "it must begin with http:// or https://"));
     }
+
     let path_style = store.boolean("storage.s3.path.style.access.enabled")?;
     let is_path_style = path_style.unwrap_or(endpoint.is_some());
     Ok(Backend::S3(Box::new(S3 {
@@ -315,7 +347,7 @@ fn backend(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
     })))
 }
 
-impl<'a> Unread<'a> {
+impl<'a> UnreadSettings<'a> {
     fn new(prefix: &'a str, properties: &Properties) -> Self {
         let own = properties.iter().filter_map(|(name, value)| {
             Some((name.strip_prefix(prefix)?.to_owned(), value.trim().to_owned()))
@@ -323,6 +355,7 @@ impl<'a> Unread<'a> {
         Self { prefix, settings: own.collect() }
     }
 
+    /// Takes a setting's value. An empty value counts as not set.
     fn text(&mut self, name: &str) -> Option<String> {
         self.settings.remove(name).filter(|value| !value.is_empty())
     }
@@ -361,7 +394,7 @@ impl<'a> Unread<'a> {
 }
 
 impl Restore {
-    /// Upper bounds that leave room for further increments.
+    /// The largest leader epoch and producer id that are accepted. Both leave room for further increments.
     const LIMITS: (i32, i64) = (i32::MAX / 2, i64::MAX / 2);
 
     /// Creates a restore marker.
@@ -382,15 +415,10 @@ impl FromStr for Restore {
     fn from_str(text: &str) -> Result<Self, ConfigError> {
         let parse = || {
             let [id, epoch, producer] = text.trim().split(':').collect::<Vec<_>>()[..] else { return None };
-            Some(Self {
-                topic_id: TopicId(id.parse().ok().filter(|id: &crate::uuid::Uuid| !id.is_reserved())?),
-                leader_epoch: LeaderEpoch(
-                    epoch.parse().ok().filter(|epoch| (0..=Self::LIMITS.0).contains(epoch))?,
-                ),
-                producer_id: ProducerId(
-                    producer.parse().ok().filter(|id| (0..=Self::LIMITS.1).contains(id))?,
-                ),
-            })
+            let topic_id = id.parse().ok().filter(|id: &crate::uuid::Uuid| !id.is_reserved())?;
+            let epoch = epoch.parse().ok().filter(|epoch| (0..=Self::LIMITS.0).contains(epoch))?;
+            let producer_id = producer.parse().ok().filter(|id| (0..=Self::LIMITS.1).contains(id))?;
+            Some(Self::new(TopicId(topic_id), LeaderEpoch(epoch), ProducerId(producer_id)))
         };
         parse().ok_or_else(|| ConfigError::invalid(RESTORE, text, "only ottla restore sets it"))
     }

@@ -22,6 +22,7 @@ pub fn check(overrides: &Properties, layers: &Layers) -> Result<(), ConfigError>
     check_together(&layers.topic_values(overrides)?, layers)
 }
 
+/// Checks the rules that involve several configs of a topic.
 fn check_together(values: &Values, layers: &Layers) -> Result<(), ConfigError> {
     let config = TopicConfig::of(values);
     let (least, most) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
@@ -30,6 +31,7 @@ fn check_together(values: &Values, layers: &Layers) -> Result<(), ConfigError> {
             "conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
         )));
     }
+
     ValidationRules::of(&config)?;
     if config.remote_storage_enable {
         return check_tiered(&config, layers);
@@ -44,6 +46,7 @@ fn has_store(layers: &Layers) -> bool {
     layers.static_broker.get("remote.log.storage.system.enable").is_some_and(is_enabled)
 }
 
+/// Checks the configs of a topic that has `remote.storage.enable`.
 fn check_tiered(config: &TopicConfig, layers: &Layers) -> Result<(), ConfigError> {
     let rule = |sentence: &str| Err(ConfigError::Rule(sentence.to_owned()));
     if !has_store(layers) {
@@ -56,6 +59,8 @@ fn check_tiered(config: &TopicConfig, layers: &Layers) -> Result<(), ConfigError
             "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.",
         );
     }
+
+    // A local retention of -2 means the same as the total retention, and -1 means unlimited.
     let limits = [
         ("bytes", config.local_retention_bytes, config.retention_bytes),
         ("ms", config.local_retention_ms, config.retention_ms),
@@ -71,6 +76,7 @@ fn check_tiered(config: &TopicConfig, layers: &Layers) -> Result<(), ConfigError
             return invalid(format!("Value must not be more than retention.{unit} property value: {total}"));
         }
     }
+
     if let Some((unit, ..)) = limits
         .iter()
         .find(|(_, local, total)| config.remote_log_copy_disable && *local != -2 && local != total)
@@ -80,6 +86,7 @@ fn check_tiered(config: &TopicConfig, layers: &Layers) -> Result<(), ConfigError
              identical value because there will be no more logs copied to the remote storage."
         ));
     }
+
     config.ottla_remote_restore.as_deref().map(str::parse::<Restore>).transpose().map(drop)
 }
 
@@ -97,6 +104,7 @@ pub fn check_change(before: &Properties, after: &Properties, layers: &Layers) ->
                         storage and delete all remote data, please set `remote.storage.enable=false,remote.log.delete.on.disable=true`.";
         return Err(ConfigError::Rule(sentence.into()));
     }
+
     match after.ottla_remote_restore {
         Some(value) if Some(&value) != before.ottla_remote_restore.as_ref() => {
             Err(ConfigError::invalid(RESTORE, value, "it can be set only when the topic is created"))

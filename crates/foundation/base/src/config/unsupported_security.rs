@@ -1,6 +1,6 @@
 //! Detects security settings that are not implemented.
 //!
-//! Ignoring one would leave a node less protected than its operator expects, so the node refuses to start.
+//! Ignoring such a setting would leave a node less protected than its operator expects, so the node refuses to start.
 
 use super::node::NodeConfig;
 use super::tables::BROKER;
@@ -10,13 +10,14 @@ pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Stan
 
 /// Returns an error message for each unsupported security setting. The node may start only if there are none.
 pub fn unbuilt_security(node: &NodeConfig) -> Vec<String> {
-    let mut sentences = Vec::new();
+    let mut messages = Vec::new();
     let class = &node.broker.authorizer_class_name;
     if !class.is_empty() && class != STANDARD_AUTHORIZER {
-        sentences.push(format!(
+        messages.push(format!(
             "authorizer.class.name is {class}, a Java class, which cannot run here; use {STANDARD_AUTHORIZER}"
         ));
     }
+
     for plugin in [
         "principal.builder.class",
         "create.topic.policy.class.name",
@@ -26,12 +27,13 @@ pub fn unbuilt_security(node: &NodeConfig) -> Vec<String> {
         let default = BROKER.get(plugin).and_then(|definition| definition.default_value());
         for (name, class) in node.layers.static_broker.iter().filter(|(name, _)| name.ends_with(plugin)) {
             if default.as_ref().is_none_or(|default| default.to_string() != class.trim()) {
-                sentences.push(format!("{name} is {class}, a Java class, which cannot run here"));
+                messages.push(format!("{name} is {class}, a Java class, which cannot run here"));
             }
         }
     }
-    sentences.extend(unknown_plugins(node));
-    sentences
+
+    messages.extend(unknown_plugins(node));
+    messages
 }
 
 /// Returns a message for each client-visible plugin class that is not built in.
@@ -46,12 +48,14 @@ fn unknown_plugins(node: &NodeConfig) -> Vec<String> {
         ["sticky", "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor"];
     const SELECTORS: [&str; 3] =
         ["", "RackAwareReplicaSelector", "org.apache.kafka.common.replica.RackAwareReplicaSelector"];
+
     let assignors =
         node.broker.group_consumer_assignors.iter().filter(|name| !ASSIGNORS.contains(&name.as_str()));
     let selectors =
         node.broker.replica_selector_class.iter().filter(|name| !SELECTORS.contains(&name.as_str()));
     let task_assignors =
         node.broker.group_streams_assignors.iter().filter(|name| !TASK_ASSIGNORS.contains(&name.as_str()));
+
     let unknown = assignors
         .map(|class| ("group.consumer.assignors", class))
         .chain(task_assignors.map(|class| ("group.streams.assignors", class)))

@@ -127,7 +127,7 @@ fn double(text: &str) -> Option<f64> {
     let number = match unsigned {
         "NaN" => f64::NAN,
         "Infinity" => f64::INFINITY,
-        // What Rust reads and Java does not: inf, nan, infinity.
+        // Rust would also parse `inf`, `nan` and `infinity`, which Java rejects.
         _ if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') => return None,
         _ => unsigned.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(unsigned).parse().ok()?,
     };

@@ -18,22 +18,26 @@ const REPLACED: [(&str, &str); 5] = [
 /// Replaces ZooKeeper-era settings with their current equivalents, and returns a notice if there were any. A
 /// setting under its current name takes precedence.
 pub fn replace_old(given: &mut Properties) -> Option<String> {
-    let of_zookeeper = given.keys().any(|name| name.starts_with(ZOOKEEPER));
+    let uses_zookeeper = given.keys().any(|name| name.starts_with(ZOOKEEPER));
     // `broker.id` alone is still a valid synonym of `node.id`.
-    if !of_zookeeper && !REPLACED.iter().any(|(old, _)| *old != "broker.id" && given.contains_key(*old)) {
+    if !uses_zookeeper && !REPLACED.iter().any(|(old, _)| *old != "broker.id" && given.contains_key(*old)) {
         return None;
     }
-    let mut said = Vec::new();
-    if of_zookeeper {
-        said.push("process.roles replaces zookeeper.connect".to_owned());
+
+    let mut replacements = Vec::new();
+    if uses_zookeeper {
+        replacements.push("process.roles replaces zookeeper.connect".to_owned());
         given.retain(|name, _| !name.starts_with(ZOOKEEPER));
     }
     let old = REPLACED.iter().filter(|(old, _)| given.contains_key(*old));
-    said.extend(old.map(|(old, new)| format!("{new} replaces {old}")));
-    // -1 asked ZooKeeper to generate an id.
+    replacements.extend(old.map(|(old, new)| format!("{new} replaces {old}")));
+
+    // A `broker.id` of -1 asked ZooKeeper to generate an id.
     if given.get("broker.id").is_some_and(|id| trim(id).starts_with('-')) {
         given.remove("broker.id");
     }
+
+    // A host and a port become one PLAINTEXT listener.
     for (host, port, listeners) in [
         ("host.name", "port", "listeners"),
         ("advertised.host.name", "advertised.port", "advertised.listeners"),
@@ -45,8 +49,9 @@ pub fn replace_old(given: &mut Properties) -> Option<String> {
             given.entry(listeners.to_owned()).or_insert_with(listener);
         }
     }
-    let said = said.join(", ");
-    Some(format!("this ZooKeeper-mode configuration runs as a single KRaft node: {said}"))
+
+    let replacements = replacements.join(", ");
+    Some(format!("this ZooKeeper-mode configuration runs as a single KRaft node: {replacements}"))
 }
 
 #[cfg(test)]

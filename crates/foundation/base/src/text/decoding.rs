@@ -53,7 +53,7 @@ impl LineCounter {
 /// Decodes a file as UTF-8, or as the UTF-16 that its byte-order mark states. The mark is removed.
 ///
 /// # Errors
-/// The file has invalid bytes.
+/// If the file has invalid bytes.
 pub fn decode(bytes: &[u8]) -> Result<String, InvalidText> {
     decode_as(UTF_8, bytes)
 }
@@ -61,7 +61,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, InvalidText> {
 /// Decodes a file in `encoding`, unless its byte-order mark states another. The mark is removed.
 ///
 /// # Errors
-/// The file has invalid bytes.
+/// If the file has invalid bytes.
 pub fn decode_as(encoding: &'static Encoding, bytes: &[u8]) -> Result<String, InvalidText> {
     let mut decoder = encoding.new_decoder();
     let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
@@ -82,7 +82,7 @@ pub fn decode_as(encoding: &'static Encoding, bytes: &[u8]) -> Result<String, In
 /// credentials of HTTP's Basic scheme.
 ///
 /// # Errors
-/// The bytes begin with a byte-order mark, and are invalid in its encoding.
+/// If the bytes begin with a byte-order mark, and are invalid in its encoding.
 pub fn decode_or_latin1(bytes: &[u8]) -> Result<String, InvalidText> {
     decode(bytes).or_else(|_| decode_as(WINDOWS_1252, bytes))
 }

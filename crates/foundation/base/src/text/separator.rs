@@ -28,12 +28,13 @@ pub fn detect_separator(text: &str) -> Option<u8> {
     let text = text.trim_start_matches('\u{feff}').as_bytes();
     let records = sample_records(text);
     let score = |candidate: usize| {
-        // Any record may be the header, below titles. Only the first of each width is tried.
+        // Any record may be the header, because titles can precede it. Only the first record of each width is tried.
         let mut widths = BTreeSet::from([0]);
         let headers = (0..records.len()).filter(|index| widths.insert(records[*index][candidate].all));
         headers.map(|index| fit(&records[index..], candidate)).max()
     };
-    // Of equal scores, `max_by_key` returns the last.
+
+    // Of equal scores `max_by_key` returns the last, so the order is reversed to favor the more common separator.
     let scores = SEPARATORS
         .into_iter()
         .enumerate()
@@ -45,10 +46,11 @@ pub fn detect_separator(text: &str) -> Option<u8> {
 /// The occurrences of one separator in one record, outside quotes.
 #[derive(Clone, Copy, Default)]
 struct SeparatorCount {
+    /// The number of all occurrences.
     all: usize,
-    /// Without those at the end of the record.
+    /// The number of occurrences, without those at the end of the record.
     between_cells: usize,
-    /// Whether any of them is unlike punctuation (`Doe, Jane`) and unlike a decimal comma (`1,5`).
+    /// Whether any occurrence is unlike punctuation (`Doe, Jane`) and unlike a decimal comma (`1,5`).
     is_distinct: bool,
 }
 
@@ -65,6 +67,7 @@ fn fit(records: &[RecordCounts], candidate: usize) -> (i64, bool, usize) {
         all if all < header.all => 1,
         _ => 2,
     };
+
     // In a record like `1,5;2`, the comma is probably part of a cell.
     let has_rival = records[0].iter().filter(|count| count.all > 0).count() > 1;
     let weight = if has_rival && !header.is_distinct { 1 } else { 2 };
@@ -82,11 +85,13 @@ fn sample_records(mut text: &[u8]) -> Vec<RecordCounts> {
             if byte == b'"' && at_cell_start {
                 text = after_quoted_cell(text).unwrap_or(text);
             }
+
             let is_punctuation = match (previous, byte, text) {
                 (b'"', _, _) | (_, _, [b' ', b'"', ..]) => false,
                 (_, b',' | b';', [b' ', ..]) | (b'0'..=b'9', b',', [b'0'..=b'9', ..]) => true,
                 _ => false,
             };
+
             for (count, separator) in record.iter_mut().zip(SEPARATORS) {
                 if byte == separator {
                     count.all += 1;
@@ -95,9 +100,11 @@ fn sample_records(mut text: &[u8]) -> Vec<RecordCounts> {
                     count.between_cells = count.all;
                 }
             }
+
             at_cell_start = SEPARATORS.contains(&byte) || at_cell_start && byte == b' ';
             previous = byte;
         }
+
         if record.iter().any(|count| count.all > 0) {
             records.push(record);
         }

@@ -10,6 +10,7 @@ pub(super) fn run(definition: &Definition, value: &mut Value) -> Result<(), Conf
     let name = definition.name;
     let refuse =
         |value: &dyn std::fmt::Display, why: String| Err(ConfigError::invalid(name, value.to_string(), why));
+
     match (definition.check, value) {
         (Check::Any, _) => Ok(()),
         (Check::Integer { least, most, or }, value) => {
@@ -61,6 +62,7 @@ fn one_of(name: &str, text: &str, values: &[&str], any_case: bool) -> Result<(),
     Err(ConfigError::invalid(name, text, why))
 }
 
+/// Checks that no entry is empty and that each is among `values`, if any are given, and removes duplicates.
 fn list(name: &str, entries: &mut Vec<String>, values: &[&str], empty: bool) -> Result<(), ConfigError> {
     if entries.is_empty() && !empty {
         let valid =
@@ -68,6 +70,7 @@ fn list(name: &str, entries: &mut Vec<String>, values: &[&str], empty: bool) -> 
         let sentence = format!("Configuration '{name}' must not be empty. Valid values include: {valid}");
         return Err(ConfigError::Rule(sentence));
     }
+
     let mut kept: Vec<String> = Vec::with_capacity(entries.len());
     for entry in entries.drain(..) {
         if entry.is_empty() {

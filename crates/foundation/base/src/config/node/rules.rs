@@ -10,11 +10,11 @@ use crate::text::nearest;
 
 /// Checks the rules, in Kafka's order.
 pub(super) fn check(node: &NodeConfig, values: &Values, protocols: &ProtocolMap) -> Result<(), ConfigError> {
-    quorum(node)?;
-    roles(node, protocols)?;
-    advertised(node)?;
-    limits(node, values)?;
-    logs(node, values)
+    check_quorum(node)?;
+    check_roles(node, protocols)?;
+    check_advertised(node)?;
+    check_limits(node, values)?;
+    check_logs(node, values)
 }
 
 /// Returns the name of the inter-broker listener.
@@ -31,6 +31,7 @@ pub(super) fn inter_broker_listener(
             "Only one of inter.broker.listener.name and security.inter.broker.protocol should be set.",
         );
     }
+
     let name = name.to_uppercase();
     if protocols.get(&name).is_none() {
         return rule(format!(
@@ -68,6 +69,7 @@ pub(super) fn warning(name: &str) -> Option<String> {
         "super.users",
         "allow.everyone.if.no.acl.found",
     ];
+
     let is_known =
         |name: &str| BROKER.index(name).is_some() || PLUGINS.iter().any(|prefix| name.starts_with(prefix));
     // The prefix holds a listener name and optionally a SASL mechanism.
@@ -76,12 +78,14 @@ pub(super) fn warning(name: &str) -> Option<String> {
     if is_known(name) || is_for_listener {
         return None;
     }
+
     let removed = REMOVED
         .iter()
         .any(|old| name.strip_prefix(old).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')));
     if removed {
         return Some(format!("{name} was removed in Kafka 4.0 and is ignored"));
     }
+
     let meant = nearest(name, BROKER.definitions.iter().map(|definition| definition.name));
     let meant = meant.map(|meant| format!("; did you mean {meant}?")).unwrap_or_default();
     Some(format!("{name} is not a config of Kafka 4.4 and is ignored{meant}"))
@@ -91,13 +95,15 @@ fn rule<T>(sentence: impl Into<String>) -> Result<T, ConfigError> {
     Err(ConfigError::Rule(sentence.into()))
 }
 
-fn quorum(node: &NodeConfig) -> Result<(), ConfigError> {
+/// Checks that the node knows its quorum, and is among the static voters exactly if it is a controller.
+fn check_quorum(node: &NodeConfig) -> Result<(), ConfigError> {
     if node.voters.is_empty() && node.bootstrap_servers.is_empty() {
         return rule(
             "If using process.roles, either controller.quorum.bootstrap.servers must contain the set of bootstrap \
              controllers or controller.quorum.voters must contain a parseable set of controllers.",
         );
     }
+
     let voters: Vec<String> = node.voters.iter().map(|voter| voter.id.to_string()).collect();
     let included = node.voters.iter().any(|voter| voter.id == node.node_id);
     let (node_id, voters) = (node.node_id, voters.join(", "));
@@ -116,7 +122,8 @@ fn quorum(node: &NodeConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn roles(node: &NodeConfig, protocols: &ProtocolMap) -> Result<(), ConfigError> {
+/// Checks that the listeners fit `process.roles`.
+fn check_roles(node: &NodeConfig, protocols: &ProtocolMap) -> Result<(), ConfigError> {
     let (brokers, controllers) = (node.broker_listeners().count(), node.controller_listeners().count());
     if !node.roles.controller && controllers > 0 {
         return rule(
@@ -124,6 +131,7 @@ fn roles(node: &NodeConfig, protocols: &ProtocolMap) -> Result<(), ConfigError> 
              running KRaft with just the broker role",
         );
     }
+
     if let Some(name) = node.controller_listener_names.iter().find(|name| protocols.get(name).is_none()) {
         return rule(format!(
             "Controller listener with name {name} defined in controller.listener.names not found in \
@@ -132,6 +140,7 @@ fn roles(node: &NodeConfig, protocols: &ProtocolMap) -> Result<(), ConfigError> 
              use)"
         ));
     }
+
     if !node.roles.broker && brokers > 0 {
         return rule(
             "The listeners config must only contain KRaft controller listeners from controller.listener.names when \
@@ -153,10 +162,12 @@ fn roles(node: &NodeConfig, protocols: &ProtocolMap) -> Result<(), ConfigError> 
     Ok(())
 }
 
-fn advertised(node: &NodeConfig) -> Result<(), ConfigError> {
+/// Checks a broker's advertised listeners against its listeners.
+fn check_advertised(node: &NodeConfig) -> Result<(), ConfigError> {
     if !node.roles.broker {
         return Ok(());
     }
+
     let own: Vec<&str> = node.broker_listeners().map(|listener| listener.name.as_str()).collect();
     let names: Vec<&str> = match &node.advertised_listeners {
         Some(all) => all.iter().map(|listener| listener.name.as_str()).collect(),
@@ -168,6 +179,7 @@ fn advertised(node: &NodeConfig) -> Result<(), ConfigError> {
              controller.listener.names?",
         );
     }
+
     let mut advertised = node.advertised_listeners.iter().flatten();
     if let Some(listener) = advertised.find(|listener| listener.host.as_deref() == Some("0.0.0.0")) {
         return rule(format!(
@@ -175,6 +187,7 @@ fn advertised(node: &NodeConfig) -> Result<(), ConfigError> {
             listener.host.as_deref().unwrap_or_default()
         ));
     }
+
     if !names.contains(&node.inter_broker_listener.as_str()) {
         return rule(format!(
             "inter.broker.listener.name must be a listener name defined in advertised.listeners. The valid options \
@@ -193,7 +206,8 @@ fn advertised(node: &NodeConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn limits(node: &NodeConfig, values: &Values) -> Result<(), ConfigError> {
+/// Checks `early.start.listeners`, and that the limits on requests, connections and replica fetches agree.
+fn check_limits(node: &NodeConfig, values: &Values) -> Result<(), ConfigError> {
     let broker = &node.broker;
     if let Some(name) = values.list("early.start.listeners").iter().find(|name| {
         let name = name.to_uppercase();
@@ -205,6 +219,7 @@ fn limits(node: &NodeConfig, values: &Values) -> Result<(), ConfigError> {
             name.to_uppercase()
         ));
     }
+
     let queued = broker.queued_max_request_bytes;
     if queued > 0 && queued < i64::from(broker.socket_request_max_bytes) {
         return rule("queued.max.request.bytes must be larger or equal to socket.request.max.bytes");
@@ -214,6 +229,7 @@ fn limits(node: &NodeConfig, values: &Values) -> Result<(), ConfigError> {
             "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set.",
         );
     }
+
     let wait = values.integer("replica.fetch.wait.max.ms");
     if wait > values.integer("replica.socket.timeout.ms") {
         return rule(
@@ -230,19 +246,22 @@ fn limits(node: &NodeConfig, values: &Values) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn logs(node: &NodeConfig, values: &Values) -> Result<(), ConfigError> {
+/// Checks the retention and rolling of logs, and the cordoned log directories.
+fn check_logs(node: &NodeConfig, values: &Values) -> Result<(), ConfigError> {
     let broker = &node.broker;
     let minutes = || broker.log_retention_minutes.map(|minutes| i64::from(minutes) * 60_000);
     let retention = broker.log_retention_ms.or_else(minutes);
     if retention.unwrap_or_else(|| i64::from(broker.log_retention_hours) * 3_600_000) == 0 {
         return rule("log.retention.ms must be unlimited (-1) or, greater than or equal to 1");
     }
+
     if broker.log_roll_ms.is_some_and(|roll| roll < 1) {
         return rule("log.roll.ms must be greater than or equal to 1");
     }
     if broker.log_roll_jitter_ms.is_some_and(|jitter| jitter < 0) {
         return rule("log.roll.jitter.ms must be greater than or equal to 0");
     }
+
     let cordoned = values.list("cordoned.log.dirs");
     let missing: Vec<&str> =
         cordoned.iter().filter(|dir| !node.log_dirs.contains(dir)).map(String::as_str).collect();

@@ -1,6 +1,6 @@
 //! The settings of Google Cloud Storage and Azure Blob Storage.
 
-use super::{Backend, ConfigError, Password, Unread};
+use super::{Backend, ConfigError, Password, UnreadSettings};
 
 pub(super) const GCS_BUCKET: &str = "storage.gcs.bucket.name";
 pub(super) const AZURE_CONTAINER: &str = "storage.azure.container.name";
@@ -15,9 +15,10 @@ pub struct Gcs {
     pub endpoint: Option<String>,
     /// The text of a service account's key file.
     pub credentials_json: Option<Password>,
-    /// The path of such a file.
+    /// The path of a service account's key file.
     pub credentials_path: Option<String>,
-    /// Whether to use Application Default Credentials, as it does if nothing is set. `false` alone sends no credentials.
+    /// Whether to use Application Default Credentials, which is the default if no credentials are set. With `false`
+    /// and no other credentials, requests are anonymous.
     pub uses_default_credentials: Option<bool>,
 }
 
@@ -36,11 +37,11 @@ pub struct Azure {
     pub sas_token: Option<Password>,
     /// The account's URL, if it is not in Azure's public cloud.
     pub endpoint: Option<String>,
-    /// Replaces the account, its credentials and its URL.
+    /// A connection string, which replaces the account, its credentials and its URL.
     pub connection_string: Option<Password>,
 }
 
-pub(super) fn gcs(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
+pub(super) fn gcs(store: &mut UnreadSettings<'_>) -> Result<Backend, ConfigError> {
     Ok(Backend::Gcs(Box::new(Gcs {
         bucket: store.required(GCS_BUCKET)?,
         endpoint: store.text("storage.gcs.endpoint.url"),
@@ -50,7 +51,7 @@ pub(super) fn gcs(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
     })))
 }
 
-pub(super) fn azure(store: &mut Unread<'_>) -> Result<Backend, ConfigError> {
+pub(super) fn azure(store: &mut UnreadSettings<'_>) -> Result<Backend, ConfigError> {
     Ok(Backend::Azure(Box::new(Azure {
         container: store.required(AZURE_CONTAINER)?,
         account: store.text("storage.azure.account.name"),
