@@ -52,7 +52,7 @@ pub struct Limits {
 /// Why a connection ended.
 #[derive(Debug, Error)]
 pub enum Closed {
-    /// The client closed it, or reset it.
+    /// The client closed or reset the connection.
     #[error("closed by the client")]
     ByClient,
     /// The connection exceeded the idle timeout, or was evicted to free a file descriptor.
@@ -109,6 +109,7 @@ async fn drive<S: Session>(
     // A task's waker is the same for its whole life, so the session may keep it.
     let waker = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     let _ = activity.waker.set(waker.clone());
+
     let mut connection = Connection {
         stream,
         activity,
@@ -123,20 +124,24 @@ async fn drive<S: Session>(
         limits,
         clock,
     };
+
     connection.apply_login_limit();
     std::future::poll_fn(|cx| connection.poll(cx)).await
 }
 
+/// The state of one served connection.
 struct Connection<S> {
     stream: Transport,
     session: S,
     framing: Framing,
     /// The permit of the large frame that is being read.
     permit: Option<Permit>,
-    /// When that frame is too slow, unless more of it arrives.
+    /// When the frame that holds `permit` counts as too slow, unless more of it arrives.
     permit_deadline: MonoTime,
     send_queue: SendQueue,
+    /// Whether the client has yet to authenticate, so that the frame limit of the login applies.
     is_logging_in: bool,
+    /// The armed timer, with the time for which it is armed.
     timer: Option<(MonoTime, Pin<Box<Sleep>>)>,
     last_activity: MonoTime,
     activity: Arc<Activity>,
@@ -150,7 +155,7 @@ enum Remaining {
     Nothing,
     /// Another iteration may make progress.
     More,
-    /// The connection is sending from disk and has used its share, so it must yield.
+    /// The connection is sending from disk and has used its share of the thread, so its task must yield.
     Yield,
 }
 
@@ -159,12 +164,14 @@ impl<S: Session> Connection<S> {
         if self.activity.is_evicted.load(Ordering::SeqCst) {
             return Poll::Ready(Closed::Idle);
         }
+
         let start = self.session.is_timed().then(|| self.clock.now().mono);
         let result = self.run_until_idle(cx);
         if let Some(start) = start {
             let now = self.clock.now();
             self.session.charge(now.mono.since(start), now);
         }
+
         match result {
             Ok(Some(now)) => self.poll_timer(cx, now),
             Ok(None) => {
@@ -184,8 +191,8 @@ impl<S: Session> Connection<S> {
         // The reason for the wakeup is unknown, so the first iteration does every step.
         let mut remaining = Remaining::More;
         for iteration in 0..MAX_ITERATIONS {
-            let read = self.read(cx, now)?;
-            if !read && remaining == Remaining::Nothing {
+            let has_input = self.read(cx, now)?;
+            if !has_input && remaining == Remaining::Nothing {
                 // A read that finds no data has registered the waker for the socket.
                 return Ok(Some(now));
             }
@@ -205,6 +212,7 @@ impl<S: Session> Connection<S> {
         self.session.advance(now)?;
         self.dispatch_frames(now)?;
         self.session.end_of_input(now);
+
         let is_late = !self.send_queue.is_empty();
         while let Some(output) = self.session.next_output() {
             match output {
@@ -214,6 +222,7 @@ impl<S: Session> Connection<S> {
                 Err(close) => return self.write(cx, now).and(Err(close.into())),
             }
         }
+
         self.session.after_output(&|| self.clock.mono());
         let remaining = self.write(cx, now)?;
         if is_late && self.send_queue.is_empty() {
@@ -222,7 +231,7 @@ impl<S: Session> Connection<S> {
         Ok(remaining)
     }
 
-    /// Applies the frame limit of the session's state.
+    /// Applies the session's frame limit until the client has authenticated, and the normal limit afterwards.
     fn apply_login_limit(&mut self) {
         if !self.is_logging_in {
             return;
@@ -235,6 +244,7 @@ impl<S: Session> Connection<S> {
         }
     }
 
+    /// Returns whether the session takes frames and the send queue is below its limit.
     fn ready_for_input(&self) -> bool {
         self.session.accepts() && self.send_queue.len() < SEND_QUEUE_LIMIT
     }
@@ -250,12 +260,14 @@ impl<S: Session> Connection<S> {
         Ok(())
     }
 
+    /// Sends queued output, as far as the socket accepts it.
     fn write(&mut self, cx: &mut Context<'_>, now: Now) -> Result<Remaining, Closed> {
         if self.send_queue.is_empty() {
             return Ok(Remaining::Nothing);
         }
         let was_backpressured = self.send_queue.len() >= SEND_QUEUE_LIMIT;
         self.last_activity = now.mono;
+
         let sent = match self.stream.plain() {
             Some(socket) => self.send_queue.send(socket, cx.waker())?,
             None => match self.send_queue.poll_encrypt(Pin::new(&mut self.stream), cx)? {
@@ -263,6 +275,7 @@ impl<S: Session> Connection<S> {
                 Poll::Pending => return Ok(Remaining::Nothing),
             },
         };
+
         match sent {
             // The send queue has drained, so the session can take requests again.
             Sent::All if was_backpressured => Ok(Remaining::More),
@@ -282,6 +295,7 @@ impl<S: Session> Connection<S> {
         if !self.ready_for_input() {
             return Ok(false);
         }
+
         let next = self.framing.next()?;
         match next {
             Next::Complete { .. } => return Ok(true),
@@ -294,6 +308,7 @@ impl<S: Session> Connection<S> {
             }
             _ => {}
         }
+
         let fill = |buffer: &mut bytes::BytesMut, wanted| {
             // A short read tells tokio that the socket is drained, which saves a second system call.
             tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, &mut buffer.limit(wanted))
@@ -303,6 +318,7 @@ impl<S: Session> Connection<S> {
         } else {
             self.framing.read(next, fill)
         };
+
         match read {
             Poll::Pending => Ok(false),
             Poll::Ready(Ok(0)) => Err(Closed::ByClient),
@@ -323,20 +339,25 @@ impl<S: Session> Connection<S> {
     /// Arms the timer for the session's timeout, or else the idle timeout. A timer armed for an earlier time
     /// is kept: one spurious wakeup costs less than re-arming for every request.
     fn poll_timer(&mut self, cx: &mut Context<'_>, now: Now) -> Poll<Closed> {
-        let idle =
+        let idle_deadline =
             (self.limits.max_idle_ms >= 0).then(|| self.last_activity.plus_ms(self.limits.max_idle_ms));
+
+        // A frame that is too slow closes its connection only if other frames wait for its memory.
         if self.permit.is_some() && now.mono >= self.permit_deadline {
             if self.ready_for_input() && self.limits.permits.has_waiters() {
                 return Poll::Ready(Closed::TooSlow);
             }
             self.permit_deadline = now.mono.plus_ms(1000);
         }
+
         let permit_deadline = self.permit.as_ref().map(|_| self.permit_deadline);
         // A connection whose session has a pending timeout is not idle.
-        let Some(wanted) = self.session.next_timeout().or(idle).into_iter().chain(permit_deadline).min()
+        let Some(wanted) =
+            self.session.next_timeout().or(idle_deadline).into_iter().chain(permit_deadline).min()
         else {
             return Poll::Pending;
         };
+
         match &self.timer {
             // The timer was polled when it was armed, so it will wake the task.
             Some((armed, _)) if *armed <= wanted && now.mono < *armed => return Poll::Pending,
@@ -346,13 +367,17 @@ impl<S: Session> Connection<S> {
                 self.timer = Some((wanted, Box::pin(tokio::time::sleep_until(at))));
             }
         }
+
         let (_, sleep) = self.timer.as_mut().expect("armed above");
         // Without cooperative budget, a `Sleep` returns `Pending` before it registers, and the shortcut above
         // never polls it again.
         ready!(pin!(tokio::task::unconstrained(sleep.as_mut())).poll(cx));
+
         self.timer = None;
         let now = self.clock.now();
-        if idle.is_some_and(|idle| now.mono >= idle) && self.session.next_timeout().is_none() {
+        if idle_deadline.is_some_and(|idle_deadline| now.mono >= idle_deadline)
+            && self.session.next_timeout().is_none()
+        {
             return Poll::Ready(Closed::Idle);
         }
         cx.waker().wake_by_ref();

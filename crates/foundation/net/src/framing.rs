@@ -7,10 +7,10 @@
 //! that the size is neither negative nor above the limit. The test
 //! `impossible_sizes_are_refused_before_memory_is_taken` checks the errors, not the allocations.
 //!
-//! Once a frame's size is known, `read` makes room for all of it, so that it is not reallocated again. A
+//! Once a frame's size is known, `read` makes room for the whole frame, so that the buffer is not reallocated again. A
 //! caller with a memory pool therefore takes a large frame's permit before that call. Until its first SASL
-//! authentication completes, an accepted connection uses `read_incrementally`, which grows the buffer only as
-//! bytes arrive.
+//! authentication completes, an accepted connection uses `read_incrementally`, which grows the buffer only as bytes
+//! arrive.
 
 use std::cell::Cell;
 
@@ -105,6 +105,7 @@ impl Framing {
     pub fn take(&mut self, size: usize) -> Bytes {
         let mut frame = self.buffer.bytes.split_to(SIZE_PREFIX + size);
         let _size = frame.split_to(SIZE_PREFIX);
+
         if self.buffer.allocated > REUSED_MAX {
             // Copy the start of the next frame, so that it does not pin the large allocation.
             let mut small = ReadBuffer::with_capacity(SHARED_BUFFER);
@@ -121,9 +122,9 @@ impl Framing {
     pub fn read<R>(&mut self, next: Next, read: impl FnOnce(&mut BytesMut, usize) -> R) -> R {
         let wanted = match next {
             Next::Begun { size } if size + SIZE_PREFIX > SHARED_BUFFER => {
-                let whole = SIZE_PREFIX + size + SIZE_PREFIX;
-                self.grow(whole);
-                whole - self.buffer.bytes.len()
+                let total = SIZE_PREFIX + size + SIZE_PREFIX;
+                self.grow(total);
+                total - self.buffer.bytes.len()
             }
             Next::Begun { size } => {
                 self.grow(SIZE_PREFIX + size);
@@ -134,6 +135,7 @@ impl Framing {
                 self.buffer.spare_capacity()
             }
         };
+
         let result = read(&mut self.buffer.bytes, wanted);
         self.release_if_empty();
         result
@@ -164,15 +166,16 @@ impl Framing {
         }
     }
 
-    /// Ensures capacity for `whole` bytes, by reclaiming this allocation if no frame references it, or else
+    /// Ensures capacity for `total` bytes, by reclaiming this allocation if no frame references it, or else
     /// by moving to another.
-    fn grow(&mut self, whole: usize) {
-        if self.buffer.try_reserve(whole) {
+    fn grow(&mut self, total: usize) {
+        if self.buffer.try_reserve(total) {
             return;
         }
+
         let mut larger = SPARE.take();
-        if !larger.try_reserve(whole.max(SHARED_BUFFER)) {
-            larger = ReadBuffer::with_capacity(whole.max(SHARED_BUFFER));
+        if !larger.try_reserve(total.max(SHARED_BUFFER)) {
+            larger = ReadBuffer::with_capacity(total.max(SHARED_BUFFER));
         }
         larger.bytes.extend_from_slice(&self.buffer.bytes);
         self.buffer = larger;
@@ -185,10 +188,10 @@ impl ReadBuffer {
         Self { bytes: BytesMut::with_capacity(allocated), allocated }
     }
 
-    /// Returns whether the capacity is at least `whole` bytes, reclaiming the start of the allocation if
+    /// Returns whether the capacity is at least `total` bytes, reclaiming the start of the allocation if
     /// needed.
-    fn try_reserve(&mut self, whole: usize) -> bool {
-        self.bytes.capacity() >= whole || self.bytes.try_reclaim(whole - self.bytes.len())
+    fn try_reserve(&mut self, total: usize) -> bool {
+        self.bytes.capacity() >= total || self.bytes.try_reclaim(total - self.bytes.len())
     }
 
     /// Returns the free capacity in bytes.

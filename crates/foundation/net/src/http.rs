@@ -1,4 +1,4 @@
-//! The HTTP client. It follows no redirects and ignores proxy variables: a request goes only to the
+//! The HTTP client. The client follows no redirects and ignores proxy variables, so a request goes only to the
 //! configured server or proxy.
 
 use std::sync::{Arc, LazyLock};
@@ -21,7 +21,7 @@ pub fn client() -> Client {
 /// Like [`client`], through the HTTP proxy at this URL or `host:port`. `exceptions` has the syntax of `NO_PROXY`.
 ///
 /// # Errors
-/// An invalid address.
+/// If the address is invalid.
 pub fn proxied_client(proxy: &str, exceptions: &str) -> Result<Client, String> {
     Ok(build(system_tls(), Some(parse_proxy(proxy)?.no_proxy(NoProxy::from_string(exceptions)))))
 }
@@ -52,7 +52,7 @@ pub fn client_with(tls: ClientConfig) -> Client {
 /// means no login.
 ///
 /// # Errors
-/// An invalid address.
+/// If the address is invalid.
 pub fn client_through(
     tls: ClientConfig,
     proxy: &str,
@@ -63,16 +63,15 @@ pub fn client_through(
 }
 
 fn build(tls: ClientConfig, proxy: Option<Proxy>) -> Client {
-    let builder = Client::builder()
+    let mut builder = Client::builder()
         .tls_backend_preconfigured(tls)
         .connect_timeout(CONNECT_TIMEOUT)
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy();
-    proxy
-        .into_iter()
-        .fold(builder, reqwest::ClientBuilder::proxy)
-        .build()
-        .expect("reqwest uses the same rustls")
+    if let Some(proxy) = proxy {
+        builder = builder.proxy(proxy);
+    }
+    builder.build().expect("reqwest uses the same rustls")
 }
 
 /// Returns the public CAs and those that the system trusts. Honors `SSL_CERT_FILE` and `SSL_CERT_DIR`.
@@ -95,7 +94,7 @@ pub fn describe(error: reqwest::Error) -> String {
 /// Reads a whole response body.
 ///
 /// # Errors
-/// A broken connection, or a body of more than `limit` bytes.
+/// If the connection breaks, or the body has more than `limit` bytes.
 pub async fn read_body(mut response: Response, limit: usize) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(describe)? {
@@ -116,7 +115,7 @@ pub fn encode_segment(text: &str) -> String {
 /// Returns a client with the stores of Kafka's `ssl.*` settings. New connections follow their renewals.
 ///
 /// # Errors
-/// A store that cannot be read.
+/// If a store cannot be read.
 pub fn client_for(settings: &Settings) -> security::Result<Client> {
     crate::key_stores::client_config(settings).map(client_with)
 }
@@ -125,7 +124,7 @@ pub fn client_for(settings: &Settings) -> security::Result<Client> {
 /// user means no login.
 ///
 /// # Errors
-/// A store that cannot be read, or an invalid address.
+/// If a store cannot be read, or the address is invalid.
 pub fn proxied_client_for(settings: &Settings, proxy: &str, login: (&str, &str)) -> Result<Client, String> {
     let tls = crate::key_stores::client_config(settings).map_err(|error| error.to_string())?;
     client_through(tls, proxy, login)

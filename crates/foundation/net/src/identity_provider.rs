@@ -13,12 +13,13 @@ use crate::system::SYSTEM;
 const RESPONSE_MAX: usize = 1 << 20;
 const REDIRECTS_MAX: usize = 5;
 
-/// Like [`refresh_keys`], and retries with backoff while the provider is unavailable.
+/// Like [`refresh_keys`], but retries with backoff while the provider is unavailable.
 pub async fn load_keys(validator: &Validator) -> Result<()> {
     let mut backoff =
         validator.settings().parse("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", 100_u64)?.max(1);
     let mut remaining =
         validator.settings().parse("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", 10_000_u64)?;
+
     loop {
         let started = Instant::now();
         match refresh_keys(validator).await {
@@ -54,6 +55,7 @@ pub(crate) async fn request_token(settings: &Settings, url: &str) -> Result<Vec<
         .map(|scope| format!("&scope={}", http::encode_segment(scope)))
         .unwrap_or_default();
     let body = format!("grant_type=client_credentials{scope}");
+
     let request = |client: reqwest::Client| {
         client
             .post(url)
@@ -65,7 +67,8 @@ pub(crate) async fn request_token(settings: &Settings, url: &str) -> Result<Vec<
     body.await.map_err(|error| error.context(TOKEN_URL))
 }
 
-/// Follows redirects within the server. The operator has not vouched for the keys of another one.
+/// Downloads a document. Only redirects within the same server are followed, because the operator has not vouched for
+/// the keys of another server.
 async fn fetch(settings: &Settings, url: &str) -> Result<Vec<u8>> {
     let mut url = url.to_owned();
     for _ in 0..=REDIRECTS_MAX {
@@ -98,6 +101,7 @@ async fn send(
         .map_err(|error| Error::Unavailable(http::describe(error)))
 }
 
+/// Reads the body of a successful response. Only a status that may go away by itself is a retriable error.
 async fn body_of(response: reqwest::Response) -> Result<Vec<u8>> {
     match response.status().as_u16() {
         200..300 => http::read_body(response, RESPONSE_MAX).await.map_err(Error::Unavailable),

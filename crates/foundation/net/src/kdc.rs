@@ -17,11 +17,8 @@ impl Kdc for System {
     async fn exchange(&self, addresses: &[String], request: Vec<u8>) -> Result<Vec<u8>> {
         let mut failures = Vec::new();
         for address in addresses {
-            match tokio::time::timeout(KDC_TIMEOUT, call_kdc(address, &request))
-                .await
-                .map_err(io::Error::from)
-                .flatten()
-            {
+            let attempt = tokio::time::timeout(KDC_TIMEOUT, call_kdc(address, &request)).await;
+            match attempt.map_err(io::Error::from).flatten() {
                 Ok(response) => return Ok(response),
                 Err(error) => failures.push(format!("{address}: {error}")),
             }
@@ -35,10 +32,12 @@ impl Kdc for System {
     }
 }
 
+/// Sends one length-prefixed request to a KDC and reads its response. The default port is 88.
 async fn call_kdc(address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
     let port = if address.contains(':') && !address.ends_with(']') { "" } else { ":88" };
     let mut stream = TcpStream::connect(format!("{address}{port}")).await?;
     stream.write_all(&[&(request.len() as u32).to_be_bytes(), request].concat()).await?;
+
     let mut response = vec![0; RESPONSE_MAX.min(stream.read_u32().await? as usize)];
     stream.read_exact(&mut response).await?;
     Ok(response)

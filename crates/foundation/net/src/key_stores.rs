@@ -1,7 +1,9 @@
-//! The source of key stores and trust stores for HTTPS listeners and for clients, which follows their renewals.
+//! The source of key stores and trust stores for HTTPS listeners and for clients. Its users follow renewals of the
+//! stores.
 //!
-//! A node [`publish`]es the stores that its listeners have accepted. Whatever has the settings of such a listener uses
-//! those, so it follows the node's renewal checks and dynamic configs. Other settings follow their files.
+//! A node [`publish`]es the stores that its listeners have accepted. A client or listener with the same settings as
+//! one of those listeners uses the published stores, and so follows the node's renewal checks and dynamic configs.
+//! With other settings, it follows the files.
 #![expect(
     clippy::disallowed_methods,
     reason = "files are checked and certificates expire by the host's clock"
@@ -23,9 +25,10 @@ use security::{Environment, Error, Result, Settings};
 use crate::system::SYSTEM;
 pub use client::client_config;
 
+/// How often a [`Renewing`] value looks for changed stores.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The settings that select a key store, and those that select a trust store. The format is detected.
+/// The settings that select a key store. The store's type is not among them, because the format is detected.
 const KEY_STORE: &[&str] = &[
     "ssl.keystore.location",
     "ssl.keystore.password",
@@ -33,6 +36,7 @@ const KEY_STORE: &[&str] = &[
     "ssl.keystore.certificate.chain",
     "ssl.key.password",
 ];
+/// The settings that select a trust store.
 const TRUST_STORE: &[&str] =
     &["ssl.truststore.location", "ssl.truststore.password", "ssl.truststore.certificates"];
 
@@ -41,7 +45,8 @@ static PUBLISHED: Mutex<Option<Arc<[Published]>>> = Mutex::new(None);
 /// The settings with which a listener started, and the stores that it uses now.
 pub type Published = (Settings, Stores);
 
-/// Replaces the stores of this process's node. Clients prefer the first that matches, and listeners the last.
+/// Replaces the stores that this process's node has published. Of several listeners whose settings match, a client
+/// takes the stores of the first, and a server those of the last.
 pub fn publish(listeners: Vec<Published>) {
     *PUBLISHED.lock() = Some(listeners.into());
 }
@@ -51,7 +56,8 @@ pub fn published() -> Option<Arc<[Published]>> {
     PUBLISHED.lock().clone()
 }
 
-/// The files that settings of any listener name for a key or its certificate, and not also for trusted certificates.
+/// Returns the files that any listener's settings name as a key or its certificate, except those that are also named
+/// as trusted certificates.
 pub fn key_store_paths(settings: &Settings) -> Vec<&str> {
     let named = |suffixes: &[&str]| -> Vec<&str> {
         let all = settings.properties().iter();
@@ -68,13 +74,14 @@ pub fn key_store_paths(settings: &Settings) -> Vec<&str> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Side {
-    /// It connects.
+    /// The side that connects.
     Client,
-    /// It listens.
+    /// The side that listens.
     Server,
 }
 
-/// `ssl.*` settings with the contents of their files at one moment. As an [`Environment`], it reads those contents.
+/// `ssl.*` settings with the contents of their files at one moment. As an [`Environment`], this type serves those
+/// contents instead of the files on disk.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stores {
@@ -98,23 +105,25 @@ impl Stores {
         Self { settings, files }
     }
 
-    /// Returns what these settings stand for now: the node's stores, or else their files.
+    /// Returns the stores that these settings select now: those that the node has published, or else their files.
     pub fn current(configured: &Settings, side: Side) -> Self {
-        let (mut settings, mut accepted) =
-            (configured.clone(), Self::new(Properties::new(), BTreeMap::new()));
+        let mut settings = configured.clone();
+        let mut accepted = Self::new(Properties::new(), BTreeMap::new());
         for names in [KEY_STORE, TRUST_STORE] {
-            let Some(node) = of_node(configured, names, side) else { continue };
+            let Some(node) = published_stores(configured, names, side) else { continue };
             settings.retain(|name| !names.contains(&name));
             for (name, value) in names.iter().filter_map(|name| Some((*name, node.settings.get(name)?))) {
                 settings.set(name, value);
                 accepted.files.extend(node.files.get(value).map(|file| (value.to_owned(), file.clone())));
             }
         }
+
         Self::read(settings, &accepted)
     }
 }
 
-fn of_node(configured: &Settings, names: &[&str], side: Side) -> Option<Stores> {
+/// Returns the published stores of a listener that started with the same values for the settings `names`.
+fn published_stores(configured: &Settings, names: &[&str], side: Side) -> Option<Stores> {
     let published = published().filter(|_| names.iter().any(|name| configured.get(name).is_some()))?;
     let mut matches =
         published.iter().filter(|(own, _)| names.iter().all(|name| own.get(name) == configured.get(name)));
@@ -144,13 +153,14 @@ impl std::fmt::Debug for Stores {
 
 /// What one side of a connection builds from its stores.
 pub trait FromStores: Clone {
-    /// That side.
+    /// The side of the connection that uses this value.
     const SIDE: Side;
 
-    /// Builds it.
+    /// Builds the value from the stores.
     fn load(stores: &Stores) -> Result<Self>;
 
-    /// Checks that `next` may replace `current`. It may keep a problem, but must add none.
+    /// Checks that `next` may replace `current`. The new stores may keep a problem of the current ones, but must add
+    /// none.
     fn check_renewal(current: (&Self, &Stores), next: (&Self, &Stores), now: WallTime) -> Result<()>;
 }
 
@@ -167,6 +177,7 @@ struct State<T> {
     in_use: Stores,
     /// The stores at the last check, which may have been rejected.
     seen: Stores,
+    /// When the stores were last checked.
     checked: Option<Instant>,
 }
 
@@ -193,6 +204,7 @@ impl<T: FromStores> Renewing<T> {
         self.refresh().in_use.clone()
     }
 
+    /// Locks the state, after rebuilding the value if the stores have changed since the last check.
     fn refresh(&self) -> MutexGuard<'_, State<T>> {
         let mut state = self.state.lock();
         if state.checked.is_none_or(|at| at.elapsed() > CHECK_INTERVAL) {
@@ -200,7 +212,10 @@ impl<T: FromStores> Renewing<T> {
             let stores = Stores::current(&self.configured, T::SIDE);
             if stores != state.seen {
                 match self.successor(&state, &stores) {
-                    Ok(value) => (state.value, state.in_use) = (value, stores.clone()),
+                    Ok(value) => {
+                        state.value = value;
+                        state.in_use = stores.clone();
+                    }
                     Err(error) => {
                         tracing::error!(side = ?T::SIDE, "keeping the previous certificates: {error}");
                         self.renew_trust(&mut state, stores.clone());
@@ -212,7 +227,8 @@ impl<T: FromStores> Renewing<T> {
         state
     }
 
-    /// A refused key store must not keep a new CA out, or a removed one in.
+    /// Takes over only the trust store of a refused renewal, and keeps the previous key store. A faulty key store must
+    /// not keep a new CA out, or a removed CA in.
     fn renew_trust(&self, state: &mut State<T>, mut stores: Stores) {
         for path in key_store_paths(&state.in_use.settings) {
             stores.files.extend(state.in_use.files.get(path).map(|file| (path.to_owned(), file.clone())));
@@ -220,15 +236,17 @@ impl<T: FromStores> Renewing<T> {
         if stores != state.in_use
             && let Ok(value) = self.successor(state, &stores)
         {
-            (state.value, state.in_use) = (value, stores);
+            state.value = value;
+            state.in_use = stores;
             tracing::info!(side = ?T::SIDE, "reloaded the trust store with the previous key store");
         }
     }
 
+    /// Builds the value for new stores, and checks that it may replace the current value.
     fn successor(&self, state: &State<T>, stores: &Stores) -> Result<T> {
         let next = T::load(stores)?;
-        // The node has checked its own certificate.
-        if of_node(&self.configured, KEY_STORE, T::SIDE).is_none() {
+        // A key store that the node has published has already passed the node's own checks.
+        if published_stores(&self.configured, KEY_STORE, T::SIDE).is_none() {
             let now =
                 SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
             T::check_renewal((&state.value, &state.in_use), (&next, stores), WallTime(now))?;

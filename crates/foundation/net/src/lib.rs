@@ -3,6 +3,11 @@
 //! The server side handles only bytes and frames. A [`session::Session`] interprets the frames, and this
 //! crate drives it over a socket; the simulator drives the same sessions without tokio. Only the outgoing
 //! side ([`peer`], [`outgoing_handshake`]) encodes Kafka messages itself.
+//!
+//! To follow a request, read [`listener`] (accepting), [`transport`] (TLS), [`framing`] and [`memory_permits`]
+//! (input), [`session`] (the handler's interface), [`send_queue`] and [`read_ahead`] (output), and then
+//! [`connection`], which ties them together. For connections to other nodes, read [`peer`], [`peer_driver`] and
+//! [`outgoing_handshake`].
 
 pub mod clock;
 pub mod connection;

@@ -81,7 +81,7 @@ pub(crate) struct Activity {
     pub(crate) waker: OnceLock<Waker>,
 }
 
-/// A connection's slot in the counts. Dropping it releases the slot.
+/// A connection's slot in the counts. Dropping this value releases the slot.
 #[derive(Debug)]
 pub struct ConnectionSlot {
     connections: Connections,
@@ -150,7 +150,7 @@ impl Connections {
     pub async fn admit(&self, listener: &str, ip: IpAddr) -> Option<ConnectionSlot> {
         let mut has_warned = false;
         loop {
-            // Created before the check, so that a slot freed in between is not missed.
+            // The notification is registered before the check, so that a slot freed in between is not missed.
             let freed = self.freed.notified();
             match self.try_admit(listener, ip) {
                 Ok(slot) => return Some(slot),
@@ -173,6 +173,7 @@ impl Connections {
         if !open.has_room(listener) {
             return Err(LimitReached::MaxConnections);
         }
+
         // A dual-stack listener sees an IPv4 client at its IPv4-mapped address.
         let ip = ip.to_canonical();
         let from_ip = open.by_ip.get(&ip).copied().unwrap_or(0);
@@ -180,10 +181,12 @@ impl Connections {
         if from_ip >= own_limit.unwrap_or(open.limits.max_connections_per_ip) {
             return Err(LimitReached::PerIp);
         }
+
         if open.total >= open.descriptor_budget {
             open.evict();
             return Err(LimitReached::Descriptors);
         }
+
         let (id, activity) = (open.next_id, Arc::<Activity>::default());
         open.next_id += 1;
         open.activity.insert(id, activity.clone());
@@ -201,12 +204,14 @@ impl ConnectionCounts {
         if self.activity.len() < self.total {
             return;
         }
+
         let older = self.activity.iter().take(self.total - self.total / 4);
         let longest_idle =
             older.min_by_key(|(_, activity)| activity.at.load(Ordering::Relaxed)).map(|(id, _)| *id);
         let Some(activity) = longest_idle.and_then(|id| self.activity.remove(&id)) else { return };
         activity.is_evicted.store(true, Ordering::SeqCst);
         activity.waker.get().map(Waker::wake_by_ref);
+
         if self.evictions.is_multiple_of(1000) {
             tracing::warn!(
                 connections = self.total,
@@ -323,7 +328,7 @@ pub async fn accept_paced(
                 }
                 None => reject(peer),
             },
-            // Probably out of file descriptors or memory. Other connections may close in the meantime.
+            // The process is probably out of file descriptors or memory. Other connections may close during the pause.
             Err(error) => {
                 tracing::warn!(%error, "accept failed");
                 tokio::time::sleep(Duration::from_millis(50)).await;

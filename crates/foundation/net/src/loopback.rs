@@ -1,7 +1,7 @@
 //! Makes a listener on 127.0.0.1 reachable at ::1 too, because `localhost` usually has both addresses.
 //!
-//! Invariant: ::1 is only an alias. Its clients count as 127.0.0.1, so the same ACLs, quotas and connection limits
-//! apply whichever address a client picks.
+//! Invariant: ::1 is only an alias. A client of ::1 counts as 127.0.0.1, so the same ACLs, quotas and connection
+//! limits apply whichever address a client picks.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -52,10 +52,10 @@ impl Acceptor {
         Self { socket, alias }
     }
 
-    /// Waits for a connection to either address. It is cancel safe.
+    /// Waits for a connection to either address. This method is cancel safe.
     ///
     /// # Errors
-    /// Those of `accept(2)`.
+    /// The errors of `accept(2)`.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let Some(alias) = &self.alias else { return self.socket.accept().await };
         tokio::select! {

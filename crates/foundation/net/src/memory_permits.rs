@@ -73,7 +73,7 @@ impl Permits {
     /// Reserves `bytes`. If they are unavailable, returns `None` and registers `waker` for the next release.
     pub fn take(&self, bytes: usize, waker: &Waker) -> Option<Permit> {
         let mut state = self.shared.state();
-        let (budget, small) = (self.shared.budget, self.shared.if_small(bytes));
+        let (budget, small) = (self.shared.budget, self.shared.small_bytes(bytes));
         if state.taken == 0
             || state.taken + bytes <= budget
             || (small > 0 && state.taken_by_small + small <= budget / 4)
@@ -82,6 +82,7 @@ impl Permits {
             state.taken_by_small += small;
             return Some(Permit { shared: self.shared.clone(), bytes });
         }
+
         if !state.waiters.iter().any(|waiter| waiter.will_wake(waker)) {
             state.waiters.push_back(waker.clone());
         }
@@ -91,7 +92,7 @@ impl Permits {
 
 impl Shared {
     /// Returns the size of a small frame, and 0 for any other.
-    fn if_small(&self, bytes: usize) -> usize {
+    fn small_bytes(&self, bytes: usize) -> usize {
         if bytes <= self.budget / 16 { bytes } else { 0 }
     }
 
@@ -105,7 +106,7 @@ impl Drop for Permit {
         let waiters = {
             let mut state = self.shared.state();
             state.taken -= self.bytes;
-            state.taken_by_small -= self.shared.if_small(self.bytes);
+            state.taken_by_small -= self.shared.small_bytes(self.bytes);
             std::mem::take(&mut state.waiters)
         };
         for waiter in waiters {

@@ -1,8 +1,7 @@
 //! Identifies the node at the other end of an inter-node connection.
 //!
-//! If an ApiVersions request has the software name [`NODE_SOFTWARE`], the response includes an extra
-//! supported feature whose name encodes the responder's identity. Clients never see it, and Apache Kafka
-//! returns none.
+//! If an ApiVersions request has the software name [`NODE_SOFTWARE`], the response includes an extra supported feature
+//! whose name encodes the responder's identity. Clients never see that feature, and Apache Kafka does not send it.
 
 use base::ids::{BrokerEpoch, NodeId};
 use protocol::messages::api_versions_request::ApiVersionsRequest;

@@ -28,29 +28,24 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Loads what `protocol` needs: the `ssl.*` settings, and the credentials. The stores of the host's files follow
-    /// renewals.
+    /// Loads what `protocol` needs: the `ssl.*` settings, and the credentials. If the environment is the host, the key
+    /// store and the trust store follow renewals of their files.
     pub fn new(
         protocol: SecurityProtocol,
         settings: &Settings,
         environment: &dyn security::Environment,
         credentials: impl FnOnce() -> Result<ClientCredentials>,
     ) -> Result<Self> {
-        Ok(Self {
-            tls: protocol
-                .has_tls()
-                .then(|| match environment.is_host() {
-                    true => crate::key_stores::client_config(settings),
-                    false => tls::client_config(settings, environment),
-                })
-                .transpose()?
-                .map(Arc::new),
-            sasl: protocol
-                .has_sasl()
-                .then(credentials)
-                .transpose()?
-                .map(|credentials| Arc::new(Authenticator::new(credentials))),
-        })
+        let tls = if !protocol.has_tls() {
+            None
+        } else if environment.is_host() {
+            Some(Arc::new(crate::key_stores::client_config(settings)?))
+        } else {
+            Some(Arc::new(tls::client_config(settings, environment)?))
+        };
+        let sasl =
+            if protocol.has_sasl() { Some(Arc::new(Authenticator::new(credentials()?))) } else { None };
+        Ok(Self { tls, sasl })
     }
 
     /// Runs the TLS handshake and SASL login on a connection to `address`. Also returns when to
@@ -62,6 +57,7 @@ impl Connector {
                 .map_err(|error| failure("the TLS handshake", &error))?,
             None => stream.into(),
         };
+
         let Some(mut login) = self.start_login(address).await? else { return Ok((transport, None)) };
         while let Some((_, request)) = login.next_request() {
             let response = exchange(&mut transport, &request)
@@ -100,6 +96,7 @@ pub fn is_tls_record(size: usize) -> bool {
 async fn exchange(transport: &mut Transport, request: &[u8]) -> io::Result<Vec<u8>> {
     transport.write_all(request).await?;
     transport.flush().await?;
+
     let size = transport.read_u32().await?;
     if !(4..=LOGIN_RESPONSE_MAX).contains(&size) {
         return Err(io::Error::new(
@@ -107,11 +104,13 @@ async fn exchange(transport: &mut Transport, request: &[u8]) -> io::Result<Vec<u
             if is_tls_record(size as usize) { "the server expects TLS" } else { "the server is not Kafka" },
         ));
     }
+
     let mut response = vec![0; size as usize];
     transport.read_exact(&mut response).await?;
     Ok(response.split_off(4))
 }
 
+/// Classifies a failed `step`: a TLS or protocol error is an authentication error, and any other is retriable.
 fn failure(step: &str, error: &io::Error) -> Error {
     let message = format!("{step} failed: {error}; check that security.protocol is that of the listener");
     match tls_failure(error) {

@@ -21,6 +21,7 @@ use std::task::Poll;
 
 use tokio::sync::Notify;
 
+/// What a panic on this thread leads to.
 #[derive(Clone)]
 enum Policy {
     Abort,

@@ -35,7 +35,7 @@ use wire::reader::Reader;
 use crate::node_identity::Identity;
 use crate::session::{Close, Frame, Session};
 
-/// Reconnect backoff after the first failure. It doubles with each further one.
+/// Reconnect backoff after the first failure. The backoff doubles with each further failure.
 const BACKOFF_MS: i64 = 20;
 /// Upper bound of the reconnect backoff.
 const BACKOFF_MS_MAX: i64 = 1_000;
@@ -52,7 +52,7 @@ pub type ResponseCallback = Box<dyn FnOnce(Result<Response, PeerError>) + Send>;
 
 /// A request to another node, with its deadline and callback.
 pub struct Call {
-    /// The request. It is sent in the highest version that both nodes support.
+    /// The request, which is sent in the highest version that both nodes support.
     pub request: Request,
     /// The request's deadline, which is enforced once it is in flight. A timeout closes the connection,
     /// because all later responses would wait behind the late one.
@@ -98,7 +98,7 @@ pub struct Peer {
 struct PeerState {
     queued: VecDeque<Call>,
     is_connected: bool,
-    /// The connection is delivering a response, and takes the queued calls afterwards.
+    /// Whether the connection is delivering a response. It takes the queued calls afterwards, and needs no wakeup.
     is_delivering: bool,
     /// The highest version to use, for the APIs that have such a limit.
     version_limits: BTreeMap<ApiKey, i16>,
@@ -224,10 +224,13 @@ impl Peer {
             state.fail(now.mono);
             std::mem::take(&mut state.queued)
         };
+
         let reason = format!("{} cannot be reached: {reason}", self.address);
         self.warn(&reason, now.mono);
         let error = if is_certain { PeerError::Refused(reason) } else { PeerError::Unreachable(reason) };
-        failed.into_iter().for_each(|call| (call.on_response)(Err(error.clone())));
+        for call in failed {
+            (call.on_response)(Err(error.clone()));
+        }
     }
 
     /// Reports a successful connection, and returns its session with an ApiVersions request queued. `waker`
@@ -237,6 +240,7 @@ impl Peer {
         assert!(!std::mem::replace(&mut state.is_connected, true), "one connection at a time");
         state.waker = Some(waker);
         drop(state);
+
         let mut session = PeerSession {
             peer: self.clone(),
             versions: None,
@@ -249,6 +253,7 @@ impl Peer {
             retire_at: None,
             node: None,
         };
+
         let latest = ApiKey::API_VERSIONS.api().map_or(0, |api| api.max);
         session.send_api_versions(latest);
         session
@@ -260,6 +265,7 @@ impl Peer {
 }
 
 impl PeerState {
+    /// Counts a connection failure and starts the reconnect backoff.
     fn fail(&mut self, now: MonoTime) {
         let pause_ms = BACKOFF_MS.saturating_mul(1 << self.failures.min(10)).min(BACKOFF_MS_MAX);
         self.failures += 1;
@@ -312,6 +318,7 @@ impl PeerSession {
         self.retire_at.is_some_and(|at| at <= self.now)
     }
 
+    /// Sends queued calls, or closes a retired connection once nothing is in flight.
     fn send_or_retire(&mut self) -> Result<(), Close> {
         if !self.is_retired() {
             self.send_queued();
@@ -344,12 +351,14 @@ impl PeerSession {
 
     /// Returns the highest version that both nodes support.
     fn version_of(&self, key: ApiKey) -> Option<i16> {
-        let (api, (min, max)) = (key.api()?, self.versions.as_ref()?.get(&key.0)?);
-        let version =
-            self.peer.state().version_limits.get(&key).map_or(api.max, |limit| api.max.min(*limit)).min(*max);
-        (version >= api.min.max(*min)).then_some(version)
+        let api = key.api()?;
+        let (peer_min, peer_max) = *self.versions.as_ref()?.get(&key.0)?;
+        let limit = self.peer.state().version_limits.get(&key).copied().unwrap_or(api.max);
+        let version = api.max.min(limit).min(peer_max);
+        (version >= api.min.max(peer_min)).then_some(version)
     }
 
+    /// Handles the response to ApiVersions: records the peer's versions, or repeats the request in an older version.
     fn on_api_versions(&mut self, version: i16, mut body: Reader) -> Result<(), String> {
         // A node that lacks the version responds in version 0 with its own range (KIP-511).
         let response = match decode_api_versions(&mut body.clone(), 0) {
@@ -357,10 +366,11 @@ impl PeerSession {
             _ => decode_api_versions(&mut body, version)?,
         };
         if response.error_code == ErrorCode::UNSUPPORTED_VERSION && version > 0 {
-            let named = response.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
-            self.send_api_versions(named.map_or(0, |api| api.max_version.clamp(0, version - 1)));
+            let supported = response.api_keys.iter().find(|api| api.api_key == ApiKey::API_VERSIONS.0);
+            self.send_api_versions(supported.map_or(0, |api| api.max_version.clamp(0, version - 1)));
             return Ok(());
         }
+
         if response.error_code != ErrorCode::NONE {
             return Err(format!("ApiVersions failed: {}", response.error_code));
         }
@@ -371,17 +381,20 @@ impl PeerSession {
         Ok(())
     }
 
+    /// Completes the oldest in-flight request with a response. An error is the reason to close the connection.
     fn handle_response(&mut self, frame: Frame) -> Result<(), String> {
         let mut body = Reader::new(frame.bytes);
         let Some(pending) = self.pending.pop_front() else {
             return Err("received a response with no request in flight".to_owned());
         };
         let InFlightRequest { key, version, correlation_id, call } = pending;
+
         let id = decode_response_header(key, version, &mut body).map_err(|error| error.to_string());
         let checked = id.and_then(|id| match id == correlation_id {
             true => Ok(()),
             false => Err(format!("correlation id mismatch: expected {correlation_id}, received {id}")),
         });
+
         let Some((_, on_response)) = call else {
             return checked.and_then(|()| self.on_api_versions(version, body));
         };
@@ -400,14 +413,15 @@ impl PeerSession {
         }
     }
 
+    /// Resets the backoff after a response, and fails if the responder is not the expected node.
     fn check_node(&self) -> Result<(), String> {
         let mut state = self.peer.state();
         state.failures = 0;
-        let Some((found, expected)) =
-            self.node.zip(state.expected).filter(|(found, expected)| found != expected)
-        else {
-            return Ok(());
+        let (found, expected) = match (self.node, state.expected) {
+            (Some(found), Some(expected)) if found != expected => (found, expected),
+            _ => return Ok(()),
         };
+
         state.fail(self.now);
         drop(state);
         let problem = format!("node {found} responded instead of node {expected}; resolving the name again");
@@ -451,7 +465,7 @@ impl Session for PeerSession {
 
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
         self.now = now.mono;
-        // A callback usually makes the next call, for which this task need not wake itself.
+        // A callback usually makes the next call. `send_or_retire` below takes it, so this task need not wake itself.
         self.peer.state().is_delivering = true;
         let handled = self.handle_response(frame);
         self.peer.state().is_delivering = false;
@@ -491,12 +505,15 @@ impl Drop for PeerSession {
             // If the ApiVersions handshake never completed, the queued calls fail as unreachable too.
             if self.versions.is_none() { std::mem::take(&mut state.queued) } else { VecDeque::new() }
         };
+
         let reason = self.close_reason.take();
         let reason = reason.unwrap_or_else(|| format!("{} closed the connection", self.peer.address));
         for (_, on_response) in self.pending.drain(..).filter_map(|pending| pending.call) {
             on_response(Err(PeerError::Lost(reason.clone())));
         }
-        unsent.into_iter().for_each(|call| (call.on_response)(Err(PeerError::Unreachable(reason.clone()))));
+        for call in unsent {
+            (call.on_response)(Err(PeerError::Unreachable(reason.clone())));
+        }
     }
 }
 

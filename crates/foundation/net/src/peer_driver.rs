@@ -35,6 +35,7 @@ pub async fn keep_secured(
     loop {
         let at = poll_fn(|cx| peer.next_dial(cx.waker()).map_or(Poll::Pending, Poll::Ready)).await;
         sleep_until(clock.instant(at).into()).await;
+
         let connector = match connector() {
             Ok(connector) => connector,
             Err(error) => {
@@ -42,12 +43,9 @@ pub async fn keep_secured(
                 continue;
             }
         };
-        let stream = match timeout(
-            options.connect_timeout.unwrap_or(CONNECT_TIMEOUT),
-            options.connect(peer.address()),
-        )
-        .await
-        {
+
+        let connect_timeout = options.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
+        let stream = match timeout(connect_timeout, options.connect(peer.address())).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => {
                 peer.refused(error.kind() == ErrorKind::ConnectionRefused, &error, clock.now());
@@ -58,14 +56,14 @@ pub async fn keep_secured(
                 continue;
             }
         };
+
         // A failure to disable Nagle's algorithm only adds latency to small requests.
         let _ = stream.set_nodelay(true);
-        let secured =
-            timeout(Duration::from_millis(LOGIN_TIMEOUT_MS as u64), connector.secure(stream, peer.address()))
-                .await;
-        let (transport, renew_at) = match secured
-            .unwrap_or_else(|_| Err(security::Error::Unavailable("the login timed out".to_owned())))
-        {
+        let login_timeout = Duration::from_millis(LOGIN_TIMEOUT_MS as u64);
+        let secured = timeout(login_timeout, connector.secure(stream, peer.address()))
+            .await
+            .unwrap_or_else(|_| Err(security::Error::Unavailable("the login timed out".to_owned())));
+        let (transport, renew_at) = match secured {
             Ok(secured) => secured,
             // A failed handshake does not show that the process is gone.
             Err(error) => {
@@ -73,6 +71,7 @@ pub async fn keep_secured(
                 continue;
             }
         };
+
         let closed = serve(transport, limits.clone(), clock, |waker| {
             let mut session = peer.connected(clock.now(), waker);
             session.retire_at = renew_at
@@ -80,6 +79,7 @@ pub async fn keep_secured(
             session
         })
         .await;
+
         // With TLS 1.3, a server rejects the client's certificate after the handshake.
         if let Closed::Io(error) = &closed
             && let Some(reason) = tls_failure(error)

@@ -12,7 +12,7 @@ use {base::platform::is_portable, tokio::io::Interest};
 /// The bytes of a file that are copied at a time without sendfile.
 const CHUNK: usize = 64 * 1024;
 
-/// Writes what the socket accepts. If more follows, MSG_MORE lets its first bytes share the packet.
+/// Writes as much as the socket accepts. With `has_more`, MSG_MORE lets the next write share the last packet.
 #[inline]
 pub(crate) fn send(stream: &TcpStream, slices: &[IoSlice<'_>], has_more: bool) -> io::Result<usize> {
     #[cfg(target_os = "linux")]
@@ -52,7 +52,8 @@ pub(crate) fn has_page(file: BorrowedFd<'_>, position: u64) -> bool {
     true
 }
 
-/// Asks the kernel to prefetch a range. Without that, its read is slower but still correct.
+/// Asks the kernel to prefetch a range. This is only a hint: without it, reading the range is slower but still
+/// correct.
 pub(crate) fn will_need(file: BorrowedFd<'_>, position: u64, length: u64) {
     #[cfg(target_os = "linux")]
     if !is_portable() {

@@ -52,6 +52,7 @@ struct PrefetchWindow {
     from: u64,
     /// Prefetch has been requested up to this position.
     until: u64,
+    /// The size of the last prefetch, in bytes.
     step: u64,
 }
 
@@ -67,6 +68,7 @@ impl ReadAhead {
         {
             return false;
         }
+
         let chunk = FileRange { length: length.min(range.length), ..range.clone() };
         let end = chunk.position + chunk.length as u64;
         // A chunk that was just loaded is not checked again, or a small page cache could stall the reader
@@ -78,6 +80,7 @@ impl ReadAhead {
                 return false;
             }
         }
+
         self.ready = Some(end);
         true
     }
@@ -100,29 +103,36 @@ impl ReadAhead {
             self.window = None;
             return;
         }
+
         window.from = chunk.position;
+        // The next prefetch starts once the reader is within half a step of the window's end.
         if end + window.step / 2 < window.until {
             return;
         }
+
         let step = (window.step * 2).min(WINDOW_MAX);
         let (file, from) = (window.file.clone(), window.until.max(end));
         if is_in_memory(&FileRange { file: file.clone(), position: from, length: step as usize }) {
-            // Cached without a prefetch: the reader is reaching recently written data and needs no more
-            // read-ahead.
+            // The next step is cached without a prefetch: the reader is reaching recently written data and needs no
+            // more read-ahead.
             if end >= window.until {
                 self.window = None;
             }
             return;
         }
-        (window.step, window.until) = (step, from + step);
+
+        window.step = step;
+        window.until = from + step;
         tokio::task::spawn_blocking(move || prefetch(&*file, from, step));
     }
 
+    /// Loads a chunk on a blocking thread, and opens a prefetch window if there is none.
     fn load(&mut self, chunk: FileRange, end: u64, waker: &Waker) {
         if self.window.is_none() {
             let (file, from) = (chunk.file.clone(), chunk.position);
             self.window = Some(PrefetchWindow { file, from, until: end, step: WINDOW_MIN });
         }
+
         let done = Arc::new(AtomicBool::new(false));
         self.load = Some(done.clone());
         let waker = waker.clone();

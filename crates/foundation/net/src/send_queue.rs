@@ -26,11 +26,13 @@ const SENDFILE_MIN_BYTES: usize = 16 * 1024;
 const SENDFILE_MAX_BYTES: usize = 1024 * 1024;
 /// The same limit while reading from disk, where sending a page takes several times as long.
 const SENDFILE_MAX_COLD_BYTES: usize = 128 * 1024;
+/// The most pieces in one vectored write.
 const SLICES: usize = 64;
 /// The plaintext that is encrypted in one step: four full TLS records.
 const TLS_CHUNK: usize = 64 * 1024;
 
 thread_local! {
+    /// The buffer through which file ranges pass on their way to TLS.
     static PLAINTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; TLS_CHUNK]);
 }
 
@@ -40,7 +42,7 @@ pub struct SendQueue {
     pieces: VecDeque<Piece>,
     length: usize,
     read_ahead: ReadAhead,
-    /// TLS holds ciphertext that the socket has not taken yet.
+    /// Whether TLS holds ciphertext that the socket has not taken yet.
     is_unflushed: bool,
 }
 
@@ -103,11 +105,14 @@ impl SendQueue {
                 }
                 Piece::File(range) => send_range(range, max_bytes, stream),
             };
+
             match result {
                 Ok(count) => self.advance(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Sent::Blocked),
                 Err(error) => return Err(error),
             }
+
+            // With much more to send from files, return, so that the caller can let other connections run.
             if matches!(self.pieces.front(), Some(Piece::File(_))) && self.length > max_bytes {
                 return Ok(Sent::Some);
             }
@@ -125,6 +130,7 @@ impl SendQueue {
         loop {
             ready!(tls.as_mut().poll_flush(cx))?;
             self.is_unflushed = false;
+
             let count = ready!(match self.pieces.front() {
                 None => return Poll::Ready(Ok(Sent::All)),
                 Some(_) if left == 0 => return Poll::Ready(Ok(Sent::Some)),
@@ -143,6 +149,7 @@ impl SendQueue {
                     }
                 }),
             })?;
+
             self.is_unflushed = true;
             self.advance(count);
             left = left.saturating_sub(count);
@@ -167,6 +174,7 @@ impl SendQueue {
         platform::send(stream, &slices[..count], self.pieces.len() > count)
     }
 
+    /// Removes `count` sent bytes from the front of the queue.
     fn advance(&mut self, mut count: usize) {
         self.length -= count;
         while count > 0 {
@@ -188,6 +196,7 @@ impl SendQueue {
     }
 }
 
+/// Returns whether a range is copied into memory instead of being sent with sendfile.
 fn is_copied(range: &FileRange) -> bool {
     range.file.descriptor().is_none() || (range.length < SENDFILE_MIN_BYTES && is_in_memory(range))
 }

@@ -53,7 +53,7 @@ pub trait Session: Send {
     /// If that request requires the connection to close.
     fn next_output(&mut self) -> Option<Result<Output, Close>>;
 
-    /// Called after the outputs of a turn were taken. `clock` is read only if needed.
+    /// Called after the connection has taken all ready outputs. The session calls `clock` only if it needs the time.
     fn after_output(&mut self, _clock: &dyn Fn() -> MonoTime) {}
 
     /// Called when all outputs have been sent, if that took more than one attempt.

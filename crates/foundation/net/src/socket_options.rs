@@ -26,12 +26,12 @@ impl SocketOptions {
     /// # Errors
     /// If `setsockopt` fails.
     pub fn apply(&self, socket: impl AsFd) -> io::Result<()> {
-        self.send_buffer
-            .iter()
-            .try_for_each(|bytes| sockopt::set_socket_send_buffer_size(&socket, *bytes))?;
-        self.receive_buffer
-            .iter()
-            .try_for_each(|bytes| sockopt::set_socket_recv_buffer_size(&socket, *bytes))?;
+        if let Some(bytes) = self.send_buffer {
+            sockopt::set_socket_send_buffer_size(&socket, bytes)?;
+        }
+        if let Some(bytes) = self.receive_buffer {
+            sockopt::set_socket_recv_buffer_size(&socket, bytes)?;
+        }
         Ok(())
     }
 

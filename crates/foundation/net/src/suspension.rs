@@ -1,6 +1,8 @@
-//! Tells the supervisor of a service which threads run which stored work, and the service which work must not run.
+//! Links a service to its supervisor. The supervisor learns which thread runs which stored work, and the service
+//! learns which work is suspended and must not run.
 //!
-//! Work, such as a query or a connector, is named by its service. Without a supervisor nothing is ever suspended.
+//! A piece of work, such as a query or a connector, has a name that its service chooses. Without a supervisor nothing
+//! is ever suspended.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -8,10 +10,10 @@ use std::sync::OnceLock;
 use base::sync::Mutex;
 
 static SUPERVISOR: OnceLock<fn(Event<'_>)> = OnceLock::new();
-/// The reasons, by work.
+/// The reason for each suspension, by the name of the work.
 static SUSPENDED: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
-/// What the supervisor is told.
+/// What a service reports to its supervisor.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Event<'a> {
@@ -21,27 +23,34 @@ pub enum Event<'a> {
     Resumed(&'a str),
 }
 
-/// Connects this process to its supervisor, once. `suspended` has the reason for each work that must not run.
-pub fn supervise(suspended: BTreeMap<String, String>, tell: fn(Event<'_>)) {
-    if SUPERVISOR.set(tell).is_ok() {
+/// Connects this process to its supervisor, once. `suspended` has the reason for each piece of work that must not run,
+/// and `notify` receives the events.
+pub fn supervise(suspended: BTreeMap<String, String>, notify: fn(Event<'_>)) {
+    if SUPERVISOR.set(notify).is_ok() {
         *SUSPENDED.lock() = suspended;
     }
 }
 
-/// Declares that the calling thread runs this work until it exits or enters another. The empty name stands for none.
+/// Declares that the calling thread runs this work until the thread exits or enters other work. The empty name stands
+/// for no work.
 pub fn enter(work: &str) {
-    SUPERVISOR.get().iter().for_each(|tell| tell(Event::Entered(work)));
+    if let Some(notify) = SUPERVISOR.get() {
+        notify(Event::Entered(work));
+    }
 }
 
-/// Returns why this work must not be started.
+/// Returns why this work must not be started, or `None` if it is not suspended.
 pub fn reason(work: &str) -> Option<String> {
     SUSPENDED.lock().get(work).cloned()
 }
 
-/// Ends the suspension of the work that `is_resumed` accepts, such as that which a user has changed or restarted.
+/// Ends the suspension of all work whose name `is_resumed` accepts, for example because a user has changed or
+/// restarted it.
 pub fn resume(is_resumed: impl Fn(&str) -> bool) {
     let resumed: Vec<_> = SUSPENDED.lock().extract_if(.., |work, _| is_resumed(work)).collect();
     for (work, _) in resumed {
-        SUPERVISOR.get().iter().for_each(|tell| tell(Event::Resumed(&work)));
+        if let Some(notify) = SUPERVISOR.get() {
+            notify(Event::Resumed(&work));
+        }
     }
 }

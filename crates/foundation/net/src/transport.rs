@@ -45,8 +45,10 @@ enum Layer {
 
 struct Socket {
     stream: TcpStream,
+    /// What the connection may still read before it has authenticated; `None` afterwards.
     allowance: Option<Box<Allowance>>,
-    /// Present under TLS. Holds no memory while the connection is idle.
+    /// The read buffer for ciphertext, which only a TLS connection has. The buffer holds no memory while the
+    /// connection is idle.
     buffer: Option<BytesMut>,
 }
 
@@ -72,6 +74,8 @@ impl Transport {
         let Some(tls) = tls else {
             return Ok(Self(Layer::Plain(Socket { stream, allowance, buffer: None })));
         };
+
+        // TLS state is allocated only once the client has sent something.
         stream.readable().await?;
         let handshake = Box::pin(TlsAcceptor::from(tls).accept(Socket {
             stream,
@@ -165,6 +169,7 @@ impl AsyncRead for Socket {
             (Some(allowance), _) if allowance.free > 0 => {
                 allowance.free -= ready!(poll_read_buf(Pin::new(stream), cx, &mut out.limit(allowance.free)))?
             }
+            // The free bytes are used up, so the read waits for one of the listener's permits.
             (Some(allowance), _) => {
                 if allowance.permit.is_none() {
                     allowance.permit = ready!(allowance.large.poll_acquire(cx));
@@ -179,6 +184,7 @@ impl AsyncRead for Socket {
                     ready!(poll_read_buf(Pin::new(stream), cx, &mut fresh))?;
                     *buffer = fresh;
                 }
+
                 let count = buffer.len().min(out.remaining());
                 out.put_slice(&buffer[..count]);
                 buffer.advance(count);

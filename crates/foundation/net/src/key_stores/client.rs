@@ -17,7 +17,7 @@ use super::{FromStores, Renewing, Side, Stores, check_expiry};
 pub fn client_config(settings: &Settings) -> security::Result<ClientConfig> {
     let stores = Arc::new(Renewing::<ClientStores>::load(settings.clone())?);
     let mut config = client_config_with(settings, stores.clone(), Some(stores))?;
-    // A resumed session would skip both stores.
+    // A resumed TLS session would consult neither the key store nor the trust store.
     config.resumption = Resumption::disabled();
     Ok(config)
 }
@@ -35,8 +35,10 @@ impl FromStores for ClientStores {
         now: WallTime,
     ) -> security::Result<()> {
         let certificate = |stores: &Self| Certificate::parse(stores.key.as_ref()?.cert.first()?).ok();
-        let both = certificate(current.0).zip(certificate(next.0));
-        both.map_or(Ok(()), |(current, next)| check_expiry(&current, &next, now))
+        match (certificate(current.0), certificate(next.0)) {
+            (Some(current), Some(next)) => check_expiry(&current, &next, now),
+            _ => Ok(()),
+        }
     }
 }
 

@@ -31,6 +31,7 @@ const VERSION: i16 = 1;
 /// The fraction of the session lifetime after which the client re-authenticates.
 const RENEWAL: f64 = 0.85;
 
+/// A client's credentials, with the token that all its logins share.
 pub(super) struct Authenticator {
     credentials: ClientCredentials,
     /// The last token from the identity provider, and when to replace it.
@@ -42,8 +43,9 @@ pub(super) struct Authenticator {
 pub struct Login {
     authenticator: Arc<Authenticator>,
     exchange: ClientExchange,
-    /// Sent when the handshake has succeeded.
+    /// The mechanism's first message, which is sent once the SaslHandshake has succeeded.
     first_message: Option<Vec<u8>>,
+    /// The request to send next.
     request: Option<Request>,
     renew_at: Option<Instant>,
 }
@@ -72,6 +74,7 @@ impl Authenticator {
             }
             _ => return Err(Error::Config(format!("{mechanism} is not supported"))),
         };
+
         let request = Some(Request::SaslHandshake(SaslHandshakeRequest { mechanism }));
         Ok(Login {
             authenticator: self.clone(),
@@ -82,12 +85,14 @@ impl Authenticator {
         })
     }
 
+    /// Returns an OAuth token: one that is made locally, read from a file, or cached from the identity provider.
     async fn token(&self, source: &TokenSource) -> Result<String> {
         let now = self.clock.now().wall;
         let Some(url) = source.settings().get(TOKEN_URL) else { return source.local_token(now) };
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(base::text::decode_lossy(&SYSTEM.load(TOKEN_URL, path)?).trim().to_owned());
         }
+
         let mut token = self.token.lock().await;
         if token.1 <= now {
             *token = source.read_response(&request_token(source.settings(), url).await?, now)?;
@@ -149,12 +154,14 @@ impl Login {
         }))
     }
 
+    /// Handles a SaslAuthenticate response, and returns the mechanism's next message if there is one.
     fn step(&mut self, response: SaslAuthenticateResponse) -> Result<Option<Vec<u8>>> {
         if !response.error_code.is_none() {
             return Err(Error::Authentication(
                 response.error_message.unwrap_or_else(|| response.error_code.message().to_owned()),
             ));
         }
+
         let lifetime =
             u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
         self.renew_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime.mul_f64(RENEWAL)));

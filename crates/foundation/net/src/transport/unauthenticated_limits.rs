@@ -23,8 +23,11 @@ impl Default for LoginBudget {
     }
 }
 
+/// What one connection may read before it has authenticated.
 pub(super) struct Allowance {
+    /// The bytes that are left of `LOGIN_BYTES_FREE`.
     pub(super) free: usize,
+    /// The listener's permits for reading more than that.
     pub(super) large: PollSemaphore,
     pub(super) permit: Option<OwnedSemaphorePermit>,
 }
