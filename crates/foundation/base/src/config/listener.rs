@@ -279,7 +279,9 @@ mod tests {
         let map = ProtocolMap::parse("PLAINTEXT:PLAINTEXT, in:sasl_ssl ,IN:SSL").unwrap();
         let check = |list: &str, expect: &str| {
             let text = listeners(&entries(list), &map, true).map(|all| {
-                all.iter().map(|one| format!("{one} {}", one.security_protocol)).collect::<Vec<_>>()
+                all.iter()
+                    .map(|listener| format!("{listener} {}", listener.security_protocol))
+                    .collect::<Vec<_>>()
             });
             assert_eq!(text.map_or_else(|error| error.to_string(), |all| all.join(",")), expect, "{list}");
         };

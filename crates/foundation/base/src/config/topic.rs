@@ -143,7 +143,7 @@ mod tests {
     )];
 
     fn answer(input: &str) -> String {
-        let pairs = input.split(" & ").map(|one| one.split_once('=').expect(one));
+        let pairs = input.split(" & ").map(|pair| pair.split_once('=').expect(pair));
         let overrides = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         match check(&overrides, &Layers::default()) {
             Ok(()) => "NONE".into(),

@@ -82,11 +82,11 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
 fn parse(input: &str) -> Result<NodeConfig, ConfigError> {
     let mut properties: Properties =
         BASE.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-    for one in input.split(" & ").filter(|one| !one.is_empty()) {
-        match (one.strip_prefix('-'), one.split_once('=')) {
+    for change in input.split(" & ").filter(|change| !change.is_empty()) {
+        match (change.strip_prefix('-'), change.split_once('=')) {
             (Some(name), _) => drop(properties.remove(name)),
             (None, Some((name, value))) => drop(properties.insert(name.to_owned(), value.to_owned())),
-            (None, None) => panic!("{one}"),
+            (None, None) => panic!("{change}"),
         }
     }
     NodeConfig::parse(properties)
@@ -94,11 +94,11 @@ fn parse(input: &str) -> Result<NodeConfig, ConfigError> {
 
 fn answer(input: &str) -> String {
     let text = |listeners: &mut dyn Iterator<Item = &Listener>| {
-        let one = |one: &Listener| {
-            let host = one.host.as_deref().unwrap_or("null");
-            format!("{}({})://{host}:{}", one.name, one.security_protocol, one.port)
+        let describe = |listener: &Listener| {
+            let host = listener.host.as_deref().unwrap_or("null");
+            format!("{}({})://{host}:{}", listener.name, listener.security_protocol, listener.port)
         };
-        listeners.map(one).collect::<Vec<_>>().join(",")
+        listeners.map(describe).collect::<Vec<_>>().join(",")
     };
     match parse(input) {
         Err(error) => format!("refused: {error}"),

@@ -51,7 +51,14 @@ fn line(what: &str, config: &DescribedConfig) -> String {
     let synonyms: Vec<String> = config
         .synonyms
         .iter()
-        .map(|one| format!("{}:{}={}", source(one.source), one.name, one.value.as_deref().unwrap_or("null")))
+        .map(|synonym| {
+            format!(
+                "{}:{}={}",
+                source(synonym.source),
+                synonym.name,
+                synonym.value.as_deref().unwrap_or("null")
+            )
+        })
         .collect();
     let parts = [
         what,
@@ -138,7 +145,7 @@ fn a_group_config_of_its_own_has_a_default_to_fall_back_to() {
         let all = Layers::default().describe_group(&set(overrides));
         let config = all.into_iter().find(|config| config.name == "share.auto.offset.reset").unwrap();
         let values: Vec<_> =
-            config.synonyms.into_iter().map(|one| (one.value.unwrap(), one.source)).collect();
+            config.synonyms.into_iter().map(|synonym| (synonym.value.unwrap(), synonym.source)).collect();
         (config.source, values)
     };
     let default = ("latest".to_owned(), ConfigSource::Default);
