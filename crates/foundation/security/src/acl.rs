@@ -23,6 +23,7 @@ pub const CLUSTER: &str = "kafka-cluster";
 /// Matches every resource name or host.
 pub const WILDCARD: &str = "*";
 
+/// Defines an enum of Kafka's ACL codes, with conversions from the wire code and the name.
 macro_rules! codes {
     ($(#[$doc:meta])* $type:ident { $($variant:ident = $code:literal $name:literal,)* }) => {
         $(#[$doc])*
@@ -47,7 +48,7 @@ macro_rules! codes {
                 }
             }
 
-            /// Kafka's name for it.
+            /// Returns Kafka's name for the value.
             pub fn name(self) -> &'static str {
                 match self {
                     Self::Unknown => "UNKNOWN",
@@ -59,7 +60,7 @@ macro_rules! codes {
             /// Parses a name, ignoring letter case, `_` and `-`.
             pub fn parse(text: &str) -> Option<Self> {
                 let plain = |text: &str| text.trim().replace(['_', '-'], "").to_uppercase();
-                [Self::Any, $(Self::$variant),*].into_iter().find(|one| plain(one.name()) == plain(text))
+                [Self::Any, $(Self::$variant),*].into_iter().find(|value| plain(value.name()) == plain(text))
             }
         }
 
@@ -155,11 +156,11 @@ impl ResourceType {
 pub struct Acl<Text = String> {
     /// The type of the resource.
     pub resource_type: ResourceType,
-    /// Its name, a prefix, or [`WILDCARD`].
+    /// The resource's name, a prefix of names, or [`WILDCARD`].
     pub name: Text,
     /// How the name is compared.
     pub pattern: PatternType,
-    /// Such as `User:alice` or `User:*`.
+    /// The principal, such as `User:alice` or `User:*`.
     pub principal: Text,
     /// An IP address or [`WILDCARD`].
     pub host: Text,
@@ -205,6 +206,7 @@ impl<Text> Acl<Text> {
 }
 
 impl Acl {
+    /// Returns whether this ACL's resource pattern covers the resource `name`.
     fn applies_to(&self, name: &str) -> bool {
         match self.pattern {
             PatternType::Prefixed => name.starts_with(&self.name),
@@ -230,6 +232,7 @@ impl AclFilter {
             PatternType::Match => self.name.as_ref().is_none_or(|name| acl.applies_to(name)),
             pattern => [PatternType::Any, acl.pattern].contains(&pattern) && same(&self.name, &acl.name),
         };
+
         name_matches
             && [ResourceType::Any, acl.resource_type].contains(&self.resource_type)
             && same(&self.principal, &acl.principal)
@@ -250,7 +253,7 @@ impl fmt::Display for Acl {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Subject {
-    /// Such as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: String,
     /// The IP address as Java prints it.
     pub host: String,
@@ -294,6 +297,7 @@ impl Policy {
         if let Some(user) = super_users.iter().find(|user| !user.contains(':')) {
             return Err(misconfigured(format!("super.users: {user} is not a principal; write User:{user}")));
         }
+
         Ok(Self { super_users, allows_unprotected: settings.parse("allow.everyone.if.no.acl.found", false)? })
     }
 

@@ -28,12 +28,14 @@ enum Source {
 #[derive(Clone, Debug)]
 struct Provider {
     source: Source,
-    /// Empty: all paths are allowed.
+    /// The directories that the provider may read. An empty list allows all paths.
     allowed_paths: Vec<PathBuf>,
+    /// The names of the environment variables that the provider may read. `None` allows all.
     allowed_variables: Option<Regex>,
 }
 
-/// Resolves a file that declares its own providers.
+/// Resolves the references in a configuration that declares its own providers. A reference to a built-in provider that
+/// is not declared is an error.
 pub fn resolve_file(properties: &Properties, environment: &dyn Environment) -> Result<Properties> {
     let providers = Providers::parse(properties)?;
     for name in ["env", "file", "dir"].into_iter().filter(|name| !providers.0.contains_key(*name)) {
@@ -62,6 +64,7 @@ impl Providers {
                     )));
                 }
             };
+
             let pattern = key("param.allowlist.pattern");
             let allowed_variables = properties
                 .get(&pattern)
@@ -78,11 +81,10 @@ impl Providers {
     /// Resolves the references in all values.
     pub fn resolve(&self, properties: &Properties, environment: &dyn Environment) -> Result<Properties> {
         let resolve = |(key, value): (&String, &String)| {
-            Ok((
-                key.clone(),
-                self.expand(value, environment)
-                    .map_err(|error| error.context(format_args!("configuration {key}")))?,
-            ))
+            let value = self
+                .expand(value, environment)
+                .map_err(|error| error.context(format_args!("configuration {key}")))?;
+            Ok((key.clone(), value))
         };
         properties.iter().map(resolve).collect()
     }
@@ -94,10 +96,10 @@ impl Providers {
             let Some(length) = rest[begin..].find('}') else { break };
             let reference = &rest[begin..=begin + length];
             text += &rest[..begin];
-            match reference[2..length]
-                .split_once(':')
-                .and_then(|(name, what)| Some((self.0.get(name)?, what)))
-            {
+
+            let provider_and_argument =
+                reference[2..length].split_once(':').and_then(|(name, what)| Some((self.0.get(name)?, what)));
+            match provider_and_argument {
                 Some((provider, what)) => {
                     text += &provider.get(what, environment).map_err(|error| error.context(reference))?
                 }
@@ -110,6 +112,8 @@ impl Providers {
 }
 
 impl Provider {
+    /// Returns the value for the part of a reference after the provider's name: `PATH:KEY`, or only `KEY` for a
+    /// variable.
     fn get(&self, what: &str, environment: &dyn Environment) -> Result<String> {
         let (path, key) = what.rsplit_once(':').unwrap_or(("", what));
         if self.source == Source::Environment {
@@ -120,17 +124,20 @@ impl Provider {
                 .filter(|_| is_allowed)
                 .ok_or_else(|| misconfigured(format!("the environment has no variable {key}")));
         }
+
         let read = |file: &str, decode: fn(&[u8]) -> std::result::Result<String, InvalidText>| {
             environment
                 .read(file)
                 .and_then(|bytes| Ok(decode(&bytes)?))
                 .map_err(|error| misconfigured(format!("{file} cannot be read: {error}")))
         };
+
         if !self.allowed_paths.is_empty()
             && !self.allowed_paths.iter().any(|allowed| environment.is_below(Path::new(path), allowed))
         {
             return Err(misconfigured(format!("{path} is not below allowed.paths")));
         }
+
         match self.source {
             Source::Directory if key.contains('/') => {
                 Err(misconfigured(format!("{key} is no name of a file")))

@@ -9,7 +9,7 @@ pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const APPLICATION: u8 = 0x60;
 pub(crate) const CONTEXT: u8 = 0xa0;
 
-/// One value. Nested values are parsed on demand, so depth costs nothing.
+/// One DER value. Nested values are parsed on demand, so deep nesting costs nothing.
 #[derive(Clone, Copy)]
 pub(crate) struct Der<'a> {
     pub(crate) content: &'a [u8],
@@ -46,6 +46,7 @@ pub(crate) fn read_integer(content: &[u8]) -> Option<i64> {
     Some(rest.iter().fold(i64::from(first.cast_signed()), |number, byte| number << 8 | i64::from(*byte)))
 }
 
+/// Encodes a value with its tag, and its length in the short or the long form.
 pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = content.len();
     if length < 0x80 {
@@ -59,6 +60,7 @@ pub(crate) fn sequence(items: &[Vec<u8>]) -> Vec<u8> {
     encode(SEQUENCE, &items.concat())
 }
 
+/// Encodes a non-negative INTEGER in the fewest bytes that leave the sign bit clear.
 pub(crate) fn integer(number: u32) -> Vec<u8> {
     let number = u64::from(number);
     encode(0x02, &number.to_be_bytes()[(number.leading_zeros() as usize - 1) / 8..])

@@ -1,4 +1,5 @@
-//! JAAS login configurations. They are data: a module name selects a built-in mechanism and is never loaded.
+//! JAAS login configurations. A configuration is only data: a module's class name selects a built-in mechanism, and no
+//! class is loaded.
 //!
 //! ```text
 //! Section { module.Class required key=word key="quoted"; … };
@@ -80,6 +81,7 @@ pub fn section(names: &[&str], environment: &dyn Environment) -> Result<Vec<Modu
     let file = environment.load(FILE_PROPERTY, path.trim_start_matches("file:"))?;
     let text = base::text::decode(&file).map_err(|error| misconfigured(error.to_string()).context(&path))?;
     let mut sections = parse_file(&text).map_err(|error| error.context(&path))?;
+
     let mut modules = names.iter().find_map(|name| sections.remove(*name)).unwrap_or_default();
     for (name, value) in modules.iter_mut().flat_map(|module| &mut module.options) {
         *value = expand(value, environment).ok_or_else(|| {
@@ -143,6 +145,7 @@ impl Parser {
         {
             return Err(self.expected(FLAG));
         }
+
         let mut options = BTreeMap::new();
         while !self.skip(';') {
             let name = self.text("; at the end of the entry")?;
@@ -155,17 +158,20 @@ impl Parser {
         Ok(Module { class, options })
     }
 
+    /// Consumes a word or a quoted string. `what` describes it in the error.
     fn text(&mut self, what: &str) -> Result<String> {
         let Some((Token::Text(text), line)) = self.tokens.next() else { return Err(self.expected(what)) };
         self.line = line;
         Ok(text)
     }
 
+    /// Consumes the next token if it is `symbol`, and returns whether it was.
     fn skip(&mut self, symbol: char) -> bool {
-        self.tokens
-            .next_if(|(token, _)| *token == Token::Symbol(symbol))
-            .map(|(_, line)| self.line = line)
-            .is_some()
+        let Some((_, line)) = self.tokens.next_if(|(token, _)| *token == Token::Symbol(symbol)) else {
+            return false;
+        };
+        self.line = line;
+        true
     }
 
     fn require(&mut self, symbol: char, what: &str) -> Result<()> {
@@ -177,14 +183,17 @@ impl Parser {
     }
 }
 
-/// The offending text is not quoted, because it may be part of a password.
+/// Returns a syntax error. The offending text is not quoted, because it may be part of a password.
 fn expected(line: usize, what: &str) -> Error {
     misconfigured(format!("invalid JAAS in line {line}: expected {what}"))
 }
 
+/// Splits JAAS text into tokens, each with its line number, and drops whitespace and comments.
 fn tokenize(text: &str) -> Result<Vec<(Token, usize)>> {
     const SYMBOLS: &str = "{};=";
-    let (mut tokens, mut rest, mut line) = (Vec::new(), text, 1);
+    let mut tokens = Vec::new();
+    let mut rest = text;
+    let mut line = 1;
     while let Some(first) = rest.chars().next() {
         let (token, length) = match first {
             _ if first.is_whitespace() => (None, first.len_utf8()),
@@ -207,6 +216,7 @@ fn tokenize(text: &str) -> Result<Vec<(Token, usize)>> {
                 (Some(Token::Text(rest[..length].to_owned())), length)
             }
         };
+
         tokens.extend(token.map(|token| (token, line)));
         line += rest[..length].matches('\n').count();
         rest = &rest[length..];
@@ -229,6 +239,7 @@ fn unquote(text: &str, quote: char) -> Option<(String, usize)> {
                 'r' => '\r',
                 't' => '\t',
                 'v' => '\x0b',
+                // An octal escape has up to three digits, and its value fits a byte.
                 first @ '0'..='7' => {
                     let digits = std::iter::from_fn(|| chars.next_if(|(_, c)| c.is_digit(8))?.1.to_digit(8));
                     char::from_u32(

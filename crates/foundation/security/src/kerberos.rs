@@ -82,6 +82,7 @@ impl fmt::Display for Name {
     }
 }
 
+/// A key with the number of its encryption type.
 #[derive(Clone)]
 struct Key {
     encryption: u32,
@@ -101,10 +102,12 @@ impl Key {
         self.sha2().is_some() || self.sha1().is_ok()
     }
 
+    /// Returns the cipher if the key is of one of RFC 8009's types.
     fn sha2(&self) -> Option<AesSha2<'_>> {
         AesSha2::new(self.encryption, &self.bytes)
     }
 
+    /// Returns the cipher if the key is of one of RFC 3962's types, and otherwise an error.
     fn sha1(&self) -> Result<Box<dyn Cipher>> {
         match (self.encryption, self.bytes.len()) {
             (AES128, 16) => Ok(CipherSuite::Aes128CtsHmacSha196.cipher()),
@@ -132,10 +135,13 @@ impl Key {
         if let Some(cipher) = self.sha2() {
             return cipher.decrypt(usage as u32, &data.cipher).ok_or_else(altered);
         }
+
         let cipher = self.sha1()?;
         if data.cipher.len() <= CONFOUNDER_AND_CHECKSUM {
             return Err(malformed());
         }
+
+        // The checksum is compared here instead of in the library's `decrypt`, in constant time.
         let parts =
             cipher.decrypt_no_checksum(&self.bytes, usage as i32, &data.cipher).map_err(|_| malformed())?;
         let expected = cipher

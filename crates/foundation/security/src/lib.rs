@@ -2,6 +2,10 @@
 //!
 //! Nothing here opens a socket or reads a clock, and files are read through an [`Environment`]. `net` drives the handshakes and
 //! `broker` enforces the decisions. No error message contains a password, key or token.
+//!
+//! Begin with [`Settings`] and [`Environment`], which every loader takes. Authentication is in [`tls`] and [`sasl`],
+//! with [`jaas`] for the login entries and `kerberos` for GSSAPI; the result is a [`Principal`]. [`acl`] decides what
+//! a principal may do, and [`quota`] how much.
 #![cfg_attr(
     not(all(feature = "pkcs12", feature = "server")),
     allow(dead_code, reason = "features share helpers")
@@ -70,15 +74,15 @@ fn rejected(message: impl Into<String>) -> Error {
 }
 
 /// Compares two secrets in a time that reveals neither a common prefix nor equal length.
-pub fn secrets_match(one: &[u8], other: &[u8]) -> bool {
+pub fn secrets_match(left: &[u8], right: &[u8]) -> bool {
     let hash = |secret| ring::digest::digest(&ring::digest::SHA256, secret);
-    subtle::ConstantTimeEq::ct_eq(hash(one).as_ref(), hash(other).as_ref()).into()
+    subtle::ConstantTimeEq::ct_eq(hash(left).as_ref(), hash(right).as_ref()).into()
 }
 
 /// Returns bytes from the operating system's secure random generator.
 ///
 /// # Panics
-/// If the operating system has none.
+/// If the operating system has no such generator.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut bytes)

@@ -6,7 +6,8 @@ use md5::{Digest, Md5};
 
 use crate::{Environment, Result, jaas, misconfigured, secrets_match};
 
-/// Connect's module reads `user=password`. The others are Jetty's, and read `user: password,role,…`.
+/// The login module of Connect, whose file has lines `user=password`. The other supported modules are Jetty's, with
+/// lines `user: password,role,…`.
 const CONNECT_MODULE: &str = "org.apache.kafka.connect.rest.basic.auth.extension.PropertyFileLoginModule";
 
 /// Users with their passwords and roles.
@@ -14,7 +15,7 @@ pub struct PasswordFile(BTreeMap<String, (Password, Vec<String>)>);
 
 enum Password {
     Plain(Vec<u8>),
-    /// In lower-case hexadecimal.
+    /// The MD5 digest, in lower-case hexadecimal.
     Md5(String),
 }
 
@@ -28,6 +29,7 @@ impl PasswordFile {
                 jaas::FILE_PROPERTY
             )));
         }
+
         let mut users = BTreeMap::new();
         for module in modules {
             let is_jetty = module.class.starts_with("org.eclipse.jetty.")
@@ -38,6 +40,7 @@ impl PasswordFile {
                     module.class
                 )));
             }
+
             let path = module.required("file")?;
             let entries = base::config::properties::read(&environment.load(section, path)?)
                 .map_err(|_| misconfigured(format!("{path} is not a properties file")))?;
@@ -68,6 +71,7 @@ impl PasswordFile {
     }
 }
 
+/// Parses Jetty's `password,role,…`, where the password may have a scheme such as `MD5:`.
 fn jetty_entry(value: &str) -> Result<(Password, Vec<String>)> {
     let mut parts = value.split(',').map(str::trim);
     let text = parts.next().unwrap_or_default();
@@ -86,7 +90,8 @@ fn jetty_entry(value: &str) -> Result<(Password, Vec<String>)> {
     Ok((password, parts.map(str::to_owned).collect()))
 }
 
-/// Each byte is four digits in base 36, preceded by `U` if the password is not ASCII there.
+/// Decodes one of Jetty's `OBF:` passwords. Each byte is four digits in base 36, preceded by `U` if the byte is not
+/// ASCII.
 fn deobfuscate(mut code: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     while !code.is_empty() {

@@ -9,6 +9,7 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex> {
         .map_err(|error| misconfigured(format!("invalid regular expression {pattern}: {error}")))
 }
 
+/// Compiles a pattern that must match a whole text.
 pub(crate) fn whole(pattern: &str) -> Result<Regex> {
     compile(&format!("^(?:{pattern})$"))
 }

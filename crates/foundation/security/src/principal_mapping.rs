@@ -9,16 +9,17 @@ use crate::{Result, Settings, misconfigured, rejected};
 const SUBJECT_RULES: &str = "ssl.principal.mapping.rules";
 const KERBEROS_RULES: &str = "sasl.kerberos.principal.to.local.rules";
 
-/// `ssl.principal.mapping.rules`. A rule without a rewrite is `DEFAULT`.
+/// The rules of `ssl.principal.mapping.rules`. `None` is the rule `DEFAULT`.
 #[derive(Debug)]
 pub struct SubjectRules(Vec<Option<Rewrite>>);
 
-/// `sasl.kerberos.principal.to.local.rules`. An absent rule is `DEFAULT`.
+/// The rules of `sasl.kerberos.principal.to.local.rules`. `None` is the rule `DEFAULT`.
 pub(crate) struct KerberosRules {
     rules: Vec<Option<KerberosRule>>,
     default_realm: String,
 }
 
+/// A rule for principals with this many components. `format` builds the name that is rewritten.
 struct KerberosRule {
     components: usize,
     format: String,
@@ -27,10 +28,12 @@ struct KerberosRule {
 
 #[derive(Debug)]
 struct Rewrite {
-    /// Must match the whole name.
+    /// The pattern that the whole name must match for the rule to apply.
     condition: Regex,
     substitution: Option<(Regex, String)>,
+    /// Whether every match is substituted, instead of only the first.
     is_global: bool,
+    /// `L` for lower case, `U` for upper case, or empty.
     case: String,
 }
 
@@ -40,6 +43,7 @@ impl SubjectRules {
         if settings.get(SUBJECT_RULES).is_none() {
             return Ok(Self(vec![None]));
         }
+
         let syntax = r"RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?)";
         parse_rules(settings, SUBJECT_RULES, syntax, |rule| {
             let condition = whole(&rule[1])?;
@@ -111,21 +115,19 @@ impl Rewrite {
         if !self.condition.is_match(name).ok()? {
             return None;
         }
+
         let name = match &self.substitution {
             None => name.into(),
             Some((from, to)) => {
                 let replace = |found: &Captures<'_, str>| {
-                    substitute(
-                        to,
-                        &found
-                            .iter()
-                            .map(|group| group.map_or("", |group| group.as_str()))
-                            .collect::<Vec<_>>(),
-                    )
+                    let groups: Vec<_> =
+                        found.iter().map(|group| group.map_or("", |group| group.as_str())).collect();
+                    substitute(to, &groups)
                 };
                 from.try_replacen(name, usize::from(!self.is_global), replace).ok()?
             }
         };
+
         Some(match self.case.as_str() {
             "L" => name.to_lowercase(),
             "U" => name.to_uppercase(),
@@ -138,14 +140,17 @@ impl Rewrite {
 fn substitute(template: &str, groups: &[&str]) -> String {
     let (mut result, mut chars) = (String::new(), template.chars().peekable());
     while let Some(c) = chars.next() {
+        // After `$`, digits are taken for as long as they still name a group.
         let mut group = None;
         while let Some(digit) = chars.peek().and_then(|next| next.to_digit(10)).filter(|_| c == '$') {
             let longer = group.unwrap_or(0) * 10 + digit as usize;
             if longer >= groups.len() {
                 break;
             }
-            group = chars.next().and(Some(longer));
+            chars.next();
+            group = Some(longer);
         }
+
         match group {
             Some(group) => result += groups[group],
             None if c == '\\' => result.extend(chars.next()),
@@ -155,6 +160,8 @@ fn substitute(template: &str, groups: &[&str]) -> String {
     result
 }
 
+/// Parses the comma-separated rules of the setting `name`. Each is `DEFAULT`, or matches `syntax` and is passed to
+/// `build`.
 fn parse_rules<T>(
     settings: &Settings,
     name: &str,

@@ -38,7 +38,7 @@ pub enum QuotaType {
 }
 
 impl QuotaType {
-    /// Kafka's name for it.
+    /// Returns the quota's config key in Kafka.
     pub fn key(self) -> &'static str {
         match self {
             Self::Produce => "producer_byte_rate",
@@ -71,7 +71,7 @@ impl Quota {
         Self { limit, samples: samples.max(1).into(), sample_ms: i64::from(sample_seconds.max(1)) * 1000 }
     }
 
-    /// What an idle client may use at once without being throttled.
+    /// Returns how much an idle client may use at once without being throttled.
     pub fn burst(&self) -> f64 {
         self.limit * (self.samples - 1) as f64 * self.sample_ms as f64 / 1000.0
     }
@@ -106,10 +106,15 @@ impl Usage {
     pub fn record(&mut self, amount: f64, quota: &Quota, now: MonoTime) -> i64 {
         self.expires = now.plus_ms(quota.window_ms());
         match self.samples.back_mut().filter(|sample| now < sample.opened.plus_ms(quota.sample_ms)) {
-            Some(sample) => (sample.sum, sample.last_used) = (sample.sum + amount, now),
+            Some(sample) => {
+                sample.sum += amount;
+                sample.last_used = now;
+            }
             None => self.samples.push_back(Sample { opened: now, last_used: now, sum: amount }),
         }
         self.samples.retain(|sample| now < sample.last_used.plus_ms(quota.window_ms()));
+
+        // As in Kafka, the rate is taken over at least all samples but one, so a short history is padded.
         let age_ms = self.samples.front().map_or(0, |oldest| now.since(oldest.opened).as_millis() as i64);
         let padding_ms =
             (quota.samples - 1 - age_ms / quota.sample_ms).max(0).saturating_mul(quota.sample_ms);

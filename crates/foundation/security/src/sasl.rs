@@ -42,7 +42,7 @@ impl Mechanism {
         Self::Gssapi,
     ];
 
-    /// Its name in the handshake.
+    /// Returns the mechanism's name in SaslHandshake.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -54,7 +54,7 @@ impl Mechanism {
 
     /// Parses a name in any letter case.
     pub fn parse(name: &str) -> Result<Self> {
-        Self::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
+        Self::ALL.into_iter().find(|mechanism| mechanism.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
             misconfigured(format!(
                 "the SASL mechanism {name} is not supported; use {}",
                 Self::ALL.map(Self::name).join(", ")
@@ -62,7 +62,7 @@ impl Mechanism {
         })
     }
 
-    /// The class name that JAAS entries for it have.
+    /// Returns the class name of this mechanism's JAAS entries.
     pub fn login_module(self) -> &'static str {
         match self {
             Self::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
@@ -84,8 +84,9 @@ impl Mechanism {
             Some(text) => vec![jaas::parse_module(text).map_err(|error| error.context(JAAS_CONFIG))?],
             None => jaas::section(sections, environment)?,
         };
+
         if let Some(unknown) =
-            modules.iter().find(|module| !Self::ALL.iter().any(|one| one.login_module() == module.class))
+            modules.iter().find(|module| !Self::ALL.iter().any(|known| known.login_module() == module.class))
         {
             return Err(misconfigured(format!(
                 "the JAAS login module {} is not supported; {} needs {}",
@@ -94,6 +95,7 @@ impl Mechanism {
                 self.login_module()
             )));
         }
+
         // In Java, the PLAIN and SCRAM modules supply a name and password to either mechanism.
         let has_password = |module: &&Module| {
             matches!(self, Self::Plain | Self::Scram(_)) && module.option("username").is_some()
@@ -105,7 +107,7 @@ impl Mechanism {
             .cloned())
     }
 
-    /// Returns those that a listener accepts.
+    /// Returns the mechanisms that a listener accepts. The default is GSSAPI.
     fn enabled(listener: &Settings) -> Result<Vec<Self>> {
         match listener.list("sasl.enabled.mechanisms")[..] {
             [] => Ok(vec![Self::Gssapi]),
@@ -113,6 +115,7 @@ impl Mechanism {
         }
     }
 
+    /// Returns the prefix of this mechanism's settings on a listener.
     fn prefix_on(self, listener: &str) -> String {
         format!("listener.name.{listener}.{}.", self.name()).to_lowercase()
     }
@@ -124,7 +127,8 @@ impl Mechanism {
         settings.overridden_by(&format!("{}.", self.name())).overridden_by(&self.prefix_on(listener))
     }
 
-    /// Returns the settings and the JAAS entry of this mechanism on a listener.
+    /// Returns the settings and the JAAS entry of this mechanism on a listener. A missing entry is an inner error,
+    /// because some mechanisms need no entry.
     fn on_listener(
         self,
         node: &Settings,

@@ -75,7 +75,7 @@ impl ClientStores {
     }
 }
 
-/// Returns a client's configuration with these in place of its stores.
+/// Returns a client's configuration with this verifier and key, instead of those from its stores.
 pub fn client_config_with(
     settings: &Settings,
     verifier: Arc<dyn ServerCertVerifier>,
@@ -114,12 +114,13 @@ fn own_key(
     Store::keys(settings, environment)?.map(|store| store.certified_key(provider)).transpose()
 }
 
-/// Checks that the settings need no Java class or security provider. It reads no file.
+/// Checks that the settings need no Java class or security provider. No file is read.
 #[doc(hidden)]
 pub fn check_plugins(settings: &Settings) -> Result<()> {
     provider(settings).map(drop)
 }
 
+/// Returns the cryptography provider, limited to `ssl.cipher.suites`. Fails on settings that need Java's providers.
 fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>> {
     settings.class(
         "ssl.engine.factory.class",
@@ -140,6 +141,7 @@ fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>> {
             )));
         }
     }
+
     #[expect(deprecated, reason = "the other provider costs five times its build")]
     let (mut provider, wanted) =
         (rustls::crypto::ring::default_provider(), settings.list("ssl.cipher.suites"));
@@ -156,9 +158,9 @@ fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>> {
 fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion>> {
     let wanted = settings.list("ssl.enabled.protocols");
     let all = [("TLSv1.3", &rustls::version::TLS13), ("TLSv1.2", &rustls::version::TLS12)];
-    let enabled = all
-        .into_iter()
-        .filter(|(name, _)| wanted.is_empty() || wanted.iter().any(|one| one.eq_ignore_ascii_case(name)));
+    let enabled = all.into_iter().filter(|(name, _)| {
+        wanted.is_empty() || wanted.iter().any(|protocol| protocol.eq_ignore_ascii_case(name))
+    });
     let enabled: Vec<_> = enabled.map(|(_, version)| version).collect();
     if enabled.is_empty() {
         return Err(misconfigured("ssl.enabled.protocols must include TLSv1.2 or TLSv1.3"));

@@ -30,6 +30,7 @@ impl HostRange {
                 <[u8; 4]>::try_from(octets).ok()?.into()
             }
         };
+
         let prefix_bits = match address {
             IpAddr::V4(_) => decimal(bits).filter(|_| bits.len() <= 2)?.into(),
             IpAddr::V6(_) => bits.parse::<i32>().ok()?.try_into().ok()?,
@@ -48,6 +49,7 @@ impl HostRange {
     }
 }
 
+/// Parses up to three decimal digits.
 fn decimal(text: &str) -> Option<u8> {
     text.parse().ok().filter(|_| text.len() <= 3 && !text.starts_with('+'))
 }

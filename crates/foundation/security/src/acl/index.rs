@@ -28,7 +28,7 @@ pub enum Decision<'a> {
 }
 
 impl AclIndex {
-    /// Adds an ACL. One that is added twice must be removed twice.
+    /// Adds an ACL. An ACL that is added twice must be removed twice.
     pub fn insert(&mut self, acl: Acl) {
         let names = self.0.entry((acl.resource_type, acl.pattern)).or_default();
         let acls = names
@@ -46,6 +46,8 @@ impl AclIndex {
         let principals = names.get_mut(acl.name.as_str())?;
         let acls = principals.get_mut(acl.principal.as_str())?;
         let removed = acls.remove(acls.binary_search_by(|other| other.as_ref().cmp(acl)).ok()?);
+
+        // Maps that have become empty are removed, as the module's invariant demands.
         if acls.is_empty() {
             principals.remove(acl.principal.as_str());
         }
@@ -72,7 +74,7 @@ impl AclIndex {
         self.0.values().flat_map(OrdMap::values).flat_map(OrdMap::values).flatten().map(Arc::as_ref)
     }
 
-    /// Finds the ACL that decides an action.
+    /// Finds the ACL that decides an action: any ACL that denies it, or else the first that allows it.
     pub fn decide(
         &self,
         subject: &Subject,
@@ -80,13 +82,14 @@ impl AclIndex {
         kind: ResourceType,
         name: &str,
     ) -> Decision<'_> {
-        let mut decision = Decision::Unprotected;
-        for principals in self
+        let patterns = self
             .literal(kind, name)
             .into_iter()
             .chain(self.prefixed(kind, name))
-            .chain(self.literal(kind, WILDCARD))
-        {
+            .chain(self.literal(kind, WILDCARD));
+
+        let mut decision = Decision::Unprotected;
+        for principals in patterns {
             if decision == Decision::Unprotected {
                 decision = Decision::NoMatch;
             }
@@ -110,7 +113,7 @@ impl AclIndex {
         operation: Operation,
         kind: ResourceType,
     ) -> bool {
-        // No real name contains NUL, so it stands for any other name with the same prefix.
+        // No real name contains NUL, so a name that ends in NUL stands for any other name with the same prefix.
         let allows = |name: &str| policy.allows(self.decide(subject, operation, kind, name));
         let allows_pattern = |pattern, suffix: &str| {
             self.0.get(&(kind, pattern)).into_iter().flatten().any(|(name, principals)| {
@@ -127,13 +130,14 @@ impl AclIndex {
         self.0.get(&(kind, PatternType::Literal))?.get(name)
     }
 
-    /// Returns the ACLs of all prefixes of `name`, longest first. Each lookup shortens the candidate.
+    /// Returns the ACLs of all prefixes of `name`, longest first. Each lookup finds the nearest stored name at or
+    /// before the candidate, and the candidate then shrinks to what the two have in common.
     fn prefixed<'a>(&'a self, kind: ResourceType, name: &str) -> impl Iterator<Item = &'a ByPrincipal> {
         let (names, mut end) = (self.0.get(&(kind, PatternType::Prefixed)), Some(name.len()));
         std::iter::from_fn(move || {
             loop {
                 let (prefix, principals) = names?.get_prev(&name[..name.floor_char_boundary(end?)])?;
-                let common = prefix.bytes().zip(name.bytes()).take_while(|(one, other)| one == other).count();
+                let common = prefix.bytes().zip(name.bytes()).take_while(|(a, b)| a == b).count();
                 if common == prefix.len() {
                     end = common.checked_sub(1);
                     return Some(principals);
@@ -147,11 +151,14 @@ impl AclIndex {
 impl FromIterator<Acl> for AclIndex {
     fn from_iter<I: IntoIterator<Item = Acl>>(acls: I) -> Self {
         let mut index = Self::default();
-        acls.into_iter().for_each(|acl| index.insert(acl));
+        for acl in acls {
+            index.insert(acl);
+        }
         index
     }
 }
 
+/// Returns those ACLs of one resource pattern that apply to this subject and operation.
 fn matching<'a>(
     principals: &'a ByPrincipal,
     subject: &Subject,
@@ -166,7 +173,8 @@ fn matching<'a>(
     })
 }
 
-/// Only an allowed operation implies another one.
+/// Returns whether an ACL applies to `operation`. An operation implies another, as `Read` implies `Describe`, only in
+/// an ACL that allows it.
 fn covers(acl: &Acl, operation: Operation) -> bool {
     use Operation::*;
     let is_implied = matches!(

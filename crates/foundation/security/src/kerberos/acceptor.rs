@@ -25,7 +25,8 @@ const CLOCK_SKEW_MS: i64 = 300_000;
 const MUTUAL_REQUIRED: u8 = 0x20;
 const INVALID: u8 = 0x01;
 
-/// The authenticators seen within the clock skew. Listeners may have the same key, so they share it.
+/// The time and hash of each authenticator seen within the clock skew. Listeners may have the same key, so all of them
+/// share this cache.
 static REPLAY_CACHE: Mutex<BTreeSet<(WallTime, Vec<u8>)>> = Mutex::new(BTreeSet::new());
 
 /// The Kerberos identity of a listener.
@@ -50,6 +51,8 @@ impl Acceptor {
     pub(crate) fn accept(&self, token: &[u8], now: WallTime) -> Result<(Context, Login, Option<Vec<u8>>)> {
         let request = decode::<ApReq>(unwrap_token(REQUEST_TOKEN, token).ok_or_else(malformed)?)?.0;
         let (client, session_key) = self.check_ticket(&request.ticket.0.0, now)?;
+
+        // The authenticator proves that the client has the ticket's session key, and that the request is fresh.
         let plain = session_key.decrypt(Usage::Authenticator, &request.authenticator)?;
         let authenticator = decode::<Authenticator>(&plain)?.0;
         if Name::read(&authenticator.crealm, &authenticator.cname).as_ref() != Some(&client) {
@@ -61,6 +64,7 @@ impl Acceptor {
             now,
         )
         .map_err(|error| error.context(&client))?;
+
         let login = Login::new(Principal::user(self.rules.apply(&client)?));
         let sequence = authenticator.seq_number.as_deref().and_then(read_integer).unwrap_or(0);
         let proof = has_flag(&request.ap_options, MUTUAL_REQUIRED)
@@ -70,7 +74,7 @@ impl Acceptor {
         Ok((Context { key, sequence, is_acceptor: true }, login, proof))
     }
 
-    /// Returns the client and the session key.
+    /// Decrypts a ticket, checks that it is valid now, and returns its client and session key.
     fn check_ticket(&self, ticket: &TicketInner, now: WallTime) -> Result<(Name, Key)> {
         let plain = decrypt_with_any(&self.keys, Usage::Ticket, &ticket.enc_part).map_err(|error| {
             match Name::read(&ticket.realm, &ticket.sname) {
@@ -82,9 +86,11 @@ impl Acceptor {
                 _ => error,
             }
         })?;
+
         let part = decode::<EncTicketPart>(&plain)?.0;
         let (client, key) =
             Name::read(&part.crealm, &part.cname).zip(Key::read(&part.key)).ok_or_else(malformed)?;
+
         let start = part.starttime.as_deref().unwrap_or(&part.auth_time);
         let (start, end) = read_time(start).zip(read_time(&part.endtime)).ok_or_else(malformed)?;
         if has_flag(&part.flags, INVALID)
@@ -98,10 +104,12 @@ impl Acceptor {
     }
 }
 
+/// Rejects an authenticator whose time is outside the clock skew, or that was seen before.
 fn check_fresh(time: WallTime, authenticator: &[u8], now: WallTime) -> Result<()> {
     if time.0.abs_diff(now.0) > CLOCK_SKEW_MS.unsigned_abs() {
         return Err(rejected("the client's clock differs by more than 5 minutes; synchronize the clocks"));
     }
+
     let mut seen = REPLAY_CACHE.lock();
     while seen.first().is_some_and(|(oldest, _)| oldest.plus_ms(CLOCK_SKEW_MS) < now) {
         seen.pop_first();

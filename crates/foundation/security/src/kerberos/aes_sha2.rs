@@ -39,20 +39,24 @@ impl<'a> AesSha2<'a> {
         self.sign(&self.derive(usage, CHECKSUM_KEY, self.tag_length), &[data], self.tag_length)
     }
 
-    /// CBC with ciphertext stealing: the last two blocks are swapped, and the padding is cut off.
+    /// Encrypts with CBC and ciphertext stealing: the last two blocks are swapped, and the padding is cut off. The
+    /// integrity tag is appended.
     pub(super) fn encrypt(&self, usage: u32, confounder: Block, plain: &[u8]) -> Vec<u8> {
         let (cipher, mut data) = (self.cipher(usage), [&confounder, plain].concat());
         let length = data.len();
         data.resize(length.next_multiple_of(BLOCK), 0);
+
         let (blocks, mut previous) = (data.as_chunks_mut::<BLOCK>().0, [0; BLOCK]);
         for block in blocks.iter_mut() {
             previous = cipher.encrypt(xor(*block, previous));
             *block = previous;
         }
+
         if let [.., before, last] = blocks {
             std::mem::swap(before, last);
         }
         data.truncate(length);
+
         let tag = self.integrity_tag(usage, &data);
         [data, tag].concat()
     }
@@ -64,6 +68,7 @@ impl<'a> AesSha2<'a> {
         if !secrets_match(&self.integrity_tag(usage, data), tag) {
             return None;
         }
+
         let (cipher, mut data) = (self.cipher(usage), data.to_vec());
         data.resize(length.next_multiple_of(BLOCK), 0);
         let (blocks, mut previous) = (data.as_chunks_mut::<BLOCK>().0, [0; BLOCK]);
@@ -73,8 +78,11 @@ impl<'a> AesSha2<'a> {
             before[kept..].copy_from_slice(&cipher.decrypt(*last)[kept..]);
             std::mem::swap(before, last);
         }
+
         for block in blocks {
-            (*block, previous) = (xor(cipher.decrypt(*block), previous), *block);
+            let ciphertext = *block;
+            *block = xor(cipher.decrypt(ciphertext), previous);
+            previous = ciphertext;
         }
         Some(data[BLOCK..length].to_vec())
     }
@@ -92,7 +100,7 @@ impl<'a> AesSha2<'a> {
         }
     }
 
-    /// KDF-HMAC-SHA2.
+    /// Derives a key of `length` bytes for one usage and purpose, with RFC 8009's KDF-HMAC-SHA2.
     fn derive(&self, usage: u32, purpose: u8, length: usize) -> Vec<u8> {
         let [counter, usage, bits] = [1, usage, length as u32 * 8].map(u32::to_be_bytes);
         self.sign(self.key, &[&counter, &usage, &[purpose, 0], &bits], length)
@@ -128,6 +136,6 @@ impl Aes {
     }
 }
 
-fn xor(one: Block, other: Block) -> Block {
-    std::array::from_fn(|index| one[index] ^ other[index])
+fn xor(left: Block, right: Block) -> Block {
+    std::array::from_fn(|index| left[index] ^ right[index])
 }

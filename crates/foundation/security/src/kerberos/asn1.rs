@@ -1,10 +1,10 @@
 //! Encodes and decodes the message types of `picky-krb`, and converts their primitive fields.
 //!
 //! Every message passes through [`transcode`], which makes up for two defects of `picky-asn1`:
-//! - Its decoder adds to a length before checking it, which overflows on hostile input. It is only given
-//!   values whose lengths fit the input.
-//! - Its strings must be ASCII, but MIT Kerberos and Active Directory allow UTF-8 principals. So a string
-//!   inside a message type holds base64: create it with [`string`] and read it with [`read_string`].
+//! - The library's decoder adds to a length before checking it, which overflows on hostile input. So it is only
+//!   given values whose lengths fit the input.
+//! - The library's strings must be ASCII, but MIT Kerberos and Active Directory allow UTF-8 principals. So a
+//!   string inside a message type holds base64: create it with [`string`] and read it with [`read_string`].
 
 use base::time::WallTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -55,6 +55,7 @@ fn transcode(value: Der<'_>, convert: fn(&[u8]) -> Option<Vec<u8>>, depth: usize
     if tag & CONSTRUCTED == 0 {
         return Some(der::encode(tag, value.content));
     }
+
     let (mut content, mut consumed) = (Vec::new(), 0);
     for child in value.children() {
         content.extend(transcode(child, convert, depth + 1)?);

@@ -14,21 +14,25 @@ const INCLUDE_DEPTH_MAX: usize = 4;
 #[derive(Default)]
 pub(super) struct Realms {
     pub(super) default: String,
+    /// The addresses of the KDCs, by realm.
     pub(super) kdcs: BTreeMap<String, Vec<String>>,
+    /// The realm of each host or domain.
     domains: BTreeMap<String, String>,
 }
 
 impl Realms {
+    /// Reads `krb5.conf`. The Java properties for the realm and the KDC take precedence over the file.
     pub(super) fn load(environment: &dyn Environment) -> Result<Self> {
         let mut realms = Self::default();
-        let file = match environment
+        let path = environment
             .java_property("java.security.krb5.conf")
-            .or_else(|| environment.variable("KRB5_CONFIG"))
-        {
+            .or_else(|| environment.variable("KRB5_CONFIG"));
+        let file = match path {
             Some(path) => environment.load("krb5.conf", &path)?,
             None => environment.read("/etc/krb5.conf").unwrap_or_default(),
         };
         realms.parse(&file, environment, 0)?;
+
         if let Some((realm, kdc)) = environment
             .java_property("java.security.krb5.realm")
             .zip(environment.java_property("java.security.krb5.kdc"))
@@ -39,6 +43,7 @@ impl Realms {
         Ok(realms)
     }
 
+    /// Adds the settings of one file, and of those that it includes. `depth` counts the includes so far.
     fn parse(&mut self, file: &[u8], environment: &dyn Environment, depth: usize) -> Result<()> {
         let (text, mut section, mut realm) = (base::text::decode_lossy(file), "", "");
         for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
@@ -53,6 +58,7 @@ impl Realms {
                     self.parse(&environment.load("krb5.conf", &path)?, environment, depth + 1)?;
                 }
             }
+
             let Some((name, value)) = line.split_once('=') else { continue };
             match (section, name.trim(), value.trim().trim_matches('"')) {
                 ("[libdefaults]", "default_realm", value) if self.default.is_empty() => {
@@ -73,13 +79,15 @@ impl Realms {
         Ok(())
     }
 
+    /// Returns the realm of a host, by its name or else by its nearest domain.
     pub(super) fn of_host(&self, host: &str) -> Option<&String> {
         let suffixes = host.match_indices('.').flat_map(|(at, _)| [&host[at..], &host[at + 1..]]);
         [host].into_iter().chain(suffixes).find_map(|domain| self.domains.get(domain))
     }
 }
 
-/// As MIT's library does, skips hidden files and backups. A directory that does not exist is empty.
+/// Returns the files that an `includedir` line includes. Hidden files and backups are skipped, as in MIT's library. A
+/// directory that does not exist is empty.
 fn included_files(directory: &str, environment: &dyn Environment) -> Result<Vec<String>> {
     let mut names = match environment.list(directory) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
@@ -87,6 +95,7 @@ fn included_files(directory: &str, environment: &dyn Environment) -> Result<Vec<
             listed.map_err(|error| misconfigured(format!("krb5.conf: cannot list {directory}: {error}")))?
         }
     };
+
     names.retain(|name| {
         name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
             || name.ends_with(".conf") && !name.starts_with('.')
@@ -122,6 +131,7 @@ fn without_scheme(path: &str) -> &str {
     path.trim_start_matches("FILE:").trim_start_matches("file:")
 }
 
+/// Parses a keytab of version 5.2 into principals with their keys.
 fn parse_keytab(file: &[u8]) -> Option<Vec<(Name, Key)>> {
     let (mut file, mut entries) = (Cursor(file.strip_prefix(&[5, 2])?), Vec::new());
     while let Some(size) = file.u32().map(u32::cast_signed) {
@@ -136,10 +146,12 @@ fn parse_keytab(file: &[u8]) -> Option<Vec<(Name, Key)>> {
     Some(entries)
 }
 
+/// Parses a ticket cache of version 5.4.
 fn parse_cache(file: &[u8]) -> Option<Vec<Ticket>> {
     let name = |file: &mut Cursor<'_>| read_name(file.u32().and(file.u32())?, || file.bytes32());
     let (mut file, mut tickets) = (Cursor(file.strip_prefix(&[5, 4])?), Vec::new());
     let (_header, _owner) = (file.bytes16()?, name(&mut file)?);
+
     while !file.0.is_empty() {
         let (client, service) = (name(&mut file)?, name(&mut file)?);
         let key = Key { encryption: file.u16()?.into(), bytes: file.bytes32()?.to_vec() };
@@ -155,6 +167,7 @@ fn parse_cache(file: &[u8]) -> Option<Vec<Ticket>> {
     Some(tickets)
 }
 
+/// Reads a realm and then this many name components, each with `next`.
 fn read_name<'a>(components: u32, mut next: impl FnMut() -> Option<&'a [u8]>) -> Option<Name> {
     let mut text = || next().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     Some(Name {

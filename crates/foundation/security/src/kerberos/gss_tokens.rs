@@ -16,7 +16,7 @@ const NO_LAYER: u8 = 1;
 /// An established security context.
 pub(crate) struct Context {
     pub(super) key: Key,
-    /// Both directions start at the initiator's sequence number.
+    /// The initiator's sequence number, at which both directions start.
     pub(super) sequence: u32,
     pub(super) is_acceptor: bool,
 }
@@ -29,11 +29,13 @@ impl Context {
         if !ticket.key.is_supported() {
             return Err(unsupported_encryption(ticket.key.encryption));
         }
+
         let key = Key {
             encryption: ticket.key.encryption,
             bytes: random_bytes::<32>()[..ticket.key.bytes.len()].to_vec(),
         };
         let sequence = u32::from_be_bytes(random_bytes()) >> 2;
+
         let no_bindings =
             [&16_u32.to_le_bytes()[..], &[0; 16], &INTEGRITY_AND_CONFIDENTIALITY.to_le_bytes()].concat();
         let checksum =
@@ -42,6 +44,7 @@ impl Context {
         Ok((Self { key, sequence, is_acceptor: false }, wrap_token(REQUEST_TOKEN, &request)))
     }
 
+    /// Returns the signed wrap token that offers, or chooses, no security layer.
     pub(crate) fn offer_no_layer(&self) -> Result<Vec<u8>> {
         let mut header =
             [[5, 4, u8::from(self.is_acceptor), 0xff, 0, 0, 0, 0], u64::from(self.sequence).to_be_bytes()]
@@ -52,16 +55,19 @@ impl Context {
         Ok([&header[..], &payload, &checksum].concat())
     }
 
-    /// An authorization id in the token is ignored, as in Kafka.
+    /// Checks that the peer's wrap token is signed with this context's key and allows no security layer. An
+    /// authorization id in the token is ignored, as in Kafka.
     pub(crate) fn check_no_layer(&self, token: &[u8]) -> Result<()> {
         let (_, checksum_length) = self.key.checksum_type();
         let (header, body) = token
             .split_first_chunk::<16>()
             .filter(|(header, body)| header[..2] == [5, 4] && body.len() >= 4 + checksum_length)
             .ok_or_else(malformed)?;
+
         let rotation = usize::from(u16::from_be_bytes([header[6], header[7]])) % body.len();
         let body = [&body[rotation..], &body[..rotation]].concat();
         let (payload, checksum) = body.split_at(body.len() - checksum_length);
+
         if !secrets_match(&self.sign(!self.is_acceptor, payload, header)?, checksum) {
             return Err(rejected("a GSSAPI message failed its integrity check"));
         }
@@ -71,6 +77,7 @@ impl Context {
         Ok(())
     }
 
+    /// Returns the checksum of a wrap token, whose header counts with its length and rotation fields zeroed.
     fn sign(&self, by_acceptor: bool, payload: &[u8], header: &[u8]) -> Result<Vec<u8>> {
         self.key.checksum(
             if by_acceptor { Usage::AcceptorWrap } else { Usage::InitiatorWrap },

@@ -19,8 +19,9 @@ use crate::der::{self, APPLICATION, Der};
 use crate::jaas::Module;
 use crate::{Environment, Result, Settings, misconfigured, random_bytes, rejected};
 
+/// The lifetime that is requested for a ticket.
 const LIFETIME_MS: i64 = 24 * 3_600_000;
-/// A ticket that expires sooner is replaced.
+/// A cached ticket that expires within this time is replaced.
 const MARGIN_MS: i64 = 60_000;
 const PREAUTH_FAILED: i64 = 24;
 const PREAUTH_REQUIRED: i64 = 25;
@@ -69,13 +70,14 @@ impl Initiator {
             .or(settings.get("sasl.kerberos.service.name"))
             .ok_or_else(|| misconfigured("GSSAPI needs sasl.kerberos.service.name"))?
             .to_owned();
+
         let keytab = module.option("keyTab").map(str::to_owned);
         match &keytab {
-            Some(path) => drop(load_keys(
-                path,
-                &Name::parse(module.required("principal")?, &realms.default),
-                environment,
-            )?),
+            // The keys are loaded only to report a faulty keytab now. Each login reads them again.
+            Some(path) => {
+                let principal = Name::parse(module.required("principal")?, &realms.default);
+                load_keys(path, &principal, environment)?;
+            }
             None if module.is_true("useTicketCache") => {}
             None => {
                 return Err(misconfigured(
@@ -83,6 +85,7 @@ impl Initiator {
                 ));
             }
         }
+
         let principal = module.option("principal").map(|name| Name::parse(name, &realms.default));
         Ok(Self {
             realms,
@@ -100,13 +103,16 @@ impl Initiator {
         if let Some(ticket) = self.cached(&components, now) {
             return Ok(ticket);
         }
-        let mut granting = self.log_in(kdc, now).await?;
-        let home = granting.client.realm.clone();
+
+        let mut tgt = self.log_in(kdc, now).await?;
+        // A service in another realm needs a ticket-granting ticket for that realm first.
+        let home = tgt.client.realm.clone();
         let realm = self.realms.of_host(&components[1]).unwrap_or(&home).clone();
         if realm != home {
-            granting = self.request_ticket(&granting, granting_service(&realm, &home), kdc, now).await?;
+            tgt = self.request_ticket(&tgt, granting_service(&realm, &home), kdc, now).await?;
         }
-        let ticket = self.request_ticket(&granting, Name { components, realm }, kdc, now).await?;
+
+        let ticket = self.request_ticket(&tgt, Name { components, realm }, kdc, now).await?;
         self.tickets.lock().push(ticket.clone());
         Ok(ticket)
     }
@@ -122,18 +128,19 @@ impl Initiator {
         tickets.iter().find(|ticket| ticket.service.components == components).cloned()
     }
 
-    /// Returns a ticket-granting ticket.
+    /// Returns a ticket-granting ticket: from the KDC if there is a keytab, and otherwise from the ticket cache.
     async fn log_in(&self, kdc: &impl Kdc, now: Now) -> Result<Ticket> {
         let Some((path, client)) = self.keytab.as_ref().zip(self.principal.as_ref()) else {
             let path = self.cache.clone().unwrap_or_else(|| kdc.default_cache());
-            let granting =
+            let tgt =
                 load_tickets(&path, kdc)?.into_iter().find(|Ticket { client, service, expires, .. }| {
                     *service == granting_service(&client.realm, &client.realm)
                         && *expires > now.wall
                         && self.principal.as_ref().is_none_or(|name| name == client)
                 });
-            return granting.ok_or_else(|| rejected(format!("{path} has no valid ticket; run kinit")));
+            return tgt.ok_or_else(|| rejected(format!("{path} has no valid ticket; run kinit")));
         };
+
         let keys = load_keys(path, client, kdc)?;
         let offered = ENCRYPTIONS.into_iter().filter(|kind| keys.iter().any(|key| key.encryption == *kind));
         let request = Request::new(
@@ -143,8 +150,10 @@ impl Initiator {
             &offered.collect::<Vec<_>>(),
             now,
         )?;
+
         let mut response = self.send(&request, None, kdc).await?;
-        // More attempts could lock the account.
+        // If the KDC asks for pre-authentication, at most two keys are tried, because more attempts could lock the
+        // account.
         for key in keys.iter().take(2) {
             if matches!(error_code(&response), Some(PREAUTH_REQUIRED | PREAUTH_FAILED)) {
                 let timestamp =
@@ -156,44 +165,41 @@ impl Initiator {
         request.read_response(&response, &keys)
     }
 
-    async fn request_ticket(
-        &self,
-        granting: &Ticket,
-        service: Name,
-        kdc: &impl Kdc,
-        now: Now,
-    ) -> Result<Ticket> {
+    /// Requests a ticket for `service` with a ticket-granting ticket.
+    async fn request_ticket(&self, tgt: &Ticket, service: Name, kdc: &impl Kdc, now: Now) -> Result<Ticket> {
         let offer = |encryptions: &[u32]| {
-            Request::new(Exchange::TicketGranting, &granting.client, service.clone(), encryptions, now)
+            Request::new(Exchange::TicketGranting, &tgt.client, service.clone(), encryptions, now)
         };
         let mut request = offer(&ENCRYPTIONS)?;
-        let mut response = self.send_with_ticket(&request, granting, kdc, now).await?;
+        let mut response = self.send_with_ticket(&request, tgt, kdc, now).await?;
+
         // Apache Directory encodes a request again to check its checksum, which alters the types that it does not know.
         if error_code(&response) == Some(MODIFIED) {
             request = offer(&[AES256, AES128])?;
-            // With the same time, it would be a replay.
+            // With the same timestamp, the second request would count as a replay.
             let later = Now { wall: now.wall.plus_ms(1), ..now };
-            response = self.send_with_ticket(&request, granting, kdc, later).await?;
+            response = self.send_with_ticket(&request, tgt, kdc, later).await?;
         }
-        request.read_response(&response, std::slice::from_ref(&granting.key))
+        request.read_response(&response, std::slice::from_ref(&tgt.key))
     }
 
     async fn send_with_ticket(
         &self,
         request: &Request,
-        granting: &Ticket,
+        tgt: &Ticket,
         kdc: &impl Kdc,
         now: Now,
     ) -> Result<Vec<u8>> {
         let checksum = Checksum {
-            cksumtype: integer(granting.key.checksum_type().0).into(),
-            checksum: octets(granting.key.checksum(Usage::TgsChecksum, &encode(&request.body)?)?).into(),
+            cksumtype: integer(tgt.key.checksum_type().0).into(),
+            checksum: octets(tgt.key.checksum(Usage::TgsChecksum, &encode(&request.body)?)?).into(),
         };
-        let proof = granting.ap_request(Usage::TgsAuthenticator, checksum, None, now)?;
+        let proof = tgt.ap_request(Usage::TgsAuthenticator, checksum, None, now)?;
         self.send(request, Some((PA_TGS_REQ, proof)), kdc).await
     }
 
-    /// `proof` is the type and value of the pre-authentication data.
+    /// Sends a request to the KDC of the service's realm. `proof` is the type and value of the pre-authentication
+    /// data.
     async fn send(
         &self,
         request: &Request,
@@ -292,6 +298,7 @@ impl Request {
         }
     }
 
+    /// Decrypts the KDC's reply with one of `keys` and returns its ticket, or explains the KDC's error.
     fn read_response(self, response: &[u8], keys: &[Key]) -> Result<Ticket> {
         if let Some(code) = error_code(response) {
             let reason = match code {
@@ -307,6 +314,7 @@ impl Request {
                 self.client, self.service
             )));
         }
+
         let (reply, usage) = match self.exchange {
             Exchange::Authentication => (decode::<AsRep>(response)?.0, Usage::AsReply),
             Exchange::TicketGranting => (decode::<TgsRep>(response)?.0, Usage::TgsReply),
@@ -319,6 +327,7 @@ impl Request {
         self.read_ticket(&reply, &part).ok_or_else(malformed)
     }
 
+    /// Returns the ticket of a reply, or `None` unless its nonce and service are those of this request.
     fn read_ticket(self, reply: &KdcRep, part: &EncKdcRepPart) -> Option<Ticket> {
         let is_requested = der::read_integer(&part.nonce)? == i64::from(self.nonce)
             && Name::read(&part.srealm, &part.sname)?

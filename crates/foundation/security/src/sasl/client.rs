@@ -32,6 +32,8 @@ impl ClientCredentials {
         let mechanism = Mechanism::parse(
             settings.get("sasl.mechanism").or(settings.get("sasl.mechanisms")).unwrap_or("GSSAPI"),
         )?;
+
+        // librdkafka's settings stand in for the options of a JAAS entry, unless `sasl.jaas.config` is set.
         let aliases = [
             ("username", "sasl.username"),
             ("password", "sasl.password"),
@@ -41,13 +43,13 @@ impl ClientCredentials {
         let options = aliases
             .into_iter()
             .filter_map(|(option, name)| Some((option.to_owned(), settings.get(name)?.to_owned())));
-        let module = match (Module { class: mechanism.login_module().to_owned(), options: options.collect() })
-        {
-            module if module.options.is_empty() || settings.get(JAAS_CONFIG).is_some() => {
-                mechanism.module(settings, &["KafkaClient"], environment)?
-            }
-            module => Some(module),
+        let from_aliases = Module { class: mechanism.login_module().to_owned(), options: options.collect() };
+        let module = if from_aliases.options.is_empty() || settings.get(JAAS_CONFIG).is_some() {
+            mechanism.module(settings, &["KafkaClient"], environment)?
+        } else {
+            Some(from_aliases)
         };
+
         let missing = || {
             misconfigured(format!(
                 "sasl.mechanism={} needs {JAAS_CONFIG} with {}",
@@ -94,6 +96,7 @@ impl ClientCredentials {
     ) -> Result<Self> {
         super::classes::CLIENT_HANDLER.check(settings)?;
         super::classes::LOGIN_HANDLER.check(settings)?;
+
         Ok(match (mechanism, module) {
             (Mechanism::OAuthBearer, module) => Self::OAuthBearer(TokenSource::new(settings, module.ok())?),
             #[cfg(not(feature = "kerberos"))]
@@ -116,7 +119,7 @@ impl ClientCredentials {
         })
     }
 
-    /// The mechanism that they are for.
+    /// Returns the mechanism that these credentials are for.
     pub fn mechanism(&self) -> Mechanism {
         match self {
             Self::Plain(_) => Mechanism::Plain,
@@ -131,13 +134,20 @@ impl ClientCredentials {
 /// One login in progress. Each constructor also returns the first message.
 pub struct ClientExchange(State);
 
+/// What the client expects from the server next.
 enum State {
+    /// The SCRAM challenge. The text is the client's first message.
     ScramChallenge(Arc<scram::Password>, String),
+    /// The server's SCRAM signature, which must be this text.
     ScramSignature(String),
+    /// The verdict on an OAuth token: an empty message if it was accepted.
     TokenVerdict,
+    /// The failure that follows a rejected token.
     BadToken,
+    /// The server's offer of GSSAPI security layers.
     #[cfg(feature = "kerberos")]
     GssLayer(Context),
+    /// Any successful response.
     Confirmation,
 }
 

@@ -20,7 +20,7 @@ const ALLOW_UNSIGNED: &str = "sasl.oauthbearer.allow.unsigned";
 
 /// Validates the tokens of one listener.
 pub struct Validator {
-    /// With the `ssl.*` options of the JAAS entry, which apply to the provider.
+    /// The `sasl.*` settings, with the `ssl.*` options of the JAAS entry, which apply to the identity provider.
     settings: Settings,
     subject_claim: String,
     scope_claim: String,
@@ -35,6 +35,8 @@ impl Validator {
     /// Reads the settings. Signed tokens are rejected until [`Validator::set_keys`] is called.
     pub fn new(settings: &Settings, module: Option<&Module>) -> Result<Self> {
         super::classes::JWT_VALIDATOR.check(settings)?;
+
+        // Each check that the settings leave out must be waived explicitly.
         let is_signed = settings.get(JWKS_URL).is_some();
         let required: &[_] = match is_signed {
             true => &[
@@ -50,6 +52,8 @@ impl Validator {
                 )));
             }
         }
+
+        // The `unsecuredValidator…` options of the JAAS entry apply only to unsigned tokens.
         let option = |name| module.filter(|_| !is_signed).and_then(|module| module.option(name));
         let skew_ms = match is_signed {
             true => i64::from(settings.parse("sasl.oauthbearer.clock.skew.seconds", 30)?) * 1000,
@@ -59,6 +63,7 @@ impl Validator {
                 .map_err(|_| misconfigured("unsecuredValidatorAllowableClockSkewMs is not a number"))?
                 .into(),
         };
+
         Ok(Self {
             settings: super::oauth::provider_settings(settings, module),
             subject_claim: option("unsecuredValidatorPrincipalClaimName")
@@ -109,21 +114,24 @@ impl Validator {
         let check = |holds: bool, reason: &str| {
             if holds { Ok(()) } else { Err(rejected(format!("the token {reason}"))) }
         };
+
         if self.settings.get(JWKS_URL).is_some() {
             self.verify_signature(token, &header)?;
             check(time(&claims["iat"]).is_some(), "has no iat claim")?;
         } else {
             check(header["alg"] == "none", &format!("is signed, but {JWKS_URL} is not set"))?;
         }
+
         let expires = time(&claims["exp"]).ok_or_else(|| rejected("the token has no exp claim"))?;
         check(now < expires.plus_ms(self.skew_ms), "has expired; get a new one, and compare the clocks")?;
         check(
             time(&claims["nbf"]) <= Some(now.plus_ms(self.skew_ms)),
             "is not yet valid; compare the clocks",
         )?;
+
         let audiences = self.settings.list(AUDIENCE);
         check(
-            audiences.is_empty() || strings(&claims["aud"]).any(|one| audiences.contains(&one)),
+            audiences.is_empty() || strings(&claims["aud"]).any(|audience| audiences.contains(&audience)),
             &format!("has the audience {}, which is not in {AUDIENCE}", claims["aud"]),
         )?;
         check(
@@ -131,9 +139,12 @@ impl Validator {
             &format!("has the issuer {}, which is not {ISSUER}", claims["iss"]),
         )?;
         let has_scope = |scope| {
-            strings(&claims[&self.scope_claim]).flat_map(str::split_whitespace).any(|one| one == scope)
+            strings(&claims[&self.scope_claim])
+                .flat_map(str::split_whitespace)
+                .any(|granted| granted == scope)
         };
         check(self.required_scope.split_whitespace().all(has_scope), "lacks a required scope")?;
+
         let subject = claims[&self.subject_claim].as_str().filter(|subject| !subject.trim().is_empty());
         let subject = subject.ok_or_else(|| {
             rejected(format!(
@@ -141,10 +152,14 @@ impl Validator {
                 self.subject_claim
             ))
         })?;
+
+        // A token that passed only thanks to the clock skew gets a session until that grace ends.
         let expires = if expires > now { expires } else { expires.plus_ms(self.skew_ms) };
         Ok(Login { expires: Some(expires), ..Login::new(Principal::user(subject)) })
     }
 
+    /// Checks the signature against the keys that the header's `kid` selects. A token with critical extensions is
+    /// rejected.
     fn verify_signature(&self, token: &str, header: &Value) -> Result<()> {
         let keys = self.keys.read();
         let mut named = keys
@@ -157,6 +172,7 @@ impl Validator {
                 "the token's key is not at {JWKS_URL}; the keys will be fetched again"
             )));
         }
+
         let verified = named
             .find_map(|key| verify(token, header["alg"].as_str()?, key))
             .filter(|()| header["crit"].is_null());
@@ -166,6 +182,7 @@ impl Validator {
     }
 }
 
+/// Returns `Some` if the token's signature is valid for this algorithm and this JSON Web Key.
 fn verify(token: &str, algorithm: &str, key: &Value) -> Option<()> {
     let (message, signed) =
         token.rsplit_once('.').filter(|_| key["alg"].is_null() || key["alg"] == algorithm)?;
@@ -181,6 +198,7 @@ fn verify(token: &str, algorithm: &str, key: &Value) -> Option<()> {
             .verify(message, &signed)
             .ok()
     };
+
     match (key["kty"].as_str()?, algorithm) {
         ("RSA", "RS256") => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
         ("RSA", "RS384") => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
@@ -202,6 +220,7 @@ pub(super) fn expiry(token: &str) -> Option<WallTime> {
     time(&part(token, 1)?["exp"])
 }
 
+/// Decodes a token's header (index 0) or claims (index 1).
 fn part(token: &str, index: usize) -> Option<Value> {
     serde_json::from_slice(&decode(token.split('.').nth(index)?)?).ok()
 }
@@ -214,7 +233,7 @@ fn time(claim: &Value) -> Option<WallTime> {
     claim.as_f64().map(|seconds| WallTime((seconds * 1000.0) as i64))
 }
 
-/// A claim may be one string or a list.
+/// Returns the strings of a claim, which may be one string or a list.
 fn strings(claim: &Value) -> impl Iterator<Item = &str> {
     claim.as_array().into_iter().flatten().chain([claim]).filter_map(Value::as_str)
 }

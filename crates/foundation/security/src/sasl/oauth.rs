@@ -35,6 +35,8 @@ impl TokenSource {
                 "{name}: client assertions are not supported; use {CLIENT_SECRET}"
             )));
         }
+
+        // Each credential can come from Kafka's setting, from librdkafka's, or from the JAAS entry.
         let mut settings = provider_settings(settings, module.as_ref());
         for (name, option, alias) in [
             (CLIENT_ID, "clientId", "sasl.oauthbearer.client.id"),
@@ -55,6 +57,8 @@ impl TokenSource {
             }
             settings.set(name, &value);
         }
+
+        // Without a token endpoint, making a token now shows whether the settings suffice.
         let source = Self { settings, module };
         if source.settings.get(TOKEN_URL).is_none() {
             source.local_token(WallTime(0))?;
@@ -72,11 +76,13 @@ impl TokenSource {
         if let Some(token) = self.settings.get(TOKEN) {
             return Ok(token.to_owned());
         }
+
         let module = self
             .module
             .as_ref()
             .filter(|module| module.with_prefix("unsecuredLoginStringClaim_").next().is_some());
         let module = module.ok_or_else(|| misconfigured(format!("OAUTHBEARER needs {TOKEN_URL}")))?;
+
         let number = |text: &str| {
             text.parse::<f64>()
                 .map_err(|_| misconfigured(format!("the JAAS option value {text} is not a number")))
@@ -93,6 +99,7 @@ impl TokenSource {
         for (name, text) in module.with_prefix("unsecuredLoginListClaim_") {
             claims[name] = text.split(|c| text.starts_with(c)).skip(1).collect();
         }
+
         Ok(format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(claims.to_string())))
     }
 
@@ -103,6 +110,7 @@ impl TokenSource {
             .as_str()
             .or(body["id_token"].as_str())
             .ok_or_else(|| rejected("the token endpoint returned no access_token"))?;
+
         let lifetime_ms = jwt::expiry(token)
             .map(|at| at.0 as f64 - now.0 as f64)
             .or(body["expires_in"].as_f64().map(|seconds| seconds * 1000.0));
@@ -110,6 +118,7 @@ impl TokenSource {
         Ok((token.to_owned(), now.plus_ms((lifetime_ms.unwrap_or(0.0) * factor) as i64)))
     }
 
+    /// Returns the client's first message, with the token and the configured extensions.
     pub(super) fn message(&self, token: &str) -> String {
         let extensions = self.module.iter().flat_map(|module| {
             module.with_prefix("extension_").chain(module.with_prefix("unsecuredLoginExtension_"))
@@ -128,7 +137,8 @@ pub(super) fn parse_message(message: &str) -> Option<(&str, &str)> {
         .then_some((requested.strip_prefix("a=").unwrap_or(requested), token.trim()))
 }
 
-/// As in Kafka, TLS to the identity provider uses the `ssl.*` options of the JAAS entry, not those of the listener or client.
+/// Returns the settings for requests to the identity provider. As in Kafka, TLS to the provider uses the `ssl.*`
+/// options of the JAAS entry, not those of the listener or client.
 pub(super) fn provider_settings(settings: &Settings, module: Option<&Module>) -> Settings {
     let mut settings = settings.clone();
     settings.retain(|name| name.starts_with("sasl."));

@@ -29,7 +29,7 @@ pub enum Hash {
 }
 
 impl Hash {
-    /// Both of them.
+    /// All hash functions.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
     /// Converts Kafka's code.
@@ -130,12 +130,15 @@ impl Credential {
 pub(super) struct Challenge {
     hash: Hash,
     user: String,
-    /// An error is reported only after the proof.
+    /// The login that a valid proof grants. An error, such as an unknown user, is reported only after the proof, so
+    /// that the challenge does not reveal which users exist.
     login: Result<Login>,
     credential: Credential,
+    /// The client's GS2 header in base64, which its final message must repeat.
     binding: String,
     client_nonce: String,
     nonce: String,
+    /// The first two messages, which begin the text that both sides sign.
     transcript: String,
 }
 
@@ -157,51 +160,25 @@ impl Challenge {
                 "user {user:?} requested another authorization id; leave it empty"
             )));
         }
+
         let decoy = Credential::decoy(hash, &user);
-        let found = if attribute(bare, "tokenauth=").is_ok_and(|value| value.eq_ignore_ascii_case("true")) {
-            let token = store.delegation_token(&user).filter(|(login, _)| login.expires >= Some(now));
-            token
-                .map(|(login, hmac)| {
-                    (
-                        login,
-                        Credential::from_password(hash, &BASE64.encode(hmac), &decoy.salt, decoy.iterations),
-                    )
-                })
-                .ok_or_else(|| {
-                    rejected(format!(
-                        "the delegation token {user:?} is unknown or has expired; create a new one"
-                    ))
-                })
+        let is_token = attribute(bare, "tokenauth=").is_ok_and(|value| value.eq_ignore_ascii_case("true"));
+        let found = if is_token {
+            find_token(store, hash, &user, &decoy, now)
         } else {
-            store
-                .scram(&user, hash)
-                .map(|credential| (Login::new(Principal::user(&user)), credential))
-                .ok_or_else(|| {
-                    rejected(format!(
-                        "user {user:?} has no {} credential; add one with kafka-configs",
-                        hash.name()
-                    ))
-                })
+            find_user(store, hash, &user)
         };
-        let (login, credential) =
-            found.map_or_else(|error| (Err(error), decoy), |(login, credential)| (Ok(login), credential));
+        let (login, credential) = match found {
+            Ok((login, credential)) => (Ok(login), credential),
+            Err(error) => (Err(error), decoy),
+        };
+
         let nonce = format!("{client_nonce}{}", random_text());
         let first = format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
-        let (binding, transcript) =
-            (BASE64.encode(&message[..message.len() - bare.len()]), format!("{bare},{first}"));
-        Ok((
-            Self {
-                hash,
-                user,
-                login,
-                credential,
-                binding,
-                client_nonce: client_nonce.to_owned(),
-                nonce,
-                transcript,
-            },
-            first,
-        ))
+        let binding = BASE64.encode(&message[..message.len() - bare.len()]);
+        let transcript = format!("{bare},{first}");
+        let client_nonce = client_nonce.to_owned();
+        Ok((Self { hash, user, login, credential, binding, client_nonce, nonce, transcript }, first))
     }
 
     /// Takes the client's final message and returns the server's.
@@ -216,12 +193,14 @@ impl Challenge {
         if ![self.binding.as_str(), "biws"].contains(&attribute(signed, "c=")?) {
             return Err(malformed());
         }
+
         let (hash, transcript) = (self.hash, format!("{},{signed}", self.transcript));
         let client_key = xor(
             &BASE64.decode(proof).map_err(|_| malformed())?,
             &hash.hmac(&self.credential.stored_key, transcript.as_bytes()),
         );
         let is_proved = secrets_match(&hash.digest(&client_key), &self.credential.stored_key);
+
         let login = self.login?;
         if !is_proved {
             return Err(rejected(format!(
@@ -229,11 +208,39 @@ impl Challenge {
                 self.user
             )));
         }
-        Ok((
-            login,
-            format!("v={}", BASE64.encode(hash.hmac(&self.credential.server_key, transcript.as_bytes()))),
-        ))
+
+        let signature = hash.hmac(&self.credential.server_key, transcript.as_bytes());
+        Ok((login, format!("v={}", BASE64.encode(signature))))
     }
+}
+
+/// Returns the login and the credential of a SCRAM user.
+fn find_user(store: &dyn CredentialStore, hash: Hash, user: &str) -> Result<(Login, Credential)> {
+    let Some(credential) = store.scram(user, hash) else {
+        return Err(rejected(format!(
+            "user {user:?} has no {} credential; add one with kafka-configs",
+            hash.name()
+        )));
+    };
+    Ok((Login::new(Principal::user(user)), credential))
+}
+
+/// Returns the login of an unexpired delegation token, and a credential that is derived from the token's HMAC with
+/// the salt and iteration count of `decoy`.
+fn find_token(
+    store: &dyn CredentialStore,
+    hash: Hash,
+    id: &str,
+    decoy: &Credential,
+    now: WallTime,
+) -> Result<(Login, Credential)> {
+    let Some((login, hmac)) = store.delegation_token(id).filter(|(login, _)| login.expires >= Some(now))
+    else {
+        return Err(rejected(format!(
+            "the delegation token {id:?} is unknown or has expired; create a new one"
+        )));
+    };
+    Ok((login, Credential::from_password(hash, &BASE64.encode(hmac), &decoy.salt, decoy.iterations)))
 }
 
 /// A client's name and password.
@@ -273,10 +280,12 @@ impl Password {
         {
             return Err(rejected("the server sent an invalid SCRAM nonce or iteration count"));
         }
+
         let mut derived = self.derived.lock();
         if (&derived.0, derived.1) != (&salt, iterations) {
             *derived = (salt.clone(), iterations, hash.salt_password(&self.password, &salt, iterations));
         }
+
         let (credential, signed) =
             (Credential::new(hash, &derived.2, &salt, iterations), format!("c=biws,r={nonce}"));
         let transcript = format!("{first},{challenge},{signed}").into_bytes();
@@ -289,11 +298,12 @@ impl Password {
     }
 }
 
-/// Salts look like those of Kafka's tools, so that a decoy does not stand out.
+/// Turns random bytes into a salt that looks like those of Kafka's tools, so that a decoy does not stand out.
 fn salt_from(random: &[u8]) -> Vec<u8> {
     random[..25].iter().map(|byte| b"0123456789abcdefghijklmnopqrstuvwxyz"[usize::from(byte % 36)]).collect()
 }
 
+/// Returns the non-empty value of the attribute that starts with `prefix`.
 fn attribute<'a>(message: &'a str, prefix: &str) -> Result<&'a str> {
     message
         .split(',')
@@ -302,8 +312,8 @@ fn attribute<'a>(message: &'a str, prefix: &str) -> Result<&'a str> {
         .ok_or_else(malformed)
 }
 
-fn xor(one: &[u8], other: &[u8]) -> Vec<u8> {
-    one.iter().zip(other).map(|(one, other)| one ^ other).collect()
+fn xor(left: &[u8], right: &[u8]) -> Vec<u8> {
+    left.iter().zip(right).map(|(left, right)| left ^ right).collect()
 }
 
 fn malformed() -> Error {

@@ -35,13 +35,16 @@ pub struct ServerExchange {
     state: State,
 }
 
+/// What the server expects from the client next.
 enum State {
     Start,
     ScramProof(Box<scram::Challenge>),
-    /// A bad token is reported in a challenge, which the client acknowledges.
+    /// The acknowledgement of a bad token. Such a token is reported in a challenge, and the login fails only
+    /// afterwards.
     BadToken(Error),
-    /// The client acknowledges the server's proof with an empty message.
+    /// The empty message with which the client acknowledges the server's proof.
     GssAcknowledgement(Context, Login),
+    /// The client's choice of a GSSAPI security layer.
     GssLayer(Context, Login),
     Finished,
 }
@@ -58,6 +61,7 @@ impl Server {
             acceptor: None,
             passwords: BTreeMap::new(),
         };
+
         for mechanism in Mechanism::enabled(&own)? {
             let (settings, module) = mechanism.on_listener(node, listener, environment)?;
             super::classes::SERVER_HANDLER.check(&settings)?;
@@ -103,11 +107,10 @@ impl Server {
 
     fn check_plain(&self, user: &str, password: &str) -> Result<Login> {
         let expected = self.passwords.get(user);
-        match (
-            secrets_match(expected.map_or(&[], String::as_bytes), password.as_bytes())
-                && !password.is_empty(),
-            expected,
-        ) {
+        // The comparison also runs for an unknown user, so that both failures take the same time.
+        let is_right = secrets_match(expected.map_or(&[], String::as_bytes), password.as_bytes())
+            && !password.is_empty();
+        match (is_right, expected) {
             (true, Some(_)) => Ok(Login::new(Principal::user(user))),
             (false, Some(_)) => Err(rejected(format!(
                 "wrong password for user {user:?}; compare it with the user_ option of the listener's JAAS entry"
@@ -149,6 +152,7 @@ impl ServerExchange {
         let malformed = || rejected(format!("malformed or oversized {} message", mechanism.name()));
         let text =
             |limit| str::from_utf8(message).ok().filter(|text| text.len() <= limit).ok_or_else(malformed);
+
         let (response, next) = match (std::mem::replace(&mut self.state, State::Finished), mechanism) {
             (State::Start, Mechanism::Plain) => {
                 let [requested, user, password] =
@@ -156,7 +160,10 @@ impl ServerExchange {
                 else {
                     return Err(malformed());
                 };
-                return Ok((Vec::new(), Some(only_as(requested, server.check_plain(user, password)?)?)));
+                return Ok((
+                    Vec::new(),
+                    Some(check_authorization_id(requested, server.check_plain(user, password)?)?),
+                ));
             }
             (State::Start, Mechanism::Scram(hash)) => {
                 let (challenge, response) =
@@ -172,7 +179,10 @@ impl ServerExchange {
                 let ((requested, token), validator) = oauth::parse_message(text(usize::MAX)?)
                     .zip(server.validator.as_ref())
                     .ok_or_else(malformed)?;
-                match validator.validate(token, now).and_then(|login| only_as(requested, login)) {
+                match validator
+                    .validate(token, now)
+                    .and_then(|login| check_authorization_id(requested, login))
+                {
                     Ok(login) => return Ok((Vec::new(), Some(login))),
                     Err(cause) => (INVALID_TOKEN.into(), State::BadToken(cause)),
                 }
@@ -192,12 +202,14 @@ impl ServerExchange {
             }
             (State::Finished, _) => return Err(malformed()),
         };
+
         self.state = next;
         Ok((response, None))
     }
 }
 
-fn only_as(requested: &str, login: Login) -> Result<Login> {
+/// Passes a login through, unless the client has requested an authorization id other than its own name.
+fn check_authorization_id(requested: &str, login: Login) -> Result<Login> {
     if requested.is_empty() || requested == login.principal.name {
         return Ok(login);
     }

@@ -14,7 +14,7 @@ use crate::{Result, der, misconfigured};
 pub struct Certificate {
     /// The subject in Java's RFC 2253 form, on which existing ACLs depend.
     pub subject: String,
-    /// The end of its validity.
+    /// The end of the certificate's validity.
     pub expires: WallTime,
     common_name: Option<String>,
     dns_names: Vec<String>,
@@ -25,6 +25,7 @@ impl Certificate {
     /// Parses DER.
     pub fn parse(der: &[u8]) -> Result<Self> {
         let certificate = parse(der)?;
+
         let (mut dns_names, mut addresses) = (Vec::new(), Vec::new());
         let extension = certificate
             .subject_alternative_name()
@@ -36,6 +37,7 @@ impl Certificate {
                 _ => {}
             }
         }
+
         Ok(Self {
             subject: rfc2253(certificate.subject()),
             expires: WallTime(certificate.validity().not_after.timestamp() * 1000),
@@ -49,7 +51,8 @@ impl Certificate {
         self.dns_names.iter().cloned().chain(self.addresses.iter().map(IpAddr::to_string))
     }
 
-    /// As in Java, the common name counts if there is no DNS name.
+    /// Returns whether the certificate is valid for a host name or address. As in Java, the common name counts if
+    /// there is no DNS name.
     pub(super) fn names_host(&self, host: &str) -> bool {
         if let Ok(address) = host.parse() {
             return self.addresses.contains(&address);
@@ -69,6 +72,7 @@ pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>> {
         .map_err(|error| misconfigured(format!("invalid certificate: {error}")))
 }
 
+/// Formats a name as Java does for RFC 2253: the last part first.
 pub(super) fn rfc2253(name: &X509Name<'_>) -> String {
     let mut parts: Vec<String> =
         name.iter().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+")).collect();
@@ -76,6 +80,7 @@ pub(super) fn rfc2253(name: &X509Name<'_>) -> String {
     parts.join(",")
 }
 
+/// Formats one attribute of a name. An unknown type or a value that is not text is shown in hexadecimal.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let oid = attribute.attr_type().to_id_string();
     let keyword = match oid.as_str() {
@@ -90,11 +95,14 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         "0.9.2342.19200300.100.1.25" => "DC",
         other => other,
     };
+
     let Some(text) = text(attribute).filter(|_| keyword != oid) else {
         let value = attribute.attr_value();
         let encoded = der::encode(value.tag().0 as u8, value.data);
         return format!("{keyword}=#{}", hex::encode(encoded));
     };
+
+    // Special characters are escaped anywhere, and blanks at either end of the value.
     let inner =
         text.len() - text.trim_start_matches([' ', '\r']).len()..text.trim_end_matches([' ', '\r']).len();
     let escaped = text.char_indices().map(|(at, c)| match c {
@@ -105,6 +113,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     format!("{keyword}={}", escaped.collect::<String>())
 }
 
+/// Returns the value of an attribute if it has one of ASN.1's string types.
 fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let value = attribute.attr_value();
     match value.tag() {

@@ -21,7 +21,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Parses JKS, PKCS12, PEM or a DER certificate. Without a key password it is read as a trust store.
+    /// Parses JKS, PKCS12, PEM or a DER certificate. Without a key password the file is read as a trust store.
     pub fn parse(file: &[u8], password: Option<&str>, key_password: Option<&str>) -> Result<Self> {
         if file.starts_with(&jks::MAGIC) {
             return jks::parse(file, password, key_password);
@@ -32,6 +32,7 @@ impl Store {
                 Err(_) => pkcs12::parse(file, password.unwrap_or_default(), key_password.is_some()),
             };
         }
+
         let text = base::text::decode_lossy(file);
         if !text.contains(pem::BEGIN) {
             return Err(misconfigured(
@@ -62,6 +63,7 @@ impl Store {
         if let Some(store) = Self::load(settings, environment, "truststore", &sources, None)? {
             return Ok(Some(store));
         }
+
         let (path, password) = (
             environment.java_property(JAVA_DEFAULT),
             environment.java_property("javax.net.ssl.trustStorePassword"),
@@ -73,7 +75,8 @@ impl Store {
         .transpose()
     }
 
-    /// The first of `sources` is a whole store; the others are parts of one.
+    /// Loads the `keystore` or `truststore` from those of the settings `sources` that are set. The first of `sources`
+    /// is a whole store, and excludes the others, which are parts of one.
     fn load(
         settings: &Settings,
         environment: &dyn Environment,
@@ -89,6 +92,7 @@ impl Store {
                 "ssl.{store}.type={kind} is not supported; use JKS, PKCS12 or PEM"
             )));
         }
+
         let given: Vec<_> = sources.iter().filter_map(|name| Some((*name, settings.get(name)?))).collect();
         match given[..] {
             [] => return Ok(None),
@@ -97,6 +101,7 @@ impl Store {
             }
             _ => {}
         }
+
         let (mut all, password) = (Self::default(), settings.get(&format!("ssl.{store}.password")));
         for (name, value) in &given {
             let part = match name.ends_with(".location") {
@@ -107,6 +112,7 @@ impl Store {
             all.keys.extend(part.keys);
             all.certificates.extend(part.certificates);
         }
+
         if all.certificates.is_empty() {
             return Err(misconfigured(format!("{}: the {store} has no certificate", given[0].0)));
         }
@@ -125,27 +131,38 @@ impl Store {
             .iter()
             .map(|der| Ok((certificate::parse(der)?, der)))
             .collect::<Result<Vec<_>>>()?;
-        // The provider accepts a completed key only if its halves belong together.
-        let completed = rest
-            .iter()
-            .filter_map(|(one, _)| with_public_key(&key, &one.public_key().subject_public_key.data));
+
+        // An EC key may lack its public point, so each certificate's point is tried. The provider accepts a completed
+        // key only if its halves belong together.
+        let completed = rest.iter().filter_map(|(certificate, _)| {
+            with_public_key(&key, &certificate.public_key().subject_public_key.data)
+        });
         let key = std::iter::once(key.clone_key())
             .chain(completed)
             .find_map(|key| provider.key_provider.load_private_key(key).ok())
             .ok_or_else(|| misconfigured(UNSUPPORTED_KEY))?;
-        // A store may keep the self-signed or expired predecessor of a certificate.
-        rest.sort_by_key(|(one, _)| {
-            (one.subject() == one.issuer(), std::cmp::Reverse(one.validity().not_after))
+
+        // A store may keep the self-signed or expired predecessor of a certificate, so those are tried last.
+        rest.sort_by_key(|(certificate, _)| {
+            (
+                certificate.subject() == certificate.issuer(),
+                std::cmp::Reverse(certificate.validity().not_after),
+            )
         });
+
+        // The chain starts at the key's certificate, and follows the issuers.
         let (mut chain, public_key) = (Vec::new(), key.public_key());
-        let mut next = rest.iter().position(|(one, _)| public_key.as_deref() == Some(one.public_key().raw));
+        let mut next = rest
+            .iter()
+            .position(|(certificate, _)| public_key.as_deref() == Some(certificate.public_key().raw));
         while let Some((last, der)) = next.filter(|_| chain.len() < CHAIN_MAX).map(|index| rest.remove(index))
         {
             chain.push(der.clone());
-            next = rest.iter().position(|(one, _)| {
-                one.subject() == last.issuer() && one.public_key().raw != last.public_key().raw
+            next = rest.iter().position(|(issuer, _)| {
+                issuer.subject() == last.issuer() && issuer.public_key().raw != last.public_key().raw
             });
         }
+
         if chain.is_empty() {
             return Err(misconfigured("no certificate in the key store matches its private key"));
         }

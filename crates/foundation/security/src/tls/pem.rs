@@ -9,7 +9,7 @@ use crate::{Result, misconfigured};
 
 pub(super) const BEGIN: &str = "-----BEGIN ";
 
-/// Without a key password, keys are skipped.
+/// Parses the certificates and keys in PEM text. Without a key password, keys are skipped.
 pub(super) fn parse(text: &str, key_password: Option<&str>) -> Result<Store> {
     let mut store = Store::default();
     for block in text.split(BEGIN).skip(1) {
@@ -25,6 +25,7 @@ pub(super) fn parse(text: &str, key_password: Option<&str>) -> Result<Store> {
                 })
             })
         };
+
         match (label, key_password) {
             ("CERTIFICATE", _) => store.certificates.push(decode()?.into()),
             ("PRIVATE KEY", Some(_)) => store.keys.push(PrivateKeyDer::Pkcs8(decode()?.into())),

@@ -16,7 +16,7 @@ use crate::{Environment, Principal, Result, Settings, misconfigured};
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ServerTls {
-    /// For handshakes.
+    /// The rustls configuration for handshakes.
     pub config: Arc<ServerConfig>,
     /// The listener's own certificate.
     pub certificate: Certificate,
@@ -29,6 +29,7 @@ impl ServerTls {
     pub fn load(settings: &Settings, environment: &dyn Environment) -> Result<Self> {
         let provider = provider(settings)?;
         let key = own_key(settings, environment, &provider)?.ok_or_else(|| misconfigured("TLS needs a certificate: set ssl.keystore.location, or create one with `ottla security init`"))?;
+
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&versions(settings)?)
             .map_err(no_common_suite)?;
@@ -43,6 +44,7 @@ impl ServerTls {
                 )));
             }
         };
+
         let chain = key.cert.clone();
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
         config.send_tls13_tickets = 1;
@@ -68,6 +70,7 @@ impl ServerTls {
                 old.subject, new.subject
             )));
         }
+
         match old.alternative_names().find(|name| !new.alternative_names().any(|other| other == *name)) {
             Some(name) if !settings.parse("ssl.allow.san.changes", false)? => Err(misconfigured(format!(
                 "the new certificate lacks the name {name}; restart, or set ssl.allow.san.changes"

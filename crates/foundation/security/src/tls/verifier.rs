@@ -54,6 +54,7 @@ impl Verifier {
                     )));
                 }
             };
+
         if settings.get("ssl.crl.location").is_some()
             || environment
                 .java_property("com.sun.net.ssl.checkRevocation")
@@ -63,6 +64,7 @@ impl Verifier {
                 "certificate revocation checks (ssl.crl.location, checkRevocation) are not supported; deny the principal with an ACL",
             ));
         }
+
         let trusted = match Store::trusted(settings, environment)? {
             Some(store) => store.certificates,
             None => environment.root_certificates().into_iter().map(CertificateDer::from).collect(),
@@ -96,6 +98,7 @@ impl Verifier {
         )
     }
 
+    /// Checks that a certificate is current, and that it is trusted itself or chains to a trusted CA.
     fn verify_chain(
         &self,
         der: &CertificateDer<'_>,
@@ -112,6 +115,7 @@ impl Verifier {
                 rfc2253(leaf.issuer())
             ))
         };
+
         if !is_current(&leaf, now) {
             let validity = leaf.validity();
             return Err(reject(format!(
@@ -119,23 +123,23 @@ impl Verifier {
                 validity.not_before, validity.not_after
             )));
         }
+
         if self.trusted.iter().any(|trusted| trusted == der) {
             return Ok(());
         }
+
+        // webpki does not read version 1 certificates, so their chain is followed here.
         if leaf.version() == X509Version::V1 {
-            return if self.trusts_version_1(leaf.clone(), intermediates, now) {
-                Ok(())
-            } else if self
-                .trusted
-                .iter()
-                .flat_map(|der| parse(der))
-                .any(|root| root.subject() == leaf.issuer() && !self.supports_key_of(&root))
-            {
-                Err(reject(UNSUPPORTED_SIGNATURE.to_owned()))
-            } else {
-                Err(untrusted())
-            };
+            if self.trusts_version_1(leaf.clone(), intermediates, now) {
+                return Ok(());
+            }
+            let mut roots = self.trusted.iter().flat_map(|der| parse(der));
+            if roots.any(|root| root.subject() == leaf.issuer() && !self.supports_key_of(&root)) {
+                return Err(reject(UNSUPPORTED_SIGNATURE.to_owned()));
+            }
+            return Err(untrusted());
         }
+
         let verified = EndEntityCert::try_from(der).and_then(|leaf| {
             leaf.verify_for_usage(
                 self.algorithms.all,
@@ -163,7 +167,8 @@ impl Verifier {
         })
     }
 
-    /// Follows the issuers to a trusted certificate. Issuers with constraints that are not evaluated here do not count.
+    /// Returns whether the issuers of a version 1 certificate lead to a trusted certificate. Issuers with constraints
+    /// that are not evaluated here do not count.
     fn trusts_version_1<'a>(
         &self,
         mut current: X509Certificate<'a>,
@@ -175,9 +180,11 @@ impl Verifier {
                 return true;
             }
             let mut candidates = intermediates.iter().take(INTERMEDIATES_MAX).flat_map(|der| parse(der));
-            let Some(issuer) = candidates
-                .find(|one| is_current(one, now) && may_issue(one, depth) && self.has_issued(one, &current))
-            else {
+            let Some(issuer) = candidates.find(|candidate| {
+                is_current(candidate, now)
+                    && may_issue(candidate, depth)
+                    && self.has_issued(candidate, &current)
+            }) else {
                 break;
             };
             current = issuer;
@@ -185,24 +192,30 @@ impl Verifier {
         false
     }
 
+    /// Returns whether any supported signature algorithm can use this certificate's public key.
     fn supports_key_of(&self, issuer: &X509Certificate<'_>) -> bool {
-        let named = Der::parse(issuer.public_key().raw).and_then(|key| key.children().next());
-        let named = named.map(|algorithm| algorithm.content);
-        self.algorithms.all.iter().any(|algorithm| Some(algorithm.public_key_alg_id().as_ref()) == named)
+        let key_algorithm = Der::parse(issuer.public_key().raw).and_then(|key| key.children().next());
+        let key_algorithm = key_algorithm.map(|algorithm| algorithm.content);
+        self.algorithms
+            .all
+            .iter()
+            .any(|algorithm| Some(algorithm.public_key_alg_id().as_ref()) == key_algorithm)
     }
 
+    /// Returns whether `issuer` has signed `issued`. An issuer with name constraints does not count.
     fn has_issued(&self, issuer: &X509Certificate<'_>, issued: &X509Certificate<'_>) -> bool {
         if issuer.subject() != issued.issuer() || !matches!(issuer.name_constraints(), Ok(None)) {
             return false;
         }
-        let named = Der::parse(issued.as_raw())
+        let signature_algorithm = Der::parse(issued.as_raw())
             .and_then(|certificate| certificate.children().nth(1))
             .map(|algorithm| algorithm.content);
+
         let mut algorithms = self
             .algorithms
             .all
             .iter()
-            .filter(|algorithm| Some(algorithm.signature_alg_id().as_ref()) == named);
+            .filter(|algorithm| Some(algorithm.signature_alg_id().as_ref()) == signature_algorithm);
         RawPublicKeyEntity::try_from(&SubjectPublicKeyInfoDer::from(issuer.public_key().raw)).is_ok_and(
             |key| {
                 algorithms.any(|algorithm| {
@@ -254,6 +267,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.verify_chain(leaf, intermediates, KeyUsage::server_auth(), now)?;
+
         let (certificate, host) =
             (Certificate::parse(leaf).map_err(|_| CertificateError::BadEncoding)?, host.to_str());
         if self.checks_host && !certificate.names_host(&host) {
