@@ -25,9 +25,12 @@ use super::{Caller, error};
 
 /// How long a successful login is reused. A changed password takes effect after this time.
 const LOGIN_TTL: Duration = Duration::from_secs(5);
+/// The most logins that are kept for reuse.
 const LOGINS_MAX: usize = 1000;
+/// How long the response to a failed login is delayed.
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 const HEADER_MAX: usize = 32 << 10;
+/// The least time between two requests for the identity provider's signing keys.
 const KEY_REFRESH_MIN: Duration = Duration::from_secs(5);
 
 /// The result of a method of [`Users`].
@@ -45,7 +48,8 @@ pub enum Credentials {
 
 /// The users and ACLs of a Kafka cluster.
 pub trait Users: Send + Sync {
-    /// Whether a request without credentials is refused. Otherwise it is from `User:ANONYMOUS`.
+    /// Returns whether a request without credentials is refused. If not, such a request counts as from
+    /// `User:ANONYMOUS`.
     fn requires_login(&self) -> bool;
 
     /// Checks credentials as the cluster would.
@@ -66,16 +70,21 @@ fn log_failure(address: IpAddr, mechanism: &str, result: std::result::Result<&Pr
     }
 }
 
+/// Checks the logins of one service's listeners.
 pub(super) struct Authenticator {
     /// The JAAS section of the password files, which are read at each login so that changes take effect.
     realm: Option<String>,
+    /// `authentication.roles`: a user of the password files needs one of these roles.
     roles: Vec<String>,
+    /// The validator of bearer tokens, and when its signing keys were last fetched.
     tokens: Option<(Validator, tokio::sync::Mutex<Option<Instant>>)>,
     users: Option<Arc<dyn Users>>,
     skip_paths: Vec<String>,
+    /// The successful logins of the last `LOGIN_TTL`.
     recent: Mutex<HashMap<Credentials, (Instant, Login)>>,
 }
 
+/// Why a login was not accepted.
 enum Refusal {
     Failed(Error),
     LacksRole,
@@ -90,6 +99,8 @@ impl Authenticator {
                 "authentication.method={method} is not supported; use BASIC, BEARER or KAFKA"
             )));
         }
+
+        // The `oauthbearer.*` settings are those of a broker, without the prefix `sasl.`.
         let mut oauth = Settings::default();
         for (name, value) in settings.properties().iter().filter(|(name, _)| name.starts_with("oauthbearer."))
         {
@@ -99,6 +110,7 @@ impl Authenticator {
         let tokens = has_tokens.then(|| Validator::new(&oauth, None)).transpose();
         let tokens = tokens
             .map_err(|error| Error::Config(error.to_string().replace("sasl.oauthbearer.", "oauthbearer.")))?;
+
         let realm = match (&*method, settings.get("authentication.realm")) {
             ("BASIC", Some(realm)) => PasswordFile::load(realm, SYSTEM).map(|_| Some(realm.to_owned()))?,
             ("BASIC", None) => {
@@ -108,6 +120,7 @@ impl Authenticator {
             }
             _ => None,
         };
+
         let list = |name| settings.list(name).into_iter().map(str::to_owned).collect();
         Ok((realm.is_some() || tokens.is_some() || users.is_some()).then(|| Self {
             realm,
@@ -144,6 +157,7 @@ impl Authenticator {
     ) -> std::result::Result<Option<Principal>, Response> {
         let has_own_users = self.realm.is_some() || self.tokens.is_some();
         let requires_login = has_own_users || self.users.as_ref().is_some_and(|users| users.requires_login());
+
         let principal = match authorization.map(parse) {
             _ if !requires_login => Principal::anonymous(),
             Some(Some(credentials)) => self.log_in(credentials, address).await?,
@@ -166,6 +180,8 @@ impl Authenticator {
         self.users.is_some()
     }
 
+    /// Returns the principal of these credentials, from a recent login or else by verifying them. Each verification is
+    /// recorded.
     async fn log_in(
         &self,
         credentials: Credentials,
@@ -178,12 +194,14 @@ impl Authenticator {
         if let Some((_, login)) = recent().get(&credentials).filter(|entry| is_fresh(entry)) {
             return Ok(login.principal.clone());
         }
+
         let mechanism =
             if matches!(credentials, Credentials::Basic(..)) { "HTTP Basic" } else { "HTTP bearer" };
         let record = |result: std::result::Result<&Principal, &str>| match &self.users {
             Some(users) => users.record_login(address, mechanism, result),
             None => log_failure(address, mechanism, result),
         };
+
         let (reason, response) = match self.verify(&credentials).await {
             Ok(login) => {
                 record(Ok(&login.principal));
@@ -201,11 +219,13 @@ impl Authenticator {
             Err(Refusal::Failed(Error::Authentication(reason))) => (reason, self.unauthorized()),
             Err(Refusal::Failed(cause)) => return Err(unavailable(&cause)),
         };
+
         record(Err(&reason));
         tokio::time::sleep(FAILURE_DELAY).await;
         Err(response)
     }
 
+    /// Checks credentials against the password files, the identity provider's keys, or the cluster's users.
     async fn verify(&self, credentials: &Credentials) -> std::result::Result<Login, Refusal> {
         let rejected = |reason: String| Refusal::Failed(Error::Authentication(reason));
         match (credentials, &self.realm, &self.tokens, &self.users) {
@@ -217,6 +237,7 @@ impl Authenticator {
                         "unknown user or wrong password for {user:?}; see the password file of {realm}"
                     ))
                 })?;
+
                 let permits = |wanted: &String| {
                     wanted == "**" || (wanted == "*" && !roles.is_empty()) || roles.contains(wanted)
                 };
@@ -224,6 +245,7 @@ impl Authenticator {
                 is_permitted.then(|| Login::new(Principal::user(user))).ok_or(Refusal::LacksRole)
             }
             (Credentials::Bearer(token), _, Some((validator, refreshed)), _) => {
+                // The signing keys are fetched at the first token, and again when they are old or a key is unknown.
                 let mut refreshed = refreshed.lock().await;
                 let age = refreshed.map(|at| at.elapsed());
                 if age.is_none_or(|age| age > KEY_REFRESH_MIN && validator.needs_keys(age)) {
@@ -263,11 +285,13 @@ fn now() -> WallTime {
     WallTime(SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64))
 }
 
+/// Parses an `Authorization` header with the scheme Basic or Bearer.
 fn parse(value: &HeaderValue) -> Option<Credentials> {
     let (scheme, rest) = value.to_str().ok().filter(|text| text.len() <= HEADER_MAX)?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("Bearer") {
         return Some(Credentials::Bearer(rest.trim().to_owned()));
     }
+
     let credentials = STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"))?;
     // Browsers send UTF-8, and Java clients send ISO 8859-1.
     let text = base::text::decode_or_latin1(&credentials).ok()?;

@@ -24,17 +24,18 @@ pub trait Permissions: Send + Sync {
     fn record_change(&self, _request: &str, _status: u16) {}
 }
 
-/// An extractor for handlers. The default may do everything, as on a listener without ACLs.
+/// The sender of a request with its permissions, as an extractor for handlers. The default caller may do everything,
+/// as on a listener without ACLs.
 #[derive(Clone, Default)]
 pub struct Caller(Option<Arc<Restricted>>);
 
 struct Restricted {
     permissions: Box<dyn Permissions>,
-    /// The checks that the request has passed. A streamed response ends when one would fail.
+    /// The checks that the request has passed. A streamed response ends when any of them would now fail.
     passed: Mutex<BTreeSet<(Operation, ResourceType, String)>>,
 }
 
-/// A missing permission. As a response it has status 403.
+/// A missing permission. The response for it has status 403.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denied(String);
 
@@ -68,10 +69,12 @@ impl Caller {
 
     /// Adds a request, or one of the changes that it makes, to the audit log.
     pub fn record_change(&self, request: &str, status: StatusCode) {
-        self.0.iter().for_each(|own| own.permissions.record_change(request, status.as_u16()));
+        if let Some(own) = &self.0 {
+            own.permissions.record_change(request, status.as_u16());
+        }
     }
 
-    /// Whether ACLs are checked for it.
+    /// Returns whether ACLs are checked for this caller.
     pub fn is_restricted(&self) -> bool {
         self.0.is_some()
     }
@@ -81,7 +84,7 @@ impl Caller {
         self.0.as_ref().is_none_or(|own| own.permissions.allows(operation, kind, name))
     }
 
-    /// Whether it may know that a topic exists.
+    /// Returns whether this caller may know that a topic exists.
     pub fn sees_topic(&self, name: &str) -> bool {
         self.allows(Operation::Describe, ResourceType::Topic, name)
     }
@@ -91,10 +94,10 @@ impl Caller {
         self.allows(operation, ResourceType::Cluster, CLUSTER)
     }
 
-    /// Decides, and records a denial.
+    /// Checks that the caller may perform an operation, and records a denial.
     ///
     /// # Errors
-    /// No ACL allows it.
+    /// If the ACLs do not allow the operation.
     pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), Denied> {
         let Some(own) = &self.0 else { return Ok(()) };
         if own.permissions.allows(operation, kind, name) {
@@ -108,7 +111,7 @@ impl Caller {
     /// Like [`Self::check`], for a topic.
     ///
     /// # Errors
-    /// No ACL allows it.
+    /// If the ACLs do not allow the operation.
     pub fn topic(&self, operation: Operation, name: &str) -> Result<(), Denied> {
         self.check(operation, ResourceType::Topic, name)
     }
@@ -116,7 +119,7 @@ impl Caller {
     /// Like [`Self::check`], for the cluster.
     ///
     /// # Errors
-    /// No ACL allows it.
+    /// If the ACLs do not allow the operation.
     pub fn cluster(&self, operation: Operation) -> Result<(), Denied> {
         self.check(operation, ResourceType::Cluster, CLUSTER)
     }

@@ -42,11 +42,14 @@ impl Origins {
                 "The Host header names another machine. Use localhost, or configure this service's listeners.",
             );
         }
+
         let is_foreign =
             |origin: &&str| origin.split_once("://").is_none_or(|(_, authority)| Some(authority) != host);
         let Some(origin) = text(header::ORIGIN).filter(is_foreign) else { return Ok(HeaderMap::new()) };
-        let allows =
-            |list: &[String], item: &str| list.iter().any(|one| one == "*" || one.eq_ignore_ascii_case(item));
+
+        let allows = |list: &[String], item: &str| {
+            list.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(item))
+        };
         let method = text(header::ACCESS_CONTROL_REQUEST_METHOD)
             .filter(|_| request.method() == "OPTIONS")
             .unwrap_or(request.method().as_str());
@@ -56,6 +59,7 @@ impl Origins {
         if !allows(&self.methods, method) {
             return Err("This method is not in access.control.allow.methods.");
         }
+
         let headers = [
             (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin),
             (header::ACCESS_CONTROL_ALLOW_METHODS, method),
@@ -69,7 +73,7 @@ impl Origins {
     }
 }
 
-/// Whether no public DNS server can answer for this host.
+/// Returns whether a `Host` header is an IP address or a name that no public DNS server can answer for.
 fn is_local(host: &str) -> bool {
     host.parse::<Authority>().is_ok_and(|authority| {
         let name = authority.host().trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase();

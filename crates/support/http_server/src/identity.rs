@@ -16,6 +16,7 @@ use super::authentication::has_password;
 use super::listener::{Peer, handshake};
 use super::{Access, Caller, Credentials, error};
 
+/// How often the login of a lasting request is checked again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The inputs for authenticating a request.
@@ -26,6 +27,7 @@ pub(super) struct Sender {
     pub(super) peer: Peer,
     pub(super) authorization: Option<HeaderValue>,
     pub(super) path: String,
+    /// Whether the request may be served without a login.
     pub(super) is_open: bool,
 }
 
@@ -85,7 +87,7 @@ impl Identity {
     /// `None` on a listener without logins and ACLs, and for the node's other services.
     ///
     /// # Errors
-    /// Those of [`Self::caller`].
+    /// The same as [`Self::caller`].
     pub async fn principal(&self) -> Result<Option<(Principal, IpAddr)>> {
         let Sender { access, password, peer, authorization, path, is_open } = &*self.0;
         let (Some(login), None) = (&access.login, password) else { return Ok(None) };
@@ -103,7 +105,7 @@ impl Identity {
         }
     }
 
-    /// Completes once [`Self::is_revoked`].
+    /// Completes once [`Self::is_revoked`] is true.
     pub async fn revoked(&self, caller: &Caller) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         while !self.is_revoked(caller).await {
@@ -130,7 +132,7 @@ impl Access {
     /// The current permissions of a stored [principal](Identity::principal).
     ///
     /// # Errors
-    /// The ACLs cannot be read now.
+    /// If the ACLs cannot be read now.
     pub async fn permissions_of(&self, principal: &Principal, address: IpAddr) -> Result<Caller> {
         match &self.login {
             Some(login) => login.authorize(principal, address).await,
@@ -143,8 +145,8 @@ impl Access {
         self.tls.is_some() || self.more.iter().any(|(_, tls)| tls.is_some())
     }
 
-    /// Accepts a connection of a protocol other than HTTP under the same rules. With `alpn`, it performs a TLS handshake for
-    /// that protocol. The caller bounds the time. Returns `None` if the handshake fails.
+    /// Accepts a connection of a protocol other than HTTP under the same rules. With `alpn`, a TLS handshake for that
+    /// protocol is performed. The caller bounds the time. Returns `None` if the handshake fails.
     pub async fn accept(
         self: &Arc<Self>,
         stream: TcpStream,
@@ -156,6 +158,7 @@ impl Access {
             address = net::loopback::peer_of_alias(address);
         }
         let peer = Peer::plain(address);
+
         let (transport, peer) = match alpn {
             None => (stream.into(), peer),
             Some(alpn) => {

@@ -23,13 +23,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Authenticates and authorizes HTTP users against a remote Kafka cluster.
 pub struct KafkaUsers {
+    /// The service's own client settings, with which the ACLs are read.
     own: Secured,
     /// The service's client settings without a login and without config providers, which must not see a
     /// user's text.
     for_users: Secured,
     /// The SASL mechanisms that take a password, the service's own first.
     mechanisms: Vec<&'static str>,
-    /// Applies if the brokers do not reveal theirs.
+    /// The authorizer's settings for the case that the brokers do not reveal theirs.
     policy: Policy,
     state: Mutex<State>,
 }
@@ -38,17 +39,19 @@ pub struct KafkaUsers {
 struct State {
     admin: Option<Admin>,
     read_at: Option<Instant>,
-    /// `None`: the cluster has no authorizer.
+    /// The cached ACLs and policy; `None` if the cluster has no authorizer.
     acls: Option<Arc<(AclIndex, Policy)>>,
 }
 
+/// The permissions of one subject under the ACLs as they were last read.
 struct Snapshot(Arc<(AclIndex, Policy)>, Subject);
 
 impl KafkaUsers {
-    /// `settings` may have `super.users` and `allow.everyone.if.no.acl.found`.
+    /// Returns the users of the cluster that `client` reaches. `settings` may have `super.users` and
+    /// `allow.everyone.if.no.acl.found`.
     ///
     /// # Errors
-    /// The client does not use SASL.
+    /// If the client does not use SASL.
     pub fn new(client: &Secured, settings: &Settings) -> Result<Self> {
         let given = client.security.properties();
         let resolved = if given.contains_key(config_providers::SETTING) {
@@ -62,12 +65,14 @@ impl KafkaUsers {
         {
             return Err(Error::Config("authentication.method=KAFKA needs security.protocol=SASL_SSL or SASL_PLAINTEXT for the cluster".to_owned()));
         }
+
         let mut security = Security::default();
         for (name, value) in
             resolved.iter().filter(|(name, _)| name.starts_with("ssl.") || *name == "security.protocol")
         {
             security.set(name, value).map_err(|error| Error::Config(error.to_string()))?;
         }
+
         let mut own = client.clone();
         own.api_timeout = TIMEOUT;
         let mut mechanisms = vec!["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
@@ -81,6 +86,7 @@ impl KafkaUsers {
         })
     }
 
+    /// Checks a password by logging in to the cluster with it.
     async fn log_in(
         &self,
         mechanism: &str,
@@ -97,10 +103,12 @@ impl KafkaUsers {
         client.admin().await?.describe_cluster().await.map(drop)
     }
 
+    /// Returns the cluster's ACLs, which are read again after `ACL_TTL`.
     async fn acls(&self) -> std::result::Result<Option<Arc<(AclIndex, Policy)>>, client::Error> {
         let mut state = self.state.lock().await;
         if state.read_at.is_none_or(|at| at.elapsed() > ACL_TTL) {
-            // After a failure it is dropped: it may belong to the runtime of an earlier run of the service.
+            // The admin client is put back only after a success. One that has failed may belong to the runtime of an
+            // earlier run of the service.
             let admin = match state.admin.take() {
                 Some(admin) => admin,
                 None => self.own.clone().admin().await?,
@@ -112,7 +120,8 @@ impl KafkaUsers {
                     Some(Arc::new((acls?.into_iter().collect(), policy)))
                 }
             };
-            (state.admin, state.read_at) = (Some(admin), Some(Instant::now()));
+            state.admin = Some(admin);
+            state.read_at = Some(Instant::now());
         }
         Ok(state.acls.clone())
     }
@@ -130,12 +139,11 @@ impl Users for KafkaUsers {
                     "tokens need oauthbearer.jwks.endpoint.url in this service's settings".to_owned(),
                 ));
             };
-            // PLAIN separates its fields by NUL.
-            for mechanism in self
-                .mechanisms
-                .iter()
-                .filter(|_| ![user, password].iter().any(|text| text.is_empty() || text.contains('\0')))
-            {
+
+            // PLAIN separates its fields by NUL, so such credentials are not sent with any mechanism.
+            let is_sendable = ![user, password].iter().any(|text| text.is_empty() || text.contains('\0'));
+            let mechanisms = if is_sendable { &self.mechanisms[..] } else { &[] };
+            for mechanism in mechanisms {
                 match self.log_in(mechanism, user, password).await {
                     Ok(()) => return Ok(Login::new(Principal::user(user))),
                     Err(error) if error.code().is_some() => {}

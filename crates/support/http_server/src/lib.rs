@@ -1,6 +1,11 @@
 //! The HTTP server and the HTTP client of all services.
 //!
-//! It is separate so that `streams` does not depend on the rest of `service`, such as the object stores.
+//! This crate is separate from `service_runtime`, so that `streams` does not depend on the rest of that crate, such as
+//! the object stores.
+//!
+//! Read `listener_security` first: an [`Access`] holds a service's listeners and their rules. `server` then serves
+//! them, and passes each request through `cors_and_host_check`, `authentication` and `authorization`. `request_body`
+//! bounds the memory of bodies, and `revocation` ends streams whose login no longer holds.
 
 mod authentication;
 mod authorization;

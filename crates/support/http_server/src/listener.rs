@@ -18,12 +18,14 @@ const TLS_HANDSHAKE_RECORD: u8 = 0x16;
 #[derive(Clone)]
 pub(super) struct Peer {
     pub(super) address: IpAddr,
-    /// The principal of its certificate.
+    /// The principal of the client's certificate.
     pub(super) principal: Option<Principal>,
-    /// It sent plain HTTP to an HTTPS port.
+    /// Whether the client sent plain HTTP to an HTTPS port.
     pub(super) lacks_tls: bool,
 }
 
+/// Performs the TLS handshake, and returns `None` if it fails. A client that does not speak TLS is passed on in
+/// plaintext, so that it can be told to use HTTPS.
 pub(super) async fn handshake(
     stream: TcpStream,
     peer: Peer,
@@ -35,11 +37,13 @@ pub(super) async fn handshake(
     if first != [TLS_HANDSHAKE_RECORD] {
         return Some((stream.into(), Peer { lacks_tls: true, ..peer }));
     }
+
     let failed =
         |reason: String| tracing::warn!("the HTTPS handshake with {} failed: {reason}", peer.address);
     let accepted = Transport::accept(stream, Some(config), &budget).await;
     let mut transport = accepted.map_err(|error| tls_failure(&error).map(failed)).ok()?;
     transport.finish_login();
+
     let principal = transport.peer_certificate().map(|certificate| tls.principal(certificate)).transpose();
     let principal = principal.map_err(|error| failed(error.to_string())).ok()?;
     Some((transport, Peer { principal, ..peer }))

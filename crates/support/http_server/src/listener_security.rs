@@ -24,6 +24,7 @@ use super::{Client, KafkaUsers, Users, bind};
 pub struct Access {
     pub(super) origins: Origins,
     pub(super) login: Option<Arc<Authenticator>>,
+    /// Decides by method and path which requests need no login.
     pub(super) is_open: Option<fn(&Method, &str) -> bool>,
     /// Present if the first listener is HTTPS.
     pub(super) tls: Option<Arc<Tls>>,
@@ -44,7 +45,7 @@ pub struct Access {
 struct Handover {
     /// Whether each public listener is HTTPS.
     is_https: Vec<bool>,
-    /// The stores in use. Those on disk may have failed the renewal checks.
+    /// The stores in use. The files on disk may have failed the renewal checks.
     stores: Option<(Properties, BTreeMap<String, Vec<u8>>)>,
     private_password: Option<String>,
     has_protocol: bool,
@@ -79,7 +80,7 @@ impl Access {
     /// Reads a service's settings. `users` are those of a secured node in this process, and `client` reaches the cluster.
     ///
     /// # Errors
-    /// An invalid setting, or a file that cannot be read.
+    /// If a setting is invalid, or a file cannot be read.
     pub fn load(settings: &Settings, users: Option<Arc<dyn Users>>, client: &Secured) -> Result<Self> {
         let wants_kafka =
             settings.get("authentication.method").is_some_and(|method| method.eq_ignore_ascii_case("KAFKA"));
@@ -93,6 +94,7 @@ impl Access {
             None if wants_kafka => Some(Arc::new(KafkaUsers::new(client, settings)?) as _),
             users => users,
         };
+
         let mut tls_settings = settings.clone();
         tls_settings.retain(|name| name.starts_with("ssl."));
         let client_auth = settings.get("ssl.client.authentication").or(settings.get("ssl.client.auth"));
@@ -101,6 +103,7 @@ impl Access {
             Some("false") | None => tls_settings.set("ssl.client.auth", "none"),
             Some(mode) => tls_settings.set("ssl.client.auth", mode),
         }
+
         let login = Authenticator::load(settings, users)?.map(Arc::new);
         Ok(Self { login, tls_settings, ..Self::from_properties(settings.properties()) })
     }
@@ -118,7 +121,8 @@ impl Access {
         Self { is_open: Some(is_open), ..self }
     }
 
-    /// Serves only a few clients at a time. For the ports of a broker's process, whose memory and descriptors Kafka clients need.
+    /// Serves only a few clients at a time. This is for the ports of a broker's process, because Kafka clients need
+    /// its memory and descriptors.
     #[must_use]
     pub fn with_small_limits(self) -> Self {
         Self { has_small_limits: true, ..self }
@@ -127,7 +131,7 @@ impl Access {
     /// Binds comma-separated `http://` and `https://` addresses, and returns the first. [`serve`](super::serve) serves all.
     ///
     /// # Errors
-    /// An invalid or taken address, or HTTPS without a certificate.
+    /// If an address is invalid or taken, or HTTPS has no certificate.
     pub fn listen(&mut self, urls: &str) -> Result<TcpListener> {
         let is_https = |url: &str| url.get(..8).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https://"));
         let mut urls: Vec<_> = urls.split(',').map(str::trim).filter(|url| !url.is_empty()).collect();
@@ -136,12 +140,12 @@ impl Access {
             tracing::warn!("the https listener is not started, because ssl.keystore.location is not set");
             urls.retain(|url| !is_https(url));
         }
-        let tls = urls
-            .iter()
-            .any(|url| is_https(url))
-            .then(|| Tls::load(self.tls_settings.clone()))
-            .transpose()?
-            .map(Arc::new);
+
+        let tls = if urls.iter().any(|url| is_https(url)) {
+            Some(Arc::new(Tls::load(self.tls_settings.clone())?))
+        } else {
+            None
+        };
         if tls.is_none()
             && self.login.is_none()
             && self.tls_settings.get("ssl.client.auth") == Some("required")
@@ -150,6 +154,7 @@ impl Access {
                 "ssl.client.auth cannot be ignored safely: it needs an https listener".to_owned(),
             ));
         }
+
         let mut bound = urls.into_iter().map(|url| {
             let socket = bind(if is_https(url) { &url[8..] } else { url });
             let socket = socket.map_err(|error| Error::Unavailable(format!("cannot bind {url}: {error}")))?;
@@ -158,8 +163,9 @@ impl Access {
         let (first, own_tls) =
             bound.next().unwrap_or_else(|| Err(Error::Config("listeners is empty".to_owned())))?;
         self.more =
-            bound.map(|one| one.map(|(socket, tls)| (Arc::new(socket), tls))).collect::<Result<_>>()?;
+            bound.map(|result| result.map(|(socket, tls)| (Arc::new(socket), tls))).collect::<Result<_>>()?;
         self.tls = own_tls;
+
         let sockets = std::iter::once(&first).chain(self.more.iter().map(|(socket, _)| &**socket));
         let addresses: Vec<_> = sockets.filter_map(|socket| socket.local_addr().ok()).collect();
         self.bind_aliases(&addresses);
@@ -181,7 +187,7 @@ impl Access {
     /// Pairs one of the listeners with its alias on ::1.
     ///
     /// # Errors
-    /// An error of a socket.
+    /// If an operation on a socket fails.
     #[doc(hidden)]
     pub fn acceptor(&self, socket: tokio::net::TcpListener) -> io::Result<Acceptor> {
         let alias = loopback::alias_of(socket.local_addr()?).and_then(|address| self.alias_at(address));
@@ -193,7 +199,7 @@ impl Access {
     /// with their password.
     ///
     /// # Errors
-    /// No port is free.
+    /// If no port is free.
     pub fn listen_privately(&mut self) -> Result<Option<String>> {
         if self.login.is_none() && self.tls.is_none() {
             return Ok(None);
@@ -206,7 +212,8 @@ impl Access {
         Ok(Some(url))
     }
 
-    /// Adds a listener that the service serves itself, with another protocol. A client of it starts the service too.
+    /// Adds a listener that the service serves itself, with a protocol other than HTTP. A client of that listener
+    /// starts the service too.
     #[must_use]
     pub fn with_protocol_socket(mut self, socket: TcpListener) -> Self {
         if let Ok(address) = socket.local_addr() {
@@ -228,7 +235,7 @@ impl Access {
     /// Returns a client for other instances of the service, with the listener's stores.
     ///
     /// # Errors
-    /// A store that cannot be read.
+    /// If a store cannot be read.
     pub fn peer_client(&self) -> Result<Client> {
         if self.tls.is_some() { super::client_for(&self.tls_settings) } else { Ok(super::client()) }
     }
@@ -245,7 +252,7 @@ impl Access {
             .chain(aliases)
     }
 
-    /// Returns the argument of [`Self::take_over`]. It contains secrets.
+    /// Returns the argument of [`Self::take_over`], which contains secrets.
     pub fn hand_over(&self) -> serde_json::Value {
         let all = || std::iter::once(&self.tls).chain(self.more.iter().map(|(_, tls)| tls));
         serde_json::json!(Handover {
@@ -264,23 +271,26 @@ impl Access {
     /// In place of [`Self::listen`], uses the listeners of another process. `sockets` are its [`Self::other_sockets`].
     ///
     /// # Errors
-    /// The sockets or the settings are not those of that process.
+    /// If the sockets or the settings are not those of that process.
     pub fn take_over(&mut self, handover: serde_json::Value, mut sockets: Vec<TcpListener>) -> Result<()> {
         let Handover { is_https, stores, private_password, has_protocol, alias_count } =
             serde_json::from_value(handover).map_err(|error| Error::Config(error.to_string()))?;
+
+        // The sockets come in the order of `other_sockets`, and are taken from the end.
         let first_alias = sockets.len().saturating_sub(alias_count);
         self.aliases = sockets.drain(first_alias..).map(Arc::new).collect();
         self.protocol = sockets.pop_if(|_| has_protocol).map(Arc::new);
         if is_https.len() + usize::from(private_password.is_some()) != sockets.len() + 1 {
             return Err(Error::Config("the number of inherited sockets is wrong".to_owned()));
         }
+
         let tls = stores
             .map(|(settings, files)| Tls::resume(self.tls_settings.clone(), Stores::new(settings, files)))
             .transpose()?;
         let (tls, mut sockets) = (tls.map(Arc::new), sockets.into_iter().map(Arc::new));
-        let mut each = is_https.into_iter().map(|is_https| tls.clone().filter(|_| is_https));
-        self.tls = each.next().flatten();
-        self.more = each.zip(&mut sockets).map(|(tls, socket)| (socket, tls)).collect();
+        let mut tls_by_listener = is_https.into_iter().map(|is_https| tls.clone().filter(|_| is_https));
+        self.tls = tls_by_listener.next().flatten();
+        self.more = tls_by_listener.zip(&mut sockets).map(|(tls, socket)| (socket, tls)).collect();
         self.private = sockets.next().zip(private_password);
         Ok(())
     }

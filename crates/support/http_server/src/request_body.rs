@@ -3,9 +3,9 @@
 //! A request reserves the bytes of its body as they arrive, and then what decoding them takes.
 //!
 //! Invariants:
-//! - Requests cannot deadlock. One of those that wait for more bytes can always continue beyond the pool, and a request waits
-//!   for the memory to decode at most once, after it has been received.
-//! - An unfinished body keeps its memory from a waiting one only while it arrives fast.
+//! - Requests cannot deadlock. One of the requests that wait for more bytes can always continue beyond the pool, and a
+//!   request waits for the memory to decode at most once, after it has been received.
+//! - An unfinished body may keep memory from a waiting body only for as long as it arrives fast.
 
 use std::fmt;
 use std::ops::Deref;
@@ -23,20 +23,22 @@ use tokio::time::Instant;
 
 use super::{Caller, Identity};
 
+/// The memory for the bytes of bodies.
 static RECEIVED: Pool = Pool::new(64 << 20);
 /// Lets one body continue to its end while `RECEIVED` is used up.
 static OVERDRAFT: Semaphore = Semaphore::const_new(1);
-/// The number of bodies that wait for either.
+/// The number of bodies that wait for `RECEIVED` or `OVERDRAFT`.
 static WAITING: AtomicUsize = AtomicUsize::new(0);
+/// The memory for decoding bodies.
 static DECODED: Pool = Pool::new(128 << 20);
 
-/// This much needs no reservation, so that small requests never wait for large ones.
+/// This many bytes need no reservation, so that small requests never wait for large ones.
 const UNRESERVED: usize = 128 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// After the grace period, a body must arrive at this many bytes per second, because it holds its reservation meanwhile.
 const RATE_MIN: u32 = 32 << 10;
 const GRACE_PERIOD: Duration = Duration::from_secs(20);
-/// The same while other bodies wait for memory.
+/// The rate that a body must keep up while other bodies wait for memory.
 const CONTENDED_RATE_MIN: u32 = 8 << 20;
 const CONTENDED_GRACE_PERIOD: Duration = Duration::from_secs(3);
 const RATE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -51,13 +53,13 @@ const JSON_VALUE_BYTES: usize = 200;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BodyError {
-    /// It has more than this many bytes.
+    /// The body has more than this many bytes.
     TooLarge(usize),
-    /// It has too many JSON values.
+    /// The body has too many JSON values.
     TooManyValues,
     /// The connection broke.
     Incomplete,
-    /// It arrives too slowly.
+    /// The body arrives too slowly.
     TooSlow,
     /// Other requests hold the memory.
     Busy,
@@ -108,7 +110,8 @@ impl Pool {
         Self { free: Semaphore::const_new(size), size }
     }
 
-    /// A request that needs more than the pool has runs alone.
+    /// Returns the permits for this many bytes. A request that needs more than the pool takes all of it, and so runs
+    /// alone.
     fn permits(&self, bytes: usize) -> u32 {
         bytes.saturating_sub(UNRESERVED).min(self.size) as u32
     }
@@ -170,19 +173,20 @@ impl Drop for Waiting {
     }
 }
 
-/// The memory of an unfinished body, or of the unfinished item of a streamed one. It is returned when this is dropped.
+/// The memory of an unfinished body, or of the unfinished item of a streamed body. Dropping this value returns the
+/// memory.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Upload {
     reserved: Option<SemaphorePermit<'static>>,
     overdraft: Option<SemaphorePermit<'static>>,
-    /// How long it has waited for its client.
+    /// How long the upload has waited for its client's data.
     waited: Duration,
 }
 
 impl Upload {
-    /// Returns the next data of a stream, and reserves it beside the `buffered` bytes of the unfinished item. While those are
-    /// few, the stream may be idle for any time.
+    /// Returns the next data of a stream, and reserves memory for it and for the `buffered` bytes of the unfinished
+    /// item. While `buffered` is small enough to need no reservation, the stream may be idle for any time.
     ///
     /// # Errors
     /// [`BodyError::Incomplete`], [`BodyError::TooSlow`] or [`BodyError::Busy`].
@@ -190,6 +194,8 @@ impl Upload {
         self.receive(body, buffered, buffered > UNRESERVED).await
     }
 
+    /// Waits for the next data and reserves memory for it. With `has_deadline`, the body must keep up the minimum
+    /// rate.
     async fn receive(
         &mut self,
         body: &mut Body,
@@ -202,6 +208,7 @@ impl Upload {
             if matches!(frame, Ok(None)) {
                 return Ok(None);
             }
+
             if has_deadline {
                 self.waited += started.elapsed();
                 self.check_rate(buffered)?;
@@ -214,6 +221,7 @@ impl Upload {
         }
     }
 
+    /// Fails if the body arrives too slowly, by a stricter measure while other bodies wait for its memory.
     fn check_rate(&self, buffered: usize) -> Result<(), BodyError> {
         let is_below = |grace, rate: u32| self.waited > grace + Duration::from_secs(buffered as u64) / rate;
         if is_below(GRACE_PERIOD, RATE_MIN) {
@@ -226,12 +234,14 @@ impl Upload {
         Ok(())
     }
 
+    /// Grows the reservation to `bytes`. If the pool is used up, waits for it or for the overdraft.
     async fn reserve(&mut self, bytes: usize) -> Result<(), BodyError> {
         let held = self.reserved.as_ref().map_or(0, SemaphorePermit::num_permits);
         let missing = bytes.saturating_sub(UNRESERVED + held);
         if missing == 0 || self.overdraft.is_some() {
             return Ok(());
         }
+
         let missing = u32::try_from(missing).unwrap_or(u32::MAX);
         let mut more = match RECEIVED.free.try_acquire_many(missing) {
             Ok(more) => more,
@@ -241,14 +251,18 @@ impl Upload {
                     biased;
                     Ok(more) = RECEIVED.free.acquire_many(missing) => more,
                     Ok(overdraft) = OVERDRAFT.acquire() => {
-                        (self.reserved, self.overdraft) = (None, Some(overdraft));
+                        self.reserved = None;
+                        self.overdraft = Some(overdraft);
                         return Ok(());
                     }
                     () = tokio::time::sleep(WAIT_MAX) => return Err(BodyError::Busy),
                 }
             }
         };
-        self.reserved.take().into_iter().for_each(|permit| more.merge(permit));
+
+        if let Some(permit) = self.reserved.take() {
+            more.merge(permit);
+        }
         self.reserved = Some(more);
         Ok(())
     }
@@ -266,10 +280,14 @@ pub fn check_json_values(json: &[u8]) -> Result<(), BodyError> {
     if json.len() <= JSON_VALUES_MAX {
         return Ok(());
     }
-    let (mut values, mut in_string, mut is_escaped) = (0, false, false);
+
+    let mut values = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for &byte in json {
         if in_string {
-            (in_string, is_escaped) = (byte != b'"' || is_escaped, byte == b'\\' && !is_escaped);
+            in_string = byte != b'"' || is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
         } else {
             in_string = byte == b'"';
             values += usize::from(precedes_value(byte));
@@ -300,12 +318,14 @@ impl RequestBody {
             discard(body, limit).await;
             return Err(BodyError::TooLarge(limit));
         }
+
         let (mut bytes, mut received) = (Vec::new(), Upload::default());
         while let Some(data) = received.receive(&mut body, bytes.len(), true).await? {
             let size = bytes.len() + data.len();
             if size > limit {
                 return Err(BodyError::TooLarge(limit));
             }
+
             // The declared size is only a claim, so it limits the growth but allocates nothing.
             if size > bytes.capacity() {
                 let end = if size <= declared { declared } else { limit };
@@ -316,7 +336,7 @@ impl RequestBody {
         Ok(Self { bytes: bytes.into(), _received: received, _decoded: Reservation::default() })
     }
 
-    /// Returns its buffer, for slices of it.
+    /// Returns the body's buffer, from which slices can be taken without copying.
     pub fn buffer(&self) -> &Bytes {
         &self.bytes
     }
@@ -332,7 +352,8 @@ impl RequestBody {
     }
 }
 
-/// Many clients read the response only after they have sent the request, so a moderate excess is read and dropped.
+/// Reads and drops a body that is too large, if it is at most four times the limit. Many clients read the response
+/// only after they have sent the whole request.
 async fn discard(mut body: Body, limit: usize) {
     if body.size_hint().lower() <= 4 * limit as u64 {
         let all = async { while let Some(Ok(_)) = body.frame().await {} };
@@ -365,12 +386,14 @@ pub async fn buffer_body(State(limit): State<usize>, request: Request, next: Nex
     }
 }
 
+/// Reads a request's body with `read`. If that took long, checks that the caller's login still holds.
 async fn read_request<F: Future<Output = Result<RequestBody, BodyError>>>(
     request: Request,
     read: impl FnOnce(Body) -> F,
 ) -> Result<(Request, RequestBody), Response> {
     let ((parts, body), started) = (request.into_parts(), Instant::now());
     let body = read(body).await.map_err(IntoResponse::into_response)?;
+
     if started.elapsed() > LOGIN_AGE_MAX
         && let Some((identity, caller)) =
             parts.extensions.get::<Identity>().zip(parts.extensions.get::<Caller>())

@@ -10,13 +10,15 @@ use futures_core::Stream;
 
 use super::{Caller, Identity};
 
+/// A response body that ends with an error once its caller is no longer authorized.
 struct Watched {
     data: BodyDataStream,
-    /// `None` after it has completed.
+    /// The future that completes at the revocation; `None` after it has completed.
     revoked: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
-/// While logins cannot be checked, the response continues.
+/// Aborts a streamed response when its caller's login or permissions are revoked. While logins cannot be checked, the
+/// response continues.
 pub(super) fn watch(response: Response, caller: Caller, identity: Identity) -> Response {
     abort_when(response, async move { identity.revoked(&caller).await })
 }
@@ -38,6 +40,7 @@ impl Stream for Watched {
         if self.revoked.as_mut().is_some_and(|revoked| revoked.as_mut().poll(context).is_pending()) {
             return Pin::new(&mut self.data).poll_next(context);
         }
+
         // An error aborts the response, so that the client does not take it for complete.
         Poll::Ready(
             self.revoked

@@ -34,7 +34,7 @@ pub struct ChangedNothing;
 /// Binds `http://HOST:PORT` or `HOST:PORT` in non-blocking mode. An empty host means all interfaces.
 ///
 /// # Errors
-/// An invalid or taken address.
+/// If the address is invalid or taken.
 pub fn bind(url: &str) -> io::Result<std::net::TcpListener> {
     let url = url.trim().trim_end_matches('/').to_ascii_lowercase();
     let address = url.strip_prefix("http://").unwrap_or(&url);
@@ -44,13 +44,15 @@ pub fn bind(url: &str) -> io::Result<std::net::TcpListener> {
         .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse::<u16>().ok()?)));
     let (host, port) =
         parts.ok_or_else(|| io::Error::other("expected one address of the form http://HOST:PORT"))?;
+
     let addresses: Vec<SocketAddr> =
         if host.parse::<IpAddr>().map_or(host.is_empty(), |ip| ip.is_unspecified()) {
-            // The first includes IPv4 where the system has both.
+            // The IPv6 wildcard is tried first, because it includes IPv4 where the system has both.
             vec![([0_u16; 8], port).into(), ([0_u8; 4], port).into()]
         } else {
             (host, port).to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6).into_iter().collect()
         };
+
     addresses.iter().copied().try_for_each(base::platform::check_port_is_free)?;
     let listener = std::net::TcpListener::bind(&*addresses)?;
     listener.set_nonblocking(true)?;
@@ -64,7 +66,7 @@ pub fn bind(url: &str) -> io::Result<std::net::TcpListener> {
 /// Handlers can extract the request's [`Caller`](super::Caller), its [`Identity`] as an `Extension`, and the [`Access`] as an `Extension<Arc<Access>>`.
 ///
 /// # Errors
-/// An error of a socket.
+/// If an operation on a socket fails.
 pub async fn serve(listener: TcpListener, router: Router, access: Access) -> io::Result<()> {
     let access = Arc::new(access);
     let reopen = |socket: &std::net::TcpListener| TcpListener::from_std(socket.try_clone()?);
@@ -75,6 +77,7 @@ pub async fn serve(listener: TcpListener, router: Router, access: Access) -> io:
     if let Some((socket, password)) = &access.private {
         sockets.push((reopen(socket)?, None, Some(password.as_str().into())));
     }
+
     let limits = if access.has_small_limits { Limits::small() } else { Limits::of_service(sockets.len()) };
     let mut servers = JoinSet::new();
     for (socket, tls, password) in sockets {
@@ -86,7 +89,8 @@ pub async fn serve(listener: TcpListener, router: Router, access: Access) -> io:
     Ok(servers.join_next().await.expect("there is a listener")?)
 }
 
-/// The state has the password of a private listener.
+/// The middleware around every handler: checks TLS, the origin and the login, contains panics, and audits changes. The
+/// state has the password of a private listener.
 async fn guard(
     State((access, password)): State<(Arc<Access>, Option<Arc<str>>)>,
     Extension(peer): Extension<Peer>,
@@ -100,6 +104,7 @@ async fn guard(
         )
             .into_response();
     }
+
     let cors = match access.origins.check(&request) {
         Ok(cors) => cors,
         Err(reason) => return error(StatusCode::FORBIDDEN, reason),
@@ -107,9 +112,11 @@ async fn guard(
     if !cors.is_empty() && request.method() == "OPTIONS" {
         return (StatusCode::NO_CONTENT, cors).into_response();
     }
+
     let Some(mut request) = buffer_small_body(request).await else {
         return error(StatusCode::REQUEST_TIMEOUT, "The body of the request did not arrive.");
     };
+
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let authorization = request.headers().get(header::AUTHORIZATION).cloned();
     let has_login = password.is_none() && access.login.is_some();
@@ -122,10 +129,12 @@ async fn guard(
         path: uri.path().to_owned(),
         is_open,
     }));
+
     let caller = match identity.0.authenticate().await {
         Ok(caller) => caller,
         Err(response) => return (cors, response).into_response(),
     };
+
     request.extensions_mut().insert(caller.clone());
     request.extensions_mut().insert(access);
     request.extensions_mut().insert(identity.clone());
@@ -136,16 +145,19 @@ async fn guard(
     .await;
     let response = response
         .unwrap_or_else(|| error(StatusCode::INTERNAL_SERVER_ERROR, "Internal error: see the server's log."));
+
     let may_have_changed = !method.is_safe() && response.extensions().get::<ChangedNothing>().is_none();
     // A denial has its own audit event.
     if may_have_changed && response.status() != StatusCode::FORBIDDEN {
         caller.record_change(&format!("{method} {}", uri.path()), response.status());
     }
+
     let response = if has_login { revocation::watch(response, caller, identity) } else { response };
     (cors, response).into_response()
 }
 
-/// HTTP/2 resets a stream whose body was not read, and some versions of curl then drop the response.
+/// Reads a small HTTP/2 body in advance, or returns `None` if it does not arrive. HTTP/2 resets a stream whose body
+/// was not read, and some versions of curl then drop the response.
 async fn buffer_small_body(request: Request) -> Option<Request> {
     let size = request.body().size_hint().exact().filter(|size| (1..=SMALL_BODY_MAX as u64).contains(size));
     if request.version() != Version::HTTP_2 || size.is_none() {

@@ -29,7 +29,8 @@ impl FromStores for Https {
         now: WallTime,
     ) -> Result<()> {
         check_expiry(&current.certificate, &next.certificate, now)?;
-        // The other instances of a service trust it by the same settings.
+        // The other instances of a service trust this certificate by the same settings. If they do so now, they must
+        // still trust the next one.
         if current.check_trusted(&in_use.settings, in_use, now).is_ok() {
             next.check_trusted(&stores.settings, stores, now)?;
         }

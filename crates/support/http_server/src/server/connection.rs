@@ -28,6 +28,7 @@ use crate::listener::{Peer, Tls, handshake};
 /// TCP keepalive finds the half-open connection of a quiet stream, to which no other deadline applies.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 
+/// What all connections of one port share.
 #[derive(Clone)]
 pub(super) struct Port {
     router: Router,
@@ -38,20 +39,22 @@ pub(super) struct Port {
 
 impl Port {
     pub(super) fn new(router: Router, tls: Option<Arc<Tls>>, limits: Limits) -> Self {
-        // This builds the routes once instead of for each request.
+        // `with_state` builds the routes once, instead of for each request.
         Self { router: router.with_state(()), tls, limits, budget: LoginBudget::default() }
     }
 
-    /// When the future is dropped, each connection finishes its requests and closes.
+    /// Accepts connections, and serves each on a task of its own. When this future is dropped, each connection
+    /// finishes its requests and closes.
     pub(super) async fn accept_all(self, socket: Acceptor) {
         let connections = Connections::new(self.limits);
         let (_open, closing) = watch::channel(());
         loop {
             let Ok((stream, address)) = socket.accept().await else {
-                // Probably out of file descriptors.
+                // The process is probably out of file descriptors.
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             };
+
             let slot = connections.admit().await;
             let activity = slot.activity.clone();
             let served = self.clone().serve(stream, Peer::plain(address), slot, closing.clone());
@@ -69,11 +72,13 @@ impl Port {
         let _ = stream.set_nodelay(true);
         let _ = sockopt::set_socket_keepalive(&stream, true);
         let _ = sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE);
+
         let accepted = match self.tls.map(|tls| tls.current().0) {
             Some(tls) => handshake(stream, peer, (tls.clone(), tls.config.clone()), self.budget).await,
             None => Some((stream.into(), peer)),
         };
         let Some((transport, peer)) = accepted else { return };
+
         let (router, activity) = (TowerToHyperService::new(self.router), slot.activity.clone());
         let upgraded = Arc::new(OnceLock::new());
         let socket = Counted { transport, slot, _upgraded: upgraded.clone() };
@@ -83,6 +88,7 @@ impl Port {
             let response = router.call(request);
             async move {
                 let response = response.await?;
+                // After an upgrade the socket holds the guard, so the connection stays busy until it closes.
                 let busy = match response.status().is_informational() {
                     true => upgraded.set(busy).err(),
                     false => Some(busy),
@@ -95,6 +101,7 @@ impl Port {
                 Ok::<_, Infallible>(response.map(|body| body.map_err(hold)))
             }
         });
+
         let mut builder = Builder::new(TokioExecutor::new());
         builder.http2().enable_connect_protocol().max_concurrent_streams(self.limits.streams);
         let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(socket), service));
@@ -111,7 +118,7 @@ impl Port {
 struct Counted {
     transport: Transport,
     slot: Slot,
-    /// A WebSocket is a request in progress until it closes.
+    /// Holds the guard of an upgraded request: a WebSocket counts as a request in progress until it closes.
     _upgraded: Arc<OnceLock<Busy>>,
 }
 

@@ -12,7 +12,8 @@ use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// A connection that has been idle for less may be about to send a request.
+/// The least idle time before a connection is evicted. A connection that has been idle for less may be about to send a
+/// request.
 const EVICTION_AGE: Duration = Duration::from_millis(250);
 
 /// The limits of one port.
@@ -21,9 +22,9 @@ pub(super) struct Limits {
     pub(super) connections: usize,
     /// Concurrent requests of an HTTP/2 connection.
     pub(super) streams: u32,
-    /// For the TLS handshake and the headers of the first request.
+    /// The time allowed for the TLS handshake and the headers of the first request.
     pub(super) first_request: Duration,
-    /// For the headers of each further request.
+    /// The time allowed for the headers of each further request.
     pub(super) idle: Duration,
 }
 
@@ -34,7 +35,7 @@ impl Limits {
             connections: (descriptors() / 2 / ports).clamp(1, 10_000),
             streams: 200,
             first_request: Duration::from_millis(LOGIN_TIMEOUT_MS as u64),
-            // Longer than clients keep pooled connections, so that they close first.
+            // This is longer than clients keep pooled connections, so that the client closes first.
             idle: Duration::from_secs(120),
         }
     }
@@ -44,8 +45,8 @@ impl Limits {
     }
 }
 
-/// The most sessions of a protocol whose clients may stay idle forever, on all its ports together. The other descriptors keep
-/// HTTP, brokers and state reachable.
+/// Returns the most sessions of a protocol whose clients may stay idle forever, on all its ports together. The
+/// remaining descriptors keep HTTP, brokers and state reachable.
 pub fn sessions_max() -> usize {
     descriptors() / 4 * 3
 }
@@ -57,7 +58,7 @@ fn descriptors() -> usize {
 /// The open connections of a port.
 pub(super) struct Connections {
     limits: Limits,
-    /// By the address of the value.
+    /// The activity of each open connection, keyed by its memory address.
     open: Mutex<BTreeMap<usize, Arc<Activity>>>,
     closed: Notify,
 }
@@ -78,7 +79,7 @@ pub(super) struct Activity {
 struct State {
     requests: usize,
     has_had_request: bool,
-    /// When it was accepted, or last finished a request or sent part of a response.
+    /// When the connection was accepted, or last finished a request or sent part of a response.
     since: Instant,
 }
 
@@ -90,7 +91,8 @@ impl Connections {
         Arc::new(Self { limits, open: Mutex::default(), closed: Notify::new() })
     }
 
-    /// At the limit, closes the connection that has been idle the longest, or waits until there is one.
+    /// Returns a slot for a new connection. At the limit, evicts the connection that has been idle the longest, or
+    /// waits until one is idle.
     pub(super) async fn admit(self: &Arc<Self>) -> Slot {
         loop {
             if let Some(slot) = self.try_admit() {
@@ -110,6 +112,7 @@ impl Connections {
             }
             return None;
         }
+
         let state = Mutex::new(State { requests: 0, has_had_request: false, since: Instant::now() });
         let activity = Arc::new(Activity { limits: self.limits, state, evicted: Notify::new() });
         open.insert(Arc::as_ptr(&activity).addr(), activity.clone());
@@ -127,11 +130,13 @@ impl Drop for Slot {
 impl Activity {
     pub(super) fn begin_request(self: &Arc<Self>) -> Busy {
         let mut state = self.state.lock();
-        (state.requests, state.has_had_request) = (state.requests + 1, true);
+        state.requests += 1;
+        state.has_had_request = true;
         Busy(self.clone())
     }
 
-    /// The end of a response may wait in a buffer long after its handler has finished.
+    /// Restarts the idle time after a write, because the end of a response may wait in a buffer long after its handler
+    /// has finished.
     pub(super) fn record_write(&self) {
         let mut state = self.state.lock();
         if state.has_had_request {
@@ -166,6 +171,7 @@ impl Activity {
 impl Drop for Busy {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        (state.requests, state.since) = (state.requests - 1, Instant::now());
+        state.requests -= 1;
+        state.since = Instant::now();
     }
 }
