@@ -36,6 +36,7 @@ impl Page {
     }
 }
 
+/// Returns the metric family with this name, and registers it at its first use.
 fn family<'a, F: Metric + Clone + Default>(
     registry: &mut Registry,
     known: &'a mut BTreeMap<String, F>,

@@ -76,7 +76,7 @@ impl S3Options {
     /// Returns a builder whose uploads have a checksum, which buckets with Object Lock require.
     ///
     /// # Errors
-    /// An invalid endpoint, or an AWS profile that is missing or has no static keys.
+    /// If the endpoint is invalid, or the AWS profile is missing or has no static keys.
     pub fn builder(self) -> Result<AmazonS3Builder, ConfigError> {
         self.builder_in(variables())
     }
@@ -95,6 +95,7 @@ impl S3Options {
         if access_key.is_some() {
             variables = without_token(variables);
         }
+
         let mut builder = AmazonS3Builder::new();
         if !self.omits_checksum {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
@@ -103,6 +104,7 @@ impl S3Options {
             .with_http_connector(Connector(self.client))
             .with_bucket_name(&self.bucket)
             .with_virtual_hosted_style_request(self.is_virtual_hosted);
+
         if let Some(endpoint) = self.endpoint.or_else(|| builder.get_config_value(&Key::Endpoint)) {
             let (url, is_virtual_hosted) = address(&endpoint, &self.bucket, self.is_virtual_hosted)?;
             builder = builder
@@ -110,6 +112,7 @@ impl S3Options {
                 .with_endpoint(url)
                 .with_virtual_hosted_style_request(is_virtual_hosted);
         }
+
         if let Some(AccessKey { id, secret, token }) = access_key {
             builder = builder.with_access_key_id(id).with_secret_access_key(secret);
             builder = token.into_iter().fold(builder, AmazonS3Builder::with_token);
@@ -147,17 +150,21 @@ fn variables() -> Variables {
         .collect()
 }
 
+/// Removes the variables for a session token and for unsigned requests, which must not mix with a key from elsewhere.
 fn without_token(mut variables: Variables) -> Variables {
     variables.retain(|name, _| !matches!(key_of(name), Some(Key::Token | Key::SkipSignature)));
     variables
 }
 
+/// Returns the object_store setting that an `AWS_*` variable stands for.
 fn key_of(variable: &str) -> Option<Key> {
     variable.starts_with("AWS_").then(|| variable.to_ascii_lowercase().parse().ok())?
 }
 
-/// object_store prefers `AWS_ENDPOINT_URL_S3` even to an explicit endpoint, so it becomes the ordinary one. It sorts after
-/// `AWS_ENDPOINT_URL`, which it overrides.
+/// Applies the `AWS_*` variables to a builder.
+///
+/// object_store prefers `AWS_ENDPOINT_URL_S3` even to an explicit endpoint, so that variable is set as the ordinary
+/// endpoint. Its name sorts after `AWS_ENDPOINT_URL`, so it overrides that one.
 fn configure(builder: AmazonS3Builder, variables: &Variables) -> AmazonS3Builder {
     variables.iter().fold(builder, |builder, (name, value)| match key_of(name) {
         Some(Key::S3Endpoint) => builder.with_endpoint(value),

@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 pub struct BodyWriter(mpsc::Sender<io::Result<Bytes>>);
 
 impl BodyWriter {
-    /// Sends a chunk. It waits while the client is behind.
+    /// Sends a chunk, and waits while the client is behind.
     pub async fn write(&self, chunk: impl Into<Bytes>) {
         // Without a receiver, the task is being aborted.
         let _ = self.0.send(Ok(chunk.into())).await;
@@ -25,7 +25,8 @@ impl BodyWriter {
     }
 }
 
-/// Spawns the task that writes a body. It is aborted when the client disconnects, and a panic in it ends only this response.
+/// Spawns the task that writes a body. The task is aborted when the client disconnects, and a panic in it ends only
+/// this response.
 pub fn body<F: Future<Output = ()> + Send + 'static>(write: impl FnOnce(BodyWriter) -> F) -> Body {
     let (sender, chunks) = mpsc::channel(4);
     let (writer, work) = (BodyWriter(sender.clone()), write(BodyWriter(sender)));

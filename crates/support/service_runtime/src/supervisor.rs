@@ -21,7 +21,8 @@ use tokio::time::timeout;
 
 use crate::{http, panics, topic_log};
 
-/// SQL statements and schemas are trees that may be deep. Unused stack costs no memory.
+/// The stack size of a service's threads. SQL statements and schemas are trees that may be deep, and unused stack
+/// costs no memory.
 pub const STACK_BYTES: usize = 64 << 20;
 /// How long [`run`] waits for a service to stop.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -29,12 +30,13 @@ const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How often a service on a standby checks whether its topics have become writable.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
-/// Follows the name of a service in its refusal of a request on a standby.
+/// The text that follows the name of a service in its refusal of a request on a standby.
 pub const ON_STANDBY: &str = " is on standby: ";
-/// A service starts if the cluster does not respond to the first such check in time, and then reports the cause itself.
+/// The timeout of the first check for a standby. After it the service starts anyway, and reports the cause itself.
 const STANDBY_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Ends a run because a topic with the service's state was replaced or truncated. It restarts without a backoff.
+/// The error that ends a run because a topic with the service's state was replaced or truncated. The service then
+/// restarts without a backoff.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct StaleState {}
@@ -59,19 +61,19 @@ pub type Step<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// A service with a REST API.
 pub trait Service: Send {
-    /// The rules of its listeners, which also apply while it restarts.
+    /// Returns the rules of the service's listeners, which also apply while it restarts.
     fn access(&self) -> &http::Access;
 
-    /// Whether it must start without waiting for a client.
+    /// Returns whether the service must start without waiting for a client.
     fn has_work(&self) -> Step<'_, bool>;
 
-    /// The topics with its stored work, and a client for them. It does not run while one of them is a read-only mirror,
-    /// because the source cluster does that work.
+    /// Returns the topics with the service's stored work, and a client for them. The service does not run while one of
+    /// them is a read-only mirror, because the source cluster does that work.
     fn work_topics(&self) -> Option<(&Secured, Vec<String>)> {
         None
     }
 
-    /// Starts it on the current runtime, and returns the step that stops it.
+    /// Starts the service on the current runtime, and returns the step that stops it.
     fn start(&self, listener: tokio::net::TcpListener) -> Step<'_, Result<Step<'static, ()>, String>>;
 }
 
@@ -80,7 +82,7 @@ pub trait Runner: Send {
     /// Blocks until the service has failed, or until `stop` is true and the service has stopped.
     ///
     /// # Errors
-    /// Why it failed.
+    /// The reason why the service failed.
     fn run(
         &mut self,
         service: &dyn Service,
@@ -103,7 +105,7 @@ impl Runner for Threads {
     }
 }
 
-/// A supervised service. Dropping it stops the service and waits for that.
+/// A supervised service. Dropping this value stops the service and waits until it has stopped.
 #[derive(Debug)]
 pub struct Supervisor {
     stop: watch::Sender<bool>,
@@ -149,7 +151,7 @@ impl Drop for Supervisor {
 /// Runs a service on a new runtime until `stop` completes. The calling thread needs a stack of [`STACK_BYTES`].
 ///
 /// # Errors
-/// It cannot start, it has [`StaleState`], or one of its background tasks has panicked.
+/// If the service cannot start, has [`StaleState`], or one of its background tasks has panicked.
 pub fn run(
     name: &'static str,
     service: &dyn Service,
@@ -166,6 +168,7 @@ pub fn run(
         .on_thread_start(move || panics::report_to(&reported))
         .enable_all()
         .build()?;
+
     let result = runtime.block_on(panics::catch(async {
         let mut close = None;
         let run = async {
@@ -179,6 +182,7 @@ pub fn run(
             () = panicked.notified() => Err(io::Error::other("a background task panicked or failed")),
             result = run => result,
         };
+
         if let Some(close) = close
             && timeout(STOP_TIMEOUT, close).await.is_err()
         {
@@ -186,6 +190,7 @@ pub fn run(
         }
         result
     }));
+
     runtime.shutdown_timeout(Duration::from_secs(2));
     result.unwrap_or_else(|| Err(io::Error::other("it panicked while starting or stopping")))
 }
@@ -208,6 +213,7 @@ pub fn look_for_work() {
     NEW_WORK.notify_waiters();
 }
 
+/// The state of a supervisor's thread.
 struct Supervised {
     name: &'static str,
     listener: TcpListener,
@@ -216,11 +222,13 @@ struct Supervised {
 }
 
 impl Supervised {
+    /// Waits for the first use, then runs the service again and again until it is stopped.
     fn supervise(self, mut runner: Box<dyn Runner>) {
         panics::unwind_on_this_thread();
         if let Err(error) = self.unless_stopped(self.wait_for_use()) {
             tracing::warn!(service = self.name, %error, "cannot wait for the first use of the service");
         }
+
         let mut backoff = BACKOFF_MIN;
         loop {
             if let Err(error) = self.unless_stopped(self.wait_on_standby()) {
@@ -229,12 +237,15 @@ impl Supervised {
             if *self.stopped.borrow() {
                 return;
             }
+
             let started = Instant::now();
             let error = match runner.run(&*self.service, &self.listener, self.stopped.clone()) {
                 Ok(()) => return,
                 Err(error) if StaleState::is_cause_of(&error) => continue,
                 Err(error) => error,
             };
+
+            // The backoff doubles with each failure, and starts over after a run that lasted.
             backoff =
                 if started.elapsed() > 2 * BACKOFF_MAX { BACKOFF_MIN } else { BACKOFF_MAX.min(2 * backoff) };
             tracing::error!(service = self.name, %error, ?backoff, "the service failed and will restart");
@@ -246,7 +257,7 @@ impl Supervised {
         }
     }
 
-    /// Runs a step on this thread. The tasks that it spawns end with it.
+    /// Runs a step on this thread, unless the supervisor is stopped first. The tasks that the step spawns end with it.
     fn unless_stopped(&self, step: impl Future<Output = io::Result<()>>) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut stopped = self.stopped.clone();
@@ -260,11 +271,13 @@ impl Supervised {
         result
     }
 
+    /// Completes when a client connects to any listener, or the service has stored work.
     async fn wait_for_use(&self) -> io::Result<()> {
         #[expect(deprecated, reason = "the listener owns its descriptor and is never replaced")]
         let watch = |socket: &TcpListener| AsyncFd::new(socket.try_clone()?);
         let sockets = std::iter::once(&self.listener).chain(self.service.access().other_sockets());
         let sockets = sockets.map(watch).collect::<io::Result<Vec<_>>>()?;
+
         let connected = std::future::poll_fn(|context| {
             let is_ready = sockets.iter().any(|socket| socket.poll_read_ready(context).is_ready());
             if is_ready { Poll::Ready(()) } else { Poll::Pending }
@@ -276,6 +289,7 @@ impl Supervised {
                 changed.await;
             }
         };
+
         tokio::select! {
             () = has_work => Ok(()),
             () = connected => Ok(()),
@@ -291,6 +305,7 @@ impl Supervised {
             Err(error) if error.code() == Some(ErrorCode::POLICY_VIOLATION) => error,
             checked => return checked.map_err(io::Error::other),
         };
+
         let reason = format!("{}{ON_STANDBY}{refusal}", self.name);
         tracing::info!("{reason}");
         let promoted = async {
@@ -304,6 +319,7 @@ impl Supervised {
         }
     }
 
+    /// Responds to every request with status 503 and this reason.
     async fn refuse_requests(&self, reason: String) -> io::Result<()> {
         // A connection that is kept alive would be cut when the service starts, perhaps during a request.
         let router = axum::Router::new().fallback(move || {

@@ -53,6 +53,7 @@ impl Reader {
         let identity = TopicIdentity::new(consumer.cluster(), topic);
         consumer.assign(partitions)?;
         consumer.seek_to_beginning(&[])?;
+
         let ((sender, positions), wake) = (watch::channel(Positions::new()), Arc::new(Notify::new()));
         let truncated = mirrored::watch_truncation(consumer.cluster().clone(), topic.to_owned()).await?;
         let task_wake = wake.clone();
@@ -123,7 +124,8 @@ fn cached_id(cluster: &Cluster, name: &str) -> Option<TopicId> {
     cluster.metadata().topics.get(name).map(|topic| topic.id).filter(|id| *id != TopicId::ZERO)
 }
 
-/// Returns instead of replaying a record of another topic with the same name.
+/// Replays the consumer's records and publishes its positions. Returns once the topic has been replaced, so that no
+/// record of the new topic is replayed.
 async fn follow(
     mut consumer: Consumer,
     identity: &TopicIdentity,
@@ -140,6 +142,7 @@ async fn follow(
         if identity.is_replaced() {
             return;
         }
+
         match polled {
             Ok(records) => {
                 for record in &records {
@@ -147,13 +150,9 @@ async fn follow(
                         replay(record.offset.0, key, record.value.as_ref());
                     }
                 }
-                positions.send_replace(
-                    consumer
-                        .consumed()
-                        .into_iter()
-                        .map(|(partition, next)| (partition, next.offset.0))
-                        .collect(),
-                );
+                let consumed = consumer.consumed().into_iter();
+                positions
+                    .send_replace(consumed.map(|(partition, next)| (partition, next.offset.0)).collect());
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot read a state topic");

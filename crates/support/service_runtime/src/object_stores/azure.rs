@@ -13,7 +13,8 @@ fn invalid(why: &str) -> ConfigError {
 /// Returns a builder for a container.
 ///
 /// # Errors
-/// An invalid endpoint or connection string, no account, or several kinds of credentials.
+/// If the endpoint or the connection string is invalid, the account is missing, or several kinds of credentials are
+/// set.
 pub fn azure(settings: &Azure) -> Result<MicrosoftAzureBuilder, ConfigError> {
     let settings = without_connection_string(settings.clone())?;
     let mut builder = match (&settings.key, &settings.sas_token) {
@@ -24,7 +25,8 @@ pub fn azure(settings: &Azure) -> Result<MicrosoftAzureBuilder, ConfigError> {
         (None, None) => MicrosoftAzureBuilder::from_env().with_use_emulator(false),
         _ => return Err(invalid("set either an Azure account key or a SAS token")),
     };
-    // Only the default URL and the signatures of a key contain the name.
+
+    // The account's name is needed only for the default URL and for signing with a key.
     let is_optional = settings.endpoint.is_some() && settings.key.is_none();
     let account = settings
         .account
@@ -33,6 +35,7 @@ pub fn azure(settings: &Azure) -> Result<MicrosoftAzureBuilder, ConfigError> {
     if !account.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         return Err(invalid("an Azure account name has only letters and digits"));
     }
+
     if let Some(endpoint) = &settings.endpoint {
         builder =
             builder.with_endpoint(endpoint_url("Azure", endpoint)?.as_str().trim_end_matches('/').to_owned());
@@ -43,7 +46,7 @@ pub fn azure(settings: &Azure) -> Result<MicrosoftAzureBuilder, ConfigError> {
         .with_container_name(settings.container))
 }
 
-/// Replaces a connection string by its parts. Errors quote none of them, because a malformed one can be the key.
+/// Replaces a connection string by its parts. Errors quote no part, because a malformed part can be the key.
 fn without_connection_string(mut settings: Azure) -> Result<Azure, ConfigError> {
     let Some(text) = settings.connection_string.take() else { return Ok(settings) };
     if !matches!(settings, Azure { account: None, key: None, sas_token: None, endpoint: None, .. }) {
@@ -51,6 +54,7 @@ fn without_connection_string(mut settings: Azure) -> Result<Azure, ConfigError> 
             "an Azure connection string cannot be combined with an account, key, token or endpoint",
         ));
     }
+
     let (mut protocol, mut suffix) = ("https", "core.windows.net");
     for part in text.expose().split(';').map(str::trim).filter(|part| !part.is_empty()) {
         let (name, value) = part.split_once('=').unwrap_or_default();
@@ -69,6 +73,7 @@ fn without_connection_string(mut settings: Azure) -> Result<Azure, ConfigError> 
             }
         }
     }
+
     if settings.key.is_none() && settings.sas_token.is_none() {
         return Err(invalid("the Azure connection string needs AccountKey or SharedAccessSignature"));
     }

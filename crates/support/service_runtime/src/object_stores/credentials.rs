@@ -19,7 +19,7 @@ impl AccessKey {
     /// Returns `None` if all three parts are empty. The session token is optional.
     ///
     /// # Errors
-    /// A missing part, or one that cannot be sent in a header.
+    /// If the id or the secret is missing, or a part cannot be sent in a header.
     pub fn parse(id: &str, secret: &str, token: &str) -> Result<Option<Self>, ConfigError> {
         let [id, secret, token] = [id, secret, token].map(|part| part.trim().to_owned());
         if id.is_empty() && secret.is_empty() && token.is_empty() {
@@ -51,12 +51,13 @@ impl fmt::Debug for AccessKey {
 const INDIRECT: [&str; 5] =
     ["role_arn", "credential_process", "sso_session", "sso_start_url", "login_session"];
 
-/// Returns the keys of the selected profile. As in the AWS SDKs, keys and a web identity in the environment come before it, and
-/// the role of a container or an instance after it.
+/// Returns the keys of the selected AWS profile. As in the AWS SDKs, keys and a web identity in the environment take
+/// precedence over the profile, and the profile over the role of a container or an instance.
 pub(super) fn of_profile(variables: &Variables) -> Result<Option<AccessKey>, ConfigError> {
     if ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE"].iter().any(|name| variables.contains_key(*name)) {
         return Ok(None);
     }
+
     let selected = variables.get("AWS_PROFILE");
     let (name, mut profile) = (selected.map_or("default", String::as_str), BTreeMap::new());
     for (variable, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
@@ -70,6 +71,7 @@ pub(super) fn of_profile(variables: &Variables) -> Result<Option<AccessKey>, Con
             Err(error) => return Err(ConfigError(format!("cannot read {path}: {error}"))),
         }
     }
+
     let unusable =
         |why: &dyn fmt::Display| ConfigError(format!("the AWS profile {name:?} (AWS_PROFILE): {why}"));
     if let Some(key) = INDIRECT.iter().find(|key| profile.contains_key(**key)) {

@@ -11,9 +11,10 @@ const EXTERNAL_ACCOUNT: &str = "external_account";
 /// Returns a builder for a bucket.
 ///
 /// # Errors
-/// An invalid endpoint, an unreadable or invalid key, or several kinds of credentials. None quotes the key.
+/// If the endpoint or the key is invalid, the key cannot be read, or several kinds of credentials are set. No error
+/// quotes the key.
 pub fn gcs(settings: &Gcs) -> Result<GoogleCloudStorageBuilder, ConfigError> {
-    // Only a build parses the key.
+    // The key is parsed only when a client is built, so one is built here as a check.
     let checked = builder(settings).and_then(|builder| match builder.clone().build() {
         Ok(_) => Ok(builder),
         Err(error) if is_external_account(&builder, &error) => Err(ConfigError(format!(
@@ -25,13 +26,15 @@ pub fn gcs(settings: &Gcs) -> Result<GoogleCloudStorageBuilder, ConfigError> {
     checked.map_err(|error| ConfigError(without_quotations(&error.0)))
 }
 
-/// Only the error about Application Default Credentials names their type.
+/// Returns whether a build failed on Workload Identity Federation. A configured key is searched for that type, because
+/// only the error about Application Default Credentials names it.
 fn is_external_account(builder: &GoogleCloudStorageBuilder, error: &object_store::Error) -> bool {
     let key = builder.get_config_value(&GoogleConfigKey::ServiceAccountKey);
     key.unwrap_or_else(|| error.to_string()).contains(EXTERNAL_ACCOUNT)
 }
 
-/// A parser quotes the JSON string that it did not expect, and a key that was given as a path is full of such strings.
+/// Hides all between the first and the last quotation mark of a message. A parser quotes the JSON string that it did
+/// not expect, and a key that was given as a path is full of such strings.
 fn without_quotations(message: &str) -> String {
     match (message.split_once('"'), message.rsplit_once('"')) {
         (Some((before, _)), Some((_, after))) => format!("{before}[hidden]{after}"),
@@ -48,6 +51,7 @@ fn builder(settings: &Gcs) -> Result<GoogleCloudStorageBuilder, ConfigError> {
     if let Some(endpoint) = &settings.endpoint {
         builder = builder.with_base_url(endpoint_url("GCS", endpoint)?.as_str().trim_end_matches('/'));
     }
+
     Ok(match (&settings.credentials_json, &settings.credentials_path, settings.uses_default_credentials) {
         (Some(json), None, None | Some(false)) => builder.with_service_account_key(json.expose()),
         (None, Some(path), None | Some(false)) => {

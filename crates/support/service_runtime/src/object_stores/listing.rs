@@ -1,7 +1,7 @@
 //! Removes the keys that object_store cannot address from a listing.
 //!
-//! The stores allow any key. object_store fails a whole listing for one with `//`, `..` or a control character, and takes `/a` and
-//! `a/` for the key `a`.
+//! The stores allow any key. object_store fails a whole listing if one key has `//`, `..` or a control character, and
+//! takes `/a` and `a/` for the key `a`.
 
 use object_store::path::Path;
 
@@ -25,10 +25,12 @@ impl Format {
         Some(Self { object, key, size, directory, prefix })
     }
 
-    /// Returns the listing without such entries, and the keys of the removed objects that have content.
+    /// Returns the listing without the entries that object_store cannot address, and the keys of the removed objects
+    /// that have content.
     pub(super) fn addressable(&self, xml: &str) -> (String, Vec<String>) {
         let mut skipped = Vec::new();
-        // Azure percent-encodes a name that XML cannot hold. A control character marks it here.
+        // Azure percent-encodes a name that XML cannot hold. Such a name gets a control character here, so that it is
+        // removed.
         let xml = retain(&xml.replace("<Name Encoded=\"true\">", "<Name>\0"), self.object, |entry| {
             let key = text(entry, self.key);
             let is_kept = Path::parse(&key).is_ok_and(|path| path.as_ref() == key);
@@ -49,13 +51,15 @@ fn retain(mut xml: &str, name: &str, mut accepts: impl FnMut(&str) -> bool) -> S
     kept + xml
 }
 
+/// Splits XML at the first element with this name: into the text before it, its content, and the text after it.
 fn split<'a>(xml: &'a str, name: &str) -> Option<(&'a str, &'a str, &'a str)> {
     let (before, rest) = xml.split_once(&format!("<{name}>"))?;
     let (content, after) = rest.split_once(&format!("</{name}>"))?;
     Some((before, content, after))
 }
 
-/// An entity that XML forbids, such as `&#0;`, is a control character.
+/// Returns the unescaped content of the first element with this name. An entity that XML forbids, such as `&#0;`,
+/// yields a control character.
 fn text(xml: &str, name: &str) -> String {
     let content = split(xml, name).map_or("", |(_, content, _)| content);
     quick_xml::escape::unescape(content).map_or_else(|_| content.replace("&#", "\0&#"), Into::into)

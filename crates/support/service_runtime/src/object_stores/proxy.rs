@@ -1,24 +1,26 @@
-//! The one proxy setting of all stores. `HTTP_PROXY` and its like are ignored: they are often set for a whole machine,
-//! whose store is reached directly.
+//! The one proxy setting of all stores. `HTTP_PROXY` and similar variables are ignored, because they are often set for
+//! a whole machine whose store is reached directly.
 
 use base::config::tiered_storage::PROXY_VARIABLE;
 
 use super::{ConfigError, variables};
 use http_server::Client;
 
-/// The clouds' credential services. Through a proxy, they would return the credentials of the proxy's machine.
+/// The clouds' credential services, which bypass the proxy. Through a proxy, they would return the credentials of the
+/// proxy's machine.
 const METADATA_HOSTS: &str = "169.254.0.0/16,fd00:ec2::/32,metadata.google.internal";
 
 /// Returns the HTTP client for a store that has no proxy setting of its own.
 ///
 /// # Errors
-/// `OTTLA_STORE_PROXY` is invalid.
+/// If `OTTLA_STORE_PROXY` is invalid.
 pub fn http_client() -> Result<Client, ConfigError> {
     let variables = variables();
     let Some(proxy) = variables.get(PROXY_VARIABLE) else { return Ok(http_server::client()) };
     if proxy.split_once("://").is_some_and(|(scheme, _)| !matches!(scheme, "http" | "https")) {
         return Err(ConfigError(format!("{PROXY_VARIABLE} must be an http:// or https:// URL")));
     }
+
     let exceptions = match variables.get("NO_PROXY").or(variables.get("no_proxy")) {
         Some(hosts) => format!("{METADATA_HOSTS},{hosts}"),
         None => METADATA_HOSTS.to_owned(),

@@ -26,6 +26,7 @@ const LISTING_MAX: usize = 64 << 20;
 /// The most skipped keys that are remembered, so that each is logged once.
 const SKIPPED_MAX: usize = 10_000;
 
+/// Gives object_store this HTTP client, or the default one for stores.
 #[derive(Debug)]
 pub(super) struct Connector(pub(super) Option<Client>);
 
@@ -35,6 +36,7 @@ impl HttpConnector for Connector {
         let timeout = timeout.map(|text| humantime::parse_duration(&text)).transpose().map_err(|error| {
             object_store::Error::Generic { store: "S3", source: format!("AWS_TIMEOUT: {error}").into() }
         })?;
+
         let client = self.0.clone().map_or_else(http_client, Ok);
         let client =
             client.map_err(|error| object_store::Error::Generic { store: "HTTP", source: error.into() })?;
@@ -51,9 +53,11 @@ struct Service {
     client: Client,
     /// The longest wait for a response, and for each chunk of its body.
     timeout: Duration,
+    /// The keys that were removed from listings and have been logged.
     skipped: Mutex<HashSet<String>>,
 }
 
+/// Runs one step of a request with a timeout. A failure of the step itself becomes an error of this `kind`.
 async fn within<T>(
     timeout: Duration,
     kind: HttpErrorKind,
@@ -74,10 +78,12 @@ impl HttpService for Service {
         let (parts, body) = request.into_parts();
         let listing = parts.uri.query().and_then(listing::Format::of);
         let (body, timeout) = (body.collect().await?.to_bytes(), self.timeout);
+
         let upload = Duration::from_secs(body.len() as u64) / UPLOAD_RATE_MIN;
         let request =
             self.client.request(parts.method, parts.uri.to_string()).headers(parts.headers).body(body);
         let received = within(timeout.saturating_add(upload), HttpErrorKind::Request, request.send()).await?;
+
         let head = (received.status(), received.headers().clone());
         let chunks = stream::try_unfold(received, move |mut received| async move {
             let chunk = within(timeout, HttpErrorKind::Interrupted, received.chunk()).await?;
@@ -87,6 +93,7 @@ impl HttpService for Service {
         if let Some(format) = listing.filter(|_| head.0.is_success()) {
             body = self.filter_listing(&format, body).await?.into();
         }
+
         let mut response = HttpResponse::new(body);
         (*response.status_mut(), *response.headers_mut()) = head;
         Ok(response)
@@ -103,6 +110,7 @@ impl Service {
         let xml =
             collected.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, io::Error::other(error)))?;
         let (xml, keys) = format.addressable(&String::from_utf8_lossy(&xml.to_bytes()));
+
         let mut skipped = self.skipped.lock();
         for key in keys {
             if skipped.len() < SKIPPED_MAX && skipped.insert(key.clone()) {

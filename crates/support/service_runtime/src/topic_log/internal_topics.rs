@@ -12,7 +12,7 @@ pub struct InternalTopic {
 /// Checks that an ordinary command may write, configure or delete a topic.
 ///
 /// # Errors
-/// The topic is internal.
+/// If the topic is internal.
 pub fn check_not_internal(topic: &str) -> Result<(), InternalTopic> {
     base::internal_topics::owner(topic)
         .map_or(Ok(()), |owner| Err(InternalTopic { name: topic.to_owned(), owner }))

@@ -41,19 +41,21 @@ pub struct JournalOptions {
     pub mark: (Bytes, Bytes),
 }
 
-/// A handle to the journal. It runs on the Tokio runtime that opened it.
+/// A handle to the journal. The journal's reader runs on the Tokio runtime that opened it.
 pub struct Journal {
     options: JournalOptions,
     client: Secured,
+    /// The transactional producer, while this process is the writer.
     writer: Mutex<Option<TransactionalProducer>>,
     reader: Reader,
     admin: Admin,
-    /// The topic that was replayed. A new topic with its name does not have that state.
+    /// The id of the topic that was replayed. A new topic with the same name does not have that state.
     topic_id: OnceLock<TopicId>,
     restore_id: OnceLock<TopicId>,
     failover_id: base::sync::Mutex<Option<String>>,
 }
 
+/// The error code TOPIC_ALREADY_EXISTS.
 const ALREADY_EXISTS: i16 = 36;
 /// `ottla restore` creates this topic first.
 const RESTORE_TOPIC: &str = "__ottla_restore";
@@ -65,29 +67,13 @@ impl Journal {
     /// Opens the topic and begins to read it.
     ///
     /// # Errors
-    /// The cluster is unreachable, or the topic cannot be created.
+    /// If the cluster is unreachable, or the topic cannot be created.
     pub async fn open(options: impl Into<Secured<JournalOptions>>, replay: Replay) -> Result<Self, Error> {
         let Secured { options, security, .. } = options.into();
         let client = security.attach(options.client.clone());
         let admin = client.clone().admin().await?;
-        let policy = if options.compacted { "compact" } else { "delete" };
-        let mut topic = NewTopic::new(&options.topic).partitions(1).config("cleanup.policy", policy);
-        topic.replication_factor = options.replication_factor;
-        if !options.compacted {
-            topic = topic.config("retention.ms", "-1").config("retention.bytes", "-1");
-        }
-        // Creating needs an ACL even if the topic exists.
-        let exists = admin.describe_topics(&[options.topic.as_str().into()]).await?.iter().any(Result::is_ok);
-        if exists {
-            check_retention(&admin, &options.topic).await?;
-        }
-        for made in if exists { Vec::new() } else { admin.create_topics(&[topic], false).await? } {
-            match made {
-                Err(error) if error.code().is_none_or(|code| code.0 != ALREADY_EXISTS) => return Err(error),
-                Err(_) => check_retention(&admin, &options.topic).await?,
-                Ok(_) => {}
-            }
-        }
+        ensure_topic(&admin, &options).await?;
+
         let reader = Reader::start(client.consumer(), &options.topic, replay).await?;
         let journal = Self {
             options,
@@ -99,7 +85,10 @@ impl Journal {
             restore_id: OnceLock::new(),
             failover_id: base::sync::Mutex::default(),
         };
-        // A standby's registry serves lookups. A log of statements must not run beside the one that it copies.
+
+        // The first write takes over the journal and catches up. On a standby the topic is read-only: a compacted
+        // journal, such as the registry's, then only catches up and serves lookups. A log of statements fails instead,
+        // because it must not run beside the log that it copies.
         match journal.write(|| Ok::<_, Error>(((), vec![journal.mark()]))).await {
             Err(error) if journal.options.compacted && error.code() == Some(ErrorCode::POLICY_VIOLATION) => {
                 journal.catch_up().await?
@@ -114,10 +103,10 @@ impl Journal {
     /// which the cluster keeps for `transactional.id.expiration.ms`.
     ///
     /// # Errors
-    /// The cluster is unreachable.
+    /// If the cluster is unreachable.
     pub async fn was_deleted(client: &Secured, topic: &str) -> Result<bool, Error> {
         let admin = client.clone().admin().await?;
-        // The second look is for a journal that another process has opened in the meantime.
+        // The topic is looked up a second time, because another process may have opened the journal in the meantime.
         Ok(topic_id(&admin, topic).await?.is_none()
             && admin.describe_transaction(&transactional_id(topic)).await.is_ok()
             && topic_id(&admin, topic).await?.is_none())
@@ -128,8 +117,8 @@ impl Journal {
         self.admin.cluster().metadata().cluster_id.clone()
     }
 
-    /// Identifies the restore of the cluster, after which a compacted topic may lack its last records. A write is decided
-    /// again if this changes. It is `None` without the permission to describe `__ottla_restore`.
+    /// Identifies the restore of the cluster, after which a compacted topic may lack its last records. A write is
+    /// decided again if this id changes. Returns `None` without the permission to describe `__ottla_restore`.
     pub fn restore_id(&self) -> Option<TopicId> {
         self.restore_id.get().copied()
     }
@@ -142,7 +131,8 @@ impl Journal {
         }
     }
 
-    /// Like [`Self::restore_id`], for the failover of a cluster mirror. It needs DescribeConfigs on the topic.
+    /// Like [`Self::restore_id`], for the failover of a cluster mirror. Reading this id needs DescribeConfigs on the
+    /// topic.
     pub fn failover_id(&self) -> Option<String> {
         self.failover_id.lock().clone()
     }
@@ -176,35 +166,41 @@ impl Journal {
     /// be called several times.
     ///
     /// # Errors
-    /// Those of `decide` on the newest state, and of the cluster.
+    /// The error of `decide` on the newest state, or an error of the cluster.
     pub async fn write<T, E: From<Error>>(
         &self,
         decide: impl Fn() -> Result<(T, Vec<Entry>), E>,
     ) -> Result<T, E> {
         let mut writer = self.writer.lock().await;
-        // Reject a request only on state that is known to be current.
+
+        // An error of `decide` is returned only if the state is known to be the newest.
         let mut is_newest = false;
-        let mut last = Error::Closed;
+        let mut last_error = Error::Closed;
         for _ in 0..ATTEMPTS_MAX {
+            // Become the writer, and catch up by reading back a mark.
             if !is_newest && writer.is_none() {
                 self.check_topic().await?;
                 crate::topic_log::check_writable(&self.admin, &self.options.topic).await?;
                 *writer = Some(self.producer().await?);
                 match self.append(&mut writer, vec![self.mark()]).await {
                     Ok(()) => is_newest = true,
-                    Err(error) => last = error,
+                    Err(error) => last_error = error,
                 }
                 continue;
             }
+
             let decided = match decide() {
                 Ok((answer, entries)) if entries.is_empty() => return Ok(answer),
                 Err(error) if is_newest => return Err(error),
                 decided => decided.ok(),
             };
+
             self.check_topic().await?;
             if self.options.compacted && (self.notice_restore().await? || self.notice_failover().await?) {
                 continue;
             }
+
+            // If `decide` has failed on state that may be stale, a mark is written to catch up, and it is asked again.
             let entries = match decided {
                 Some((answer, entries)) => match self.append(&mut writer, entries).await {
                     Ok(()) => return Ok(answer),
@@ -212,7 +208,8 @@ impl Journal {
                         return Err(error.into());
                     }
                     Err(error) => {
-                        (last, is_newest) = (error, false);
+                        last_error = error;
+                        is_newest = false;
                         continue;
                     }
                 },
@@ -220,17 +217,18 @@ impl Journal {
             };
             match self.append(&mut writer, entries).await {
                 Ok(()) => is_newest = true,
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last.into())
+        Err(last_error.into())
     }
 
+    /// Takes over the journal's transactional id, which fences the previous writer.
     async fn producer(&self) -> Result<TransactionalProducer, Error> {
         let mut options = self.client.producer();
         options.linger = Duration::ZERO;
         let id = transactional_id(&self.options.topic);
-        options.transactional(&id).await.map_err(|error| match plain(error) {
+        options.transactional(&id).await.map_err(|error| match into_client_error(error) {
             Error::Refused { code: code @ ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, .. } => {
                 Error::Refused {
                     code,
@@ -252,12 +250,13 @@ impl Journal {
             Ok(end) => end,
             Err(error) => {
                 *writer = None;
-                return Err(plain(error));
+                return Err(into_client_error(error));
             }
         };
         self.reached(end).await
     }
 
+    /// Waits until the reader has replayed all records below `end`.
     async fn reached(&self, end: i64) -> Result<(), Error> {
         let ends = [(TopicPartition::new(self.options.topic.as_str(), 0), end)].into();
         match tokio::time::timeout(self.options.client.api_timeout, self.reader.wait_for(&ends)).await {
@@ -281,11 +280,11 @@ impl Journal {
         Ok(())
     }
 
-    /// Waits up to `most` for a new record, for callers that expect a recent write of another process.
-    pub async fn changed(&self, most: Duration) {
+    /// Waits up to `max_wait` for a new record, for callers that expect a recent write of another process.
+    pub async fn changed(&self, max_wait: Duration) {
         let mut read = self.reader.positions.clone();
         read.mark_unchanged();
-        let _ = tokio::time::timeout(most, read.changed()).await;
+        let _ = tokio::time::timeout(max_wait, read.changed()).await;
     }
 }
 
@@ -301,6 +300,31 @@ async fn topic_id(admin: &Admin, topic: &str) -> Result<Option<TopicId>, Error> 
     }
 }
 
+/// Creates the journal's topic if it is missing, and otherwise checks its retention.
+async fn ensure_topic(admin: &Admin, options: &JournalOptions) -> Result<(), Error> {
+    // Creating needs an ACL even if the topic exists, so the topic is looked up first.
+    let exists = admin.describe_topics(&[options.topic.as_str().into()]).await?.iter().any(Result::is_ok);
+    if exists {
+        return check_retention(admin, &options.topic).await;
+    }
+
+    let policy = if options.compacted { "compact" } else { "delete" };
+    let mut topic = NewTopic::new(&options.topic).partitions(1).config("cleanup.policy", policy);
+    topic.replication_factor = options.replication_factor;
+    if !options.compacted {
+        topic = topic.config("retention.ms", "-1").config("retention.bytes", "-1");
+    }
+
+    for created in admin.create_topics(&[topic], false).await? {
+        match created {
+            Err(error) if error.code().is_none_or(|code| code.0 != ALREADY_EXISTS) => return Err(error),
+            Err(_) => check_retention(admin, &options.topic).await?,
+            Ok(_) => {}
+        }
+    }
+    Ok(())
+}
+
 /// Refuses an existing topic whose records expire: they are the only copy of the state.
 async fn check_retention(admin: &Admin, topic: &str) -> Result<(), Error> {
     let describe = || admin.describe_config(client::admin::ResourceType::Topic, topic, false);
@@ -312,6 +336,7 @@ async fn check_retention(admin: &Admin, topic: &str) -> Result<(), Error> {
             .and_then(|entry| entry.value.as_deref())
             .unwrap_or_default()
     };
+
     let is_limited = |name| value(name).parse().is_ok_and(|limit| (0..i64::MAX).contains(&limit));
     if value("cleanup.policy").contains("delete")
         && (is_limited("retention.ms") || is_limited("retention.bytes"))
@@ -323,7 +348,7 @@ async fn check_retention(admin: &Admin, topic: &str) -> Result<(), Error> {
     Ok(())
 }
 
-fn plain(error: TransactionError) -> Error {
+fn into_client_error(error: TransactionError) -> Error {
     match error {
         TransactionError::Retriable(error)
         | TransactionError::Abortable(error)
@@ -331,6 +356,7 @@ fn plain(error: TransactionError) -> Error {
     }
 }
 
+/// Writes the entries in one transaction, and returns the offset after the last.
 async fn commit(
     producer: &mut TransactionalProducer,
     topic: &str,
@@ -342,10 +368,12 @@ async fn commit(
         let record = Record { key: Some(key), value, ..Record::new(topic).partition(0) };
         deliveries.push(transaction.send(record).await?);
     }
+
     let mut end = 0;
     for delivery in deliveries {
         end = delivery.await?.offset.0 + 1;
     }
+
     // The outcome of an unacknowledged commit is unknown. The next writer finds out by reading the topic.
     while let Err(error) = transaction.commit().await {
         if !matches!(error, TransactionError::Retriable(_)) {

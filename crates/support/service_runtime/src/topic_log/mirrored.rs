@@ -1,5 +1,5 @@
-//! State topics that a cluster mirror copies or truncates. Brokers tell both in hidden topic configs, so a login without
-//! DescribeConfigs learns neither.
+//! State topics that a cluster mirror copies or truncates. Brokers report both facts in hidden topic configs, so a
+//! login without DescribeConfigs learns neither.
 
 use base::error_code::ErrorCode;
 use client::call::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -11,6 +11,7 @@ const MIRROR: &str = "ottla.mirror";
 const FAILOVER: &str = "ottla.mirror-failover";
 const TRUNCATION: &str = "ottla.mirror-truncation";
 
+/// Returns the value of one topic config, requested by its name.
 async fn describe(cluster: &Cluster, topic: &str, name: &str) -> Result<Option<String>, Error> {
     let resource = DescribeConfigsResource {
         resource_type: client::admin::ResourceType::Topic.number(),
@@ -30,7 +31,7 @@ async fn describe(cluster: &Cluster, topic: &str, name: &str) -> Result<Option<S
 /// Checks that a topic is not the read-only copy of another cluster's.
 ///
 /// # Errors
-/// POLICY_VIOLATION if it is, or the cluster cannot be reached.
+/// POLICY_VIOLATION if the topic is such a copy. Also fails if the cluster cannot be reached.
 pub async fn check_writable(admin: &Admin, topic: &str) -> Result<(), Error> {
     if describe(admin.cluster(), topic, MIRROR).await?.is_some() {
         let message = format!(
@@ -46,21 +47,28 @@ pub(super) async fn failover_id(admin: &Admin, topic: &str) -> Result<Option<Str
     describe(admin.cluster(), topic, FAILOVER).await
 }
 
-/// Returns a future that completes when a mirror truncates the topic. That raises its leader epochs, so it sends requests
-/// only after the consumer has seen a new one.
+/// Returns a future that completes when a mirror truncates the topic. A truncation raises the topic's leader epochs,
+/// so the future sends requests only after the consumer has seen a new epoch.
 pub(super) async fn watch_truncation(
     cluster: Cluster,
     topic: String,
 ) -> Result<impl Future<Output = ()>, Error> {
-    /// The broker that responds may have older metadata than the consumer.
+    /// How often to ask after a new epoch. Once is not enough, because the broker that responds may have older
+    /// metadata than the consumer.
     const CHECKS: u32 = 8;
     let first = TopicPartition::new(topic.as_str(), 0);
-    let epoch = move |cluster: &Cluster| cluster.metadata().partition(&first).map(|one| one.leader_epoch);
-    let (mut known, mut checks, before) = (epoch(&cluster), 0, describe(&cluster, &topic, TRUNCATION).await?);
+    let epoch =
+        move |cluster: &Cluster| cluster.metadata().partition(&first).map(|partition| partition.leader_epoch);
+    let mut known_epoch = epoch(&cluster);
+    let mut checks = 0;
+    let before = describe(&cluster, &topic, TRUNCATION).await?;
+
     Ok(async move {
         loop {
             tokio::time::sleep(WATCH_INTERVAL).await;
-            if std::mem::replace(&mut known, epoch(&cluster)) != known {
+            let current_epoch = epoch(&cluster);
+            if current_epoch != known_epoch {
+                known_epoch = current_epoch;
                 checks = CHECKS;
             }
             if checks > 0
