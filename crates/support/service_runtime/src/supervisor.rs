@@ -19,7 +19,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use crate::{http, panics, topic_log};
+use crate::{panics, topic_log};
 
 /// The stack size of a service's threads. SQL statements and schemas are trees that may be deep, and unused stack
 /// costs no memory.
@@ -62,7 +62,7 @@ pub type Step<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// A service with a REST API.
 pub trait Service: Send {
     /// Returns the rules of the service's listeners, which also apply while it restarts.
-    fn access(&self) -> &http::Access;
+    fn access(&self) -> &http_server::Access;
 
     /// Returns whether the service must start without waiting for a client.
     fn has_work(&self) -> Step<'_, bool>;
@@ -113,7 +113,7 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// Supervises a service that runs in this process, on a listener from [`http::bind`].
+    /// Supervises a service that runs in this process, on a listener from [`http_server::bind`].
     ///
     /// # Errors
     /// If no thread can be created.
@@ -323,11 +323,11 @@ impl Supervised {
     async fn refuse_requests(&self, reason: String) -> io::Result<()> {
         // A connection that is kept alive would be cut when the service starts, perhaps during a request.
         let router = axum::Router::new().fallback(move || {
-            let response = http::error(http::StatusCode::SERVICE_UNAVAILABLE, &reason);
-            std::future::ready(([(http::header::CONNECTION, "close")], response))
+            let response = http_server::error(http_server::StatusCode::SERVICE_UNAVAILABLE, &reason);
+            std::future::ready(([(http_server::header::CONNECTION, "close")], response))
         });
         let access = self.service.access().clone().with_small_limits();
-        http::serve(register(&self.listener)?, router, access).await
+        http_server::serve(register(&self.listener)?, router, access).await
     }
 }
 
