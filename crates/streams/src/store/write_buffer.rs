@@ -31,7 +31,7 @@ const HEADER: usize = 8;
 const DELETED: u32 = u32::MAX;
 
 /// Most keys fit into the nodes of the sorted index, which spares a cache miss for each comparison.
-type SortedKey = SmallVec<[u8; 40]>;
+type SortedKey = SmallVec<u8, 40>;
 
 #[derive(Default)]
 pub(super) struct Changes {
