@@ -1,6 +1,4 @@
 //! `pg_catalog` and `information_schema`, as tables that are built for the statement that reads them.
-//!
-//! The layouts, and the rows that describe PostgreSQL's types and keywords, are those of `datafusion-pg-catalog`.
 
 mod functions;
 mod keys;

@@ -10,6 +10,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::binary::binary_numeric_coercion;
 use datafusion::logical_expr::expr::{InSubquery, SetComparison, WindowFunctionParams};
+use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{
     Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, WindowFrameBound, case, cast, lit,
 };
@@ -275,6 +276,31 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
     Ok(Transformed::yes(expression))
 }
 
+/// Gives a quoted argument an explicit cast, if its function takes a time or an interval there.
+///
+/// DataFusion's coercion would convert the literal at once. The later rules would then find no cast to which they could apply the
+/// session's time zone and PostgreSQL's spellings.
+fn cast_quoted_times(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let is_quoted = |argument: &Expr| matches!(argument, Expr::Literal(ScalarValue::Utf8(Some(_)), _));
+    let Expr::ScalarFunction(call) = &mut expression else { return Ok(Transformed::no(expression)) };
+    if !call.args.iter().any(is_quoted) {
+        return Ok(Transformed::no(expression));
+    }
+
+    // A call that fits no signature is left for DataFusion's coercion to report.
+    let given: Result<Vec<_>> = call.args.iter().map(|argument| Ok(argument.to_field(schema)?.1)).collect();
+    let Ok(expected) = given.and_then(|given| fields_with_udf(&given, &*call.func)) else {
+        return Ok(Transformed::no(expression));
+    };
+
+    for (argument, parameter) in call.args.iter_mut().zip(expected) {
+        if is_quoted(argument) && parameter.data_type().is_temporal() {
+            *argument = cast(std::mem::take(argument), parameter.data_type().clone());
+        }
+    }
+    Ok(Transformed::yes(expression))
+}
+
 /// Arrow would tell `1 day` from `24 hours`.
 fn check_group_keys(schema: &DFSchema, count: usize) -> Result<()> {
     if schema.fields().iter().take(count).any(|field| matches!(field.data_type(), DataType::Interval(_))) {
@@ -361,7 +387,10 @@ fn unify_union(mut union: Union) -> Result<Transformed<LogicalPlan>> {
 
 impl AnalyzerRule for CommonTypes {
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        rewrite_expressions(plan, &rewrite)?.transform_up_with_subqueries(rewrite_operator).data()
+        let rewrite_part = |part, schema: &DFSchema| {
+            rewrite(part, schema)?.transform_data(|part| cast_quoted_times(part, schema))
+        };
+        rewrite_expressions(plan, &rewrite_part)?.transform_up_with_subqueries(rewrite_operator).data()
     }
 
     fn name(&self) -> &str {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::{AsArray, StringArray};
 use datafusion::arrow::datatypes::{DataType, Float64Type};
 use datafusion::common::config::ConfigOptions;
+use datafusion::common::float_semantics::normalize_floats;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::expr_fn::greatest;
@@ -127,10 +128,7 @@ fn unsigned_zero(number: Expr) -> Expr {
         "unsigned_zero",
         1,
         |kinds| kinds[0].clone(),
-        |call| {
-            Ok(datafusion::common::utils::normalize_float_zero(&call.args[0].to_array(call.number_rows)?)
-                .into())
-        },
+        |call| Ok(normalize_floats(&call.args[0].to_array(call.number_rows)?).into()),
     );
     normalize.call(vec![number])
 }

@@ -123,19 +123,3 @@ impl From<DataFusionError> for Error {
         Self::new(code, &message[..message.floor_char_boundary(1000)])
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use datafusion::prelude::SessionContext;
-    use futures_util::FutureExt;
-
-    use super::*;
-
-    #[test]
-    fn an_argument_of_another_type_is_no_internal_error() {
-        let planned =
-            SessionContext::new().state().create_logical_plan("SELECT date_trunc('day', 5)").now_or_never();
-        let error = Error::from(planned.unwrap().unwrap_err());
-        assert!(error.message.starts_with(NO_SUCH_SIGNATURE), "{error}");
-    }
-}

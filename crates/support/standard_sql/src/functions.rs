@@ -4,13 +4,12 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use datafusion::arrow::array::{AsArray, Float64Array};
-use datafusion::arrow::datatypes::{DataType, Float64Type};
+use datafusion::arrow::array::{ArrayRef, AsArray, Float64Array, Int32Array};
+use datafusion::arrow::datatypes::{DataType, Float64Type, Int64Type};
 use datafusion::common::Result;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
-use datafusion_pg_catalog::pg_catalog::{array_bounds_udf, quote_ident_udf};
 use formats::data::cast::display;
 use formats::data::types::SqlType;
 use formats::data::value::Value;
@@ -115,6 +114,21 @@ pub(crate) fn by_row(
     )
 }
 
+/// Returns a function with the name and signature of `original`. Both closures get `original`, so that they can call it.
+pub(crate) fn replacing(
+    original: Arc<ScalarUDF>,
+    returns: fn(&ScalarUDF, &[DataType]) -> Result<DataType>,
+    body: fn(&ScalarUDF, ScalarFunctionArgs) -> Result<ColumnarValue>,
+) -> Arc<ScalarUDF> {
+    let for_type = original.clone();
+    Arc::new(ScalarUDF::new_from_impl(Closure {
+        name: original.name().to_owned(),
+        signature: original.signature().clone(),
+        returns: Box::new(move |kinds| returns(&for_type, kinds)),
+        body: Box::new(move |call| body(&original, call)),
+    }))
+}
+
 /// The function that a rule puts around an expression.
 pub(crate) fn called_by(wrap: fn(Expr) -> Expr) -> ScalarUDF {
     let Expr::ScalarFunction(call) = wrap(Expr::default()) else { unreachable!("it returns a call") };
@@ -197,6 +211,97 @@ fn percentiles(call: ScalarFunctionArgs) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(results.collect::<crate::Result<Float64Array>>()?)))
 }
 
+/// Returns the items of the first list in an array of lists.
+fn first_list(lists: &ArrayRef) -> Option<ArrayRef> {
+    match lists.data_type() {
+        DataType::List(_) => lists.as_list::<i32>().iter().next()?,
+        DataType::LargeList(_) => lists.as_list::<i64>().iter().next()?,
+        DataType::FixedSizeList(..) => lists.as_fixed_size_list().iter().next()?,
+        _ => None,
+    }
+}
+
+/// Returns the length of one row's list in a dimension, which counts from 1. An empty or missing dimension has no length.
+fn dimension_length(lists: &ArrayRef, row: usize, dimension: i64) -> Option<usize> {
+    if dimension < 1 {
+        return None;
+    }
+    let mut items = lists.slice(row, 1);
+    for _ in 0..dimension {
+        items = first_list(&items)?;
+    }
+    (!items.is_empty()).then(|| items.len())
+}
+
+/// Returns `array_lower` or `array_upper`. Arrays always start at 1, so a bound follows from the length of its dimension.
+fn array_bound(name: &str, bound_of_length: fn(usize) -> i32) -> ScalarUDF {
+    let body = move |call: ScalarFunctionArgs| {
+        let lists = call.args[0].to_array(call.number_rows)?;
+        let dimensions = cast(&call.args[1].to_array(call.number_rows)?, &DataType::Int64)?;
+        let bounds = dimensions
+            .as_primitive::<Int64Type>()
+            .iter()
+            .enumerate()
+            .map(|(row, dimension)| dimension_length(&lists, row, dimension?).map(bound_of_length));
+        Ok(ColumnarValue::Array(Arc::new(bounds.collect::<Int32Array>())))
+    };
+    ScalarUDF::new_from_impl(Closure {
+        name: name.to_owned(),
+        signature: Signature::array_and_index(Volatility::Immutable),
+        returns: Box::new(|_| Ok(DataType::Int32)),
+        body: Box::new(body),
+    })
+}
+
+/// Splits a qualified name at its dots and after its closing quotes, and removes the quotes. Letters keep their case.
+///
+/// Returns `None` for an unclosed quote or a name without parts. An empty part before or after a dot is skipped, or refused if `is_strict`.
+fn identifier_parts(text: &str, is_strict: bool) -> Option<Vec<String>> {
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut is_quoted = false;
+
+    let mut letters = text.chars().peekable();
+    while let Some(letter) = letters.next() {
+        match (letter, is_quoted) {
+            ('"', false) => is_quoted = true,
+            ('"', true) if letters.next_if_eq(&'"').is_some() => part.push('"'),
+            ('.', false) if is_strict && (part.is_empty() || letters.peek().is_none()) => return None,
+            ('"', true) | ('.', false) => {
+                is_quoted = false;
+                parts.push(std::mem::take(&mut part));
+            }
+            _ => part.push(letter),
+        }
+    }
+
+    parts.push(part);
+    parts.retain(|part| !part.is_empty());
+    (!is_quoted && !parts.is_empty()).then_some(parts)
+}
+
+/// Returns `parse_ident(name [, strict])`. Unless `strict` is true, an invalid name gives an empty array.
+fn parse_ident() -> ScalarUDF {
+    let kind = SqlType::array(SqlType::String);
+    let returns = arrow_type(&kind);
+    let of_row = |row: &[Value]| {
+        let Some(text) = row[0].as_str() else { return Ok(Value::Null) };
+        let is_strict = row.get(1) == Some(&Value::Boolean(true));
+        match identifier_parts(text, is_strict) {
+            None if is_strict => Err(Error::new("22000", format!("invalid identifier: {text}"))),
+            parts => Ok(Value::Array(parts.unwrap_or_default().into_iter().map(Value::text).collect())),
+        }
+    };
+
+    let overloads = [vec![DataType::Utf8], vec![DataType::Utf8, DataType::Boolean]];
+    ScalarUDF::new_from_impl(Closure {
+        name: "parse_ident".to_owned(),
+        signature: Signature::one_of(overloads.map(TypeSignature::Exact).into(), Volatility::Stable),
+        returns: Box::new(move |_| Ok(returns.clone())),
+        body: Box::new(move |call| for_each_row(&call, &kind, of_row)),
+    })
+}
+
 pub(crate) fn all(bytes_max: usize) -> Vec<ScalarUDF> {
     let mut all = vec![
         crate::times::timezone(),
@@ -207,9 +312,9 @@ pub(crate) fn all(bytes_max: usize) -> Vec<ScalarUDF> {
         crate::corrections::identity(crate::syntax::NAMED_CAST),
         crate::arithmetic::to_numeric(),
         columnar(PERCENTILE, 2, |_| DataType::Float64, percentiles),
-        array_bounds_udf::create_array_lower_udf(),
-        array_bounds_udf::create_array_upper_udf(),
-        quote_ident_udf::create_parse_ident_udf(),
+        array_bound("array_lower", |_| 1),
+        array_bound("array_upper", |length| length as i32),
+        parse_ident(),
         by_row("quote_ident", 1, SqlType::String, |row| {
             Ok(Value::text(crate::catalog::quote_identifier(&display(&row[0]))))
         }),

@@ -34,6 +34,7 @@ mod passes;
 mod postgres;
 mod query;
 mod relation;
+mod released_functions;
 mod scan;
 mod session;
 mod size_limits;

@@ -1,14 +1,18 @@
 //! Writes rows as a Parquet file.
+//!
+//! The crate `parquet` is the version that the connectors use, so that the binary holds only one. That version needs an older Arrow
+//! than DataFusion's: here, `arrow_array`, `arrow_ipc` and `arrow_schema` are the older Arrow, and `datafusion::arrow` is the newer.
 
 use std::io::{self, Write};
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
-use datafusion::parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
-use datafusion::parquet::basic::Compression;
-use datafusion::parquet::file::properties::{EnabledStatistics, WriterProperties};
+use datafusion::arrow::ipc::writer::StreamWriter;
 use formats::data::types::{Field, SqlType};
 use formats::data::value::Value;
+use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
+use parquet::basic::Compression;
+use parquet::file::properties::{EnabledStatistics, WriterProperties};
 
 use crate::batch::BatchBuilder;
 use crate::types::arrow_schema;
@@ -35,7 +39,7 @@ fn narrowed(column: &Field) -> Field {
 
 /// Before version 60, `parquet` marks a page as all null if it has as many nulls as rows, as the list `[1, null]` does. Readers
 /// would skip it, so repeated columns get no page index.
-fn properties(schema: &SchemaRef) -> io::Result<WriterProperties> {
+fn properties(schema: &arrow_schema::Schema) -> io::Result<WriterProperties> {
     let mut properties = WriterProperties::builder().set_compression(Compression::SNAPPY);
     for column in ArrowSchemaConverter::new().convert(schema)?.columns() {
         if column.max_rep_level() > 0 {
@@ -44,6 +48,16 @@ fn properties(schema: &SchemaRef) -> io::Result<WriterProperties> {
         }
     }
     Ok(properties.build())
+}
+
+/// Copies a batch from DataFusion's Arrow to Parquet's, through Arrow's IPC format, which is the same in both versions.
+fn to_parquet_arrow(batch: &RecordBatch) -> io::Result<arrow_array::RecordBatch> {
+    let mut writer = StreamWriter::try_new(Vec::new(), batch.schema_ref()).map_err(io::Error::other)?;
+    writer.write(batch).map_err(io::Error::other)?;
+    let stream = writer.into_inner().map_err(io::Error::other)?;
+
+    let mut reader = arrow_ipc::reader::StreamReader::try_new(&*stream, None).map_err(io::Error::other)?;
+    reader.next().expect("the stream holds one batch").map_err(io::Error::other)
 }
 
 impl ParquetWriter {
@@ -73,8 +87,10 @@ impl ParquetWriter {
         let input =
             |column: &Field| Field { name: column.name.clone(), kind: Self::input_type(&column.kind) };
         let schema = arrow_schema(columns);
+        let file_schema = to_parquet_arrow(&RecordBatch::new_empty(schema.clone()))?.schema();
+        let properties = properties(&file_schema)?;
         Ok(Self {
-            writer: ArrowWriter::try_new(out, schema.clone(), Some(properties(&schema)?))?,
+            writer: ArrowWriter::try_new(out, file_schema, Some(properties))?,
             rows: BatchBuilder::new(&columns.iter().map(input).collect::<Vec<_>>(), 8192),
             schema,
         })
@@ -96,7 +112,7 @@ impl ParquetWriter {
                 columns.map(|(column, field)| cast(column, field.data_type())).collect::<Result<_, _>>()?;
             Ok(RecordBatch::try_new(self.schema.clone(), columns)?)
         });
-        self.writer.write(&batch.map_err(io::Error::other)?)?;
+        self.writer.write(&to_parquet_arrow(&batch.map_err(io::Error::other)?)?)?;
         if self.writer.memory_size() > ROW_GROUP_BYTES {
             self.writer.flush()?;
         }

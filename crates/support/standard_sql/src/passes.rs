@@ -8,11 +8,11 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
-use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, GroupClusteringMode};
 use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
 use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
 use datafusion::physical_plan::repartition::RepartitionExec;
-use datafusion::physical_plan::{ExecutionPlanProperties, InputOrderMode, Partitioning};
+use datafusion::physical_plan::{ExecutionPlanProperties, Partitioning};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::joins::estimated_bytes;
@@ -68,7 +68,7 @@ impl SplitIntoPasses {
         }
         if let Some(aggregate) = plan.downcast_ref::<AggregateExec>()
             && *aggregate.mode() == AggregateMode::FinalPartitioned
-            && *aggregate.input_order_mode() == InputOrderMode::Linear
+            && *aggregate.group_clustering_mode() == GroupClusteringMode::None
             && aggregate.input().downcast_ref::<RepartitionExec>().is_some()
             && let Some((keys, count)) =
                 hashed_keys(aggregate.input()).zip(self.partitions(plan, aggregate.input())?)

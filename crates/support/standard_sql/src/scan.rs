@@ -92,12 +92,12 @@ impl TableProvider for Provider {
     async fn scan(
         &self,
         state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let all = self.0.columns();
-        let used = projection.cloned().unwrap_or_else(|| (0..all.len()).collect());
+        let used = projection.map_or_else(|| (0..all.len()).collect(), <[usize]>::to_vec);
         let batch_rows = state.config().batch_size().min(limit.unwrap_or(usize::MAX)).max(1);
         let readers = if limit == Some(batch_rows) { 1 } else { state.config().target_partitions() };
         let scan = self.0.scan(&used, &Bounds(filters), readers)?;

@@ -32,7 +32,7 @@ use crate::subqueries::Subqueries;
 use crate::syntax::Statement;
 use crate::time_zone::TimeZone;
 use crate::times::TypedOperators;
-use crate::types::{TypeNames, UTC};
+use crate::types::TypeNames;
 
 /// What a query may use.
 #[derive(Clone)]
@@ -128,7 +128,7 @@ fn config(limits: &Limits, goal: Goal, row_bytes: usize) -> SessionConfig {
         .with_sort_spill_reservation_bytes(share / 64)
         .with_sort_in_place_threshold_bytes(share / 32);
     let options = config.options_mut();
-    options.execution.time_zone = Some(UTC.to_owned());
+    options.execution.time_zone = Some(crate::types::utc_setting());
     // It fails when its two planners disagree on whether a CASE can be null.
     options.execution.skip_physical_aggregate_schema_check = true;
     options.sql_parser.parse_float_as_decimal = true;
@@ -194,7 +194,7 @@ pub(crate) fn state(
         )
         .with_type_planner(Arc::new(TypeNames))
         .with_scalar_functions(size_limits::bounded(
-            SessionStateDefaults::default_scalar_functions(),
+            crate::released_functions::for_planning(),
             limits.value_bytes,
         ))
         .with_aggregate_functions(SessionStateDefaults::default_aggregate_functions())

@@ -295,7 +295,7 @@ fn take(expression: &mut Expr) -> Expr {
 }
 
 fn cast(value: Expr, data_type: ast::DataType) -> Expr {
-    Expr::Cast { kind: ast::CastKind::Cast, expr: Box::new(value), data_type, array: false, format: None }
+    Expr::Cast { kind: ast::CastKind::Cast, expr: Box::new(value), data_type, format: None }
 }
 
 /// Parses an expression that has no user's text, and puts a part in the place of each `_`.

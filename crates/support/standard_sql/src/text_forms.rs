@@ -28,11 +28,8 @@ pub(crate) fn uuid() -> ScalarUDF {
 }
 
 fn parse_bytes(text: &str) -> Option<Vec<u8>> {
-    if let Some(hex) = text.strip_prefix("\\x") {
-        return (0..hex.len())
-            .step_by(2)
-            .map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok())
-            .collect();
+    if let Some(digits) = text.strip_prefix("\\x") {
+        return hex::decode(digits).ok();
     }
     let (mut bytes, mut rest) = (Vec::new(), text);
     while let Some((plain, escape)) = rest.split_once('\\') {
@@ -63,9 +60,7 @@ fn of_bytes(name: &str, kind: SqlType, bytes: Expr, body: fn(&[u8]) -> Value) ->
 }
 
 pub(crate) fn bytes_to_text(bytes: Expr) -> Expr {
-    of_bytes("byteaout", SqlType::String, bytes, |bytes| {
-        Value::text(bytes.iter().fold("\\x".to_owned(), |text, byte| text + &format!("{byte:02x}")))
-    })
+    of_bytes("byteaout", SqlType::String, bytes, |bytes| Value::text(format!("\\x{}", hex::encode(bytes))))
 }
 
 pub(crate) fn byte_count(bytes: Expr) -> Expr {

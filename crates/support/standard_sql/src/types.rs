@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
+use datafusion::common::config::ConfigTimeZone;
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{self, ExactNumberInfo, TimezoneInfo};
 use formats::data::types::{self as source, SqlType};
@@ -10,6 +11,11 @@ use formats::data::types::{self as source, SqlType};
 pub(crate) const UTC: &str = "+00:00";
 pub(crate) const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 pub(crate) const TIME: DataType = DataType::Time64(TimeUnit::Microsecond);
+
+/// UTC, as the value of DataFusion's setting `time_zone`.
+pub(crate) fn utc_setting() -> ConfigTimeZone {
+    UTC.parse().expect("it is an offset")
+}
 
 /// A column of a result.
 #[derive(Clone, Debug)]

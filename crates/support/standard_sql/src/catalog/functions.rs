@@ -6,7 +6,6 @@ use std::sync::{Arc, LazyLock};
 use datafusion::arrow::array::AsArray;
 use datafusion::arrow::datatypes::Int32Type;
 use datafusion::logical_expr::ScalarUDF;
-use datafusion_pg_catalog::pg_catalog::PG_CATALOG_TABLES;
 use formats::data::cast::display;
 use formats::data::types::SqlType;
 use formats::data::value::Value;
@@ -79,7 +78,7 @@ struct Reference {
 }
 
 fn system_tables() -> impl Iterator<Item = (i32, &'static str)> {
-    std::iter::once((PG_CLASS_OID, "pg_class")).chain((12_000..).zip(PG_CATALOG_TABLES.iter().copied()))
+    std::iter::once((PG_CLASS_OID, "pg_class")).chain((12_000..).zip(layouts::generated_tables()))
 }
 
 pub(super) fn system_table_oid(name: &str) -> Option<i32> {

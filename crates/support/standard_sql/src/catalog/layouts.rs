@@ -1,158 +1,139 @@
 //! The columns of the catalog's tables, and the rows that never change.
+//!
+//! Both are read from the text files in `tables/`, most of which `tables/generate.py` writes from PostgreSQL's own catalog.
 
 use std::sync::{Arc, LazyLock};
 
-use datafusion::arrow::array::{AsArray, BooleanArray, RecordBatch, new_null_array};
-use datafusion::arrow::compute::{concat_batches, filter_record_batch};
-use datafusion::arrow::datatypes::{DataType, Field, Int32Type, Schema};
-use datafusion::catalog::{CatalogProviderList, MemoryCatalogProviderList};
-use datafusion_pg_catalog::pg_catalog::context::EmptyContextProvider;
-use datafusion_pg_catalog::pg_catalog::{
-    PG_CATALOG_TABLES, PgCatalogSchemaProvider, PgCatalogStaticTables, PgCatalogTable,
-};
+use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, new_null_array};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 
-use super::{INFORMATION_SCHEMA, KEYWORDS, PG_CATALOG};
+use super::{KEYWORDS, PG_CATALOG};
+use crate::values::cast;
 
-/// Types from this id on belong to PostgreSQL's own tables and views.
-const FIRST_GENERATED_OID: i32 = 10_000;
+const GENERATED_COLUMNS: &str = include_str!("tables/columns.txt");
+const OWN_COLUMNS: &str = include_str!("tables/own_columns.txt");
 
-/// Tables and columns that the library lacks. A column is text, an integer with `#`, a bigint with `+`, or a flag with `?`.
-const ADDED: [(&str, &str, &str); 18] = [
-    (
-        PG_CATALOG,
-        super::VIEW_STATUS,
-        "schema name kind state +lag +state_bytes +errors topic message owner +late_records",
-    ),
-    (PG_CATALOG, "pg_class", "relacl reloptions"),
-    (PG_CATALOG, "pg_tables", "?hasindexes"),
-    (PG_CATALOG, "pg_collation", "colliculocale"),
-    (PG_CATALOG, "pg_indexes", "schemaname tablename indexname tablespace indexdef"),
-    (
-        PG_CATALOG,
-        "pg_user",
-        "usename #usesysid ?usecreatedb ?usesuper ?userepl ?usebypassrls passwd valuntil useconfig",
-    ),
-    (INFORMATION_SCHEMA, "schemata", "catalog_name schema_name schema_owner"),
-    (
-        INFORMATION_SCHEMA,
-        "tables",
-        "table_catalog table_schema table_name table_type is_insertable_into is_typed",
-    ),
-    (
-        INFORMATION_SCHEMA,
-        "columns",
-        "table_catalog table_schema table_name column_name #ordinal_position column_default is_nullable data_type \
-         #character_maximum_length #numeric_precision #numeric_scale #datetime_precision collation_name domain_name \
-         udt_catalog udt_schema udt_name is_identity identity_generation is_generated generation_expression is_updatable",
-    ),
-    (INFORMATION_SCHEMA, "views", "table_catalog table_schema table_name view_definition"),
-    (
-        INFORMATION_SCHEMA,
-        "routines",
-        "routine_catalog routine_schema routine_name routine_type specific_name data_type",
-    ),
-    (INFORMATION_SCHEMA, "sequences", "sequence_catalog sequence_schema sequence_name data_type"),
-    (INFORMATION_SCHEMA, "triggers", "trigger_catalog trigger_schema trigger_name event_object_table"),
-    (
-        INFORMATION_SCHEMA,
-        "check_constraints",
-        "constraint_catalog constraint_schema constraint_name check_clause",
-    ),
-    (
-        INFORMATION_SCHEMA,
-        "table_constraints",
-        "constraint_catalog constraint_schema constraint_name table_catalog table_schema table_name constraint_type",
-    ),
-    (
-        INFORMATION_SCHEMA,
-        "key_column_usage",
-        "constraint_catalog constraint_schema constraint_name table_catalog table_schema table_name column_name #ordinal_position",
-    ),
-    (
-        INFORMATION_SCHEMA,
-        "constraint_column_usage",
-        "table_catalog table_schema table_name column_name constraint_catalog constraint_schema constraint_name",
-    ),
-    (
-        INFORMATION_SCHEMA,
-        "referential_constraints",
-        "constraint_catalog constraint_schema constraint_name unique_constraint_schema unique_constraint_name update_rule delete_rule",
-    ),
-];
+/// How the files of rows write a null.
+const NULL: &str = "\\N";
 
-fn added(schema: &str, name: &str) -> Option<&'static str> {
-    ADDED.iter().find(|own| (own.0, own.1) == (schema, name)).map(|own| own.2)
+/// One line of a file of columns.
+struct Layout {
+    schema: &'static str,
+    name: &'static str,
+    /// The columns, separated by spaces. Each is `NAME:TYPE`, or only the name of a text column.
+    columns: &'static str,
+}
+
+/// Returns the lines of a file that are not comments.
+fn data_lines(file: &'static str) -> impl Iterator<Item = &'static str> {
+    file.lines().filter(|line| !line.starts_with('#'))
+}
+
+fn parse_layouts(file: &'static str) -> impl Iterator<Item = Layout> {
+    data_lines(file).map(|line| {
+        let (table, columns) = line.split_once(' ').expect("a built-in table has columns");
+        let (schema, name) = table.split_once('.').expect("a built-in table has a schema");
+        Layout { schema, name, columns }
+    })
+}
+
+fn find_layout(schema: &str, name: &str) -> Option<&'static Layout> {
+    static LAYOUTS: LazyLock<Vec<Layout>> =
+        LazyLock::new(|| parse_layouts(GENERATED_COLUMNS).chain(parse_layouts(OWN_COLUMNS)).collect());
+    LAYOUTS.iter().find(|layout| layout.schema == schema && layout.name == name)
+}
+
+/// Returns the tables that are generated from PostgreSQL's. Their order determines their OIDs.
+pub(super) fn generated_tables() -> impl Iterator<Item = &'static str> {
+    static NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        // The keywords come from a function in PostgreSQL, so they have no OID as a table.
+        parse_layouts(GENERATED_COLUMNS).map(|layout| layout.name).filter(|name| *name != KEYWORDS).collect()
+    });
+    NAMES.iter().copied()
 }
 
 pub(super) fn exists(schema: &str, name: &str) -> bool {
-    added(schema, name).is_some()
-        || schema == PG_CATALOG && (name == KEYWORDS || PG_CATALOG_TABLES.contains(&name))
+    find_layout(schema, name).is_some()
 }
 
-/// Whether `pg_catalog` has it.
+/// Whether `pg_catalog` has a table of this name.
 pub(crate) fn has_table(name: &str) -> bool {
     exists(PG_CATALOG, name)
 }
 
-pub(super) fn has_constant_rows(name: &str) -> bool {
-    matches!(name, KEYWORDS | "pg_type" | "pg_range" | "pg_am" | "pg_tablespace")
+/// Returns the file with a table's rows, if they are the same for every user and statement.
+fn constant_rows(name: &str) -> Option<&'static str> {
+    Some(match name {
+        KEYWORDS => include_str!("tables/pg_get_keywords.tsv"),
+        "pg_am" => include_str!("tables/pg_am.tsv"),
+        "pg_range" => include_str!("tables/pg_range.tsv"),
+        "pg_tablespace" => include_str!("tables/pg_tablespace.tsv"),
+        "pg_type" => include_str!("tables/pg_type.tsv"),
+        _ => return None,
+    })
 }
 
-/// Whether a column is a list of privileges or options. Nothing has any.
+pub(super) fn has_constant_rows(name: &str) -> bool {
+    constant_rows(name).is_some()
+}
+
+/// Whether a column is a list of privileges or options. No object here has any, so the column is always null.
 pub(crate) fn is_null_array(column: &str) -> bool {
     column.ends_with("acl") || column.ends_with("options")
 }
 
-fn of_library(name: &str) -> Option<RecordBatch> {
-    static TABLES: LazyLock<Arc<PgCatalogStaticTables>> =
-        LazyLock::new(|| Arc::new(PgCatalogStaticTables::try_new().expect("they are built in")));
-    let none: Arc<dyn CatalogProviderList> = Arc::new(MemoryCatalogProviderList::new());
-    let table = match name {
-        KEYWORDS => PgCatalogTable::Static(TABLES.pg_get_keywords.clone()),
-        _ => PgCatalogSchemaProvider::try_new(none, TABLES.clone(), EmptyContextProvider)
-            .ok()?
-            .build_table_by_name(name)
-            .ok()??,
-    };
-    let all = match &table {
-        PgCatalogTable::Static(own) if has_constant_rows(name) => {
-            concat_batches(&own.schema(), own.data()).ok()?
-        }
-        _ => RecordBatch::new_empty(table.schema()),
-    };
-    if name != "pg_type" {
-        return Some(all);
+/// Returns the Arrow type of a column, given the type that its file states.
+fn column_type(name: &str, stated_type: &str) -> DataType {
+    // The files state arrays as text. Clients take these arrays apart, so they must be lists.
+    if is_null_array(name) {
+        return DataType::new_list(DataType::Utf8, true);
     }
-    let is_built_in =
-        BooleanArray::from_unary(all["oid"].as_primitive::<Int32Type>(), |oid| oid < FIRST_GENERATED_OID);
-    filter_record_batch(&all, &is_built_in).ok()
+    if matches!(name, "conkey" | "confkey" | "indkey" | "indclass" | "indoption") {
+        return DataType::new_list(DataType::Int16, true);
+    }
+
+    match stated_type {
+        "bool" => DataType::Boolean,
+        "bytea" => DataType::Binary,
+        "float4" => DataType::Float32,
+        "float8" => DataType::Float64,
+        "int2" => DataType::Int16,
+        "int4" => DataType::Int32,
+        "int8" => DataType::Int64,
+        "text" => DataType::Utf8,
+        "text[]" => DataType::new_list(DataType::Utf8, true),
+        "timestamp(3)" => DataType::Timestamp(TimeUnit::Millisecond, None),
+        "timestamptz" => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
+        other => unreachable!("a built-in column has the unknown type {other}"),
+    }
 }
 
-/// Returns a table with its constant rows.
-pub(super) fn table(schema: &str, name: &str) -> Option<RecordBatch> {
-    if !exists(schema, name) {
-        return None;
-    }
-    let batch = of_library(name).unwrap_or_else(|| RecordBatch::new_empty(Arc::new(Schema::empty())));
-    let nulls = |kind| new_null_array(&kind, batch.num_rows());
-    let own =
-        added(schema, name).unwrap_or_default().split_whitespace().map(|column| match column.split_at(1) {
-            ("#", name) => (name, nulls(DataType::Int32)),
-            ("+", name) => (name, nulls(DataType::Int64)),
-            ("?", name) => (name, nulls(DataType::Boolean)),
-            _ => (column, nulls(DataType::Utf8)),
+impl Layout {
+    fn arrow_schema(&self) -> SchemaRef {
+        let fields = self.columns.split(' ').map(|column| {
+            let (name, stated_type) = column.split_once(':').unwrap_or((column, "text"));
+            Field::new(name, column_type(name, stated_type), true)
         });
-    let names = batch.schema_ref().fields().iter().map(|field| &**field.name());
-    let columns = names.zip(batch.columns().iter().cloned()).chain(own).map(|(name, array)| {
-        let array = match name {
-            _ if is_null_array(name) => nulls(DataType::new_list(DataType::Utf8, true)),
-            "conkey" | "confkey" | "indkey" | "indclass" | "indoption" => {
-                nulls(DataType::new_list(DataType::Int16, true))
-            }
-            _ => array,
-        };
-        (Field::new(name, array.data_type().clone(), true), array)
-    });
-    let (fields, columns): (Vec<_>, _) = columns.unzip();
-    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).ok()
+        Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+    }
+}
+
+fn parse_column(rows: &[Vec<&str>], position: usize, field: &Field) -> ArrayRef {
+    if is_null_array(field.name()) {
+        return new_null_array(field.data_type(), rows.len());
+    }
+    let texts: StringArray =
+        rows.iter().map(|row| Some(row[position]).filter(|text| *text != NULL)).collect();
+    cast(&texts, field.data_type()).expect("a built-in value has the type of its column")
+}
+
+/// Returns a table of the catalog with its constant rows. A table whose rows depend on the user is empty.
+pub(super) fn table(schema: &str, name: &str) -> Option<RecordBatch> {
+    let layout = find_layout(schema, name)?.arrow_schema();
+    let Some(file) = constant_rows(name) else { return Some(RecordBatch::new_empty(layout)) };
+
+    let rows: Vec<Vec<&str>> = data_lines(file).map(|line| line.split('\t').collect()).collect();
+    let fields = layout.fields().iter().enumerate();
+    let columns = fields.map(|(position, field)| parse_column(&rows, position, field)).collect();
+    Some(RecordBatch::try_new(layout, columns).expect("the columns were built for this layout"))
 }

@@ -44,7 +44,7 @@ fn encoded(kind: &Type, value: &Value) -> Result<String> {
         (Type::Time(_) | Type::Timestamp(..), _) => time_text(kind, value),
         (Type::Float32, Value::Double(number)) if number.is_finite() => (*number as f32).to_string(),
         (_, Value::Bytes(bytes)) => {
-            format!("\"\\\\x{}\"", String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))))
+            format!("\"\\\\x{}\"", hex::encode(bytes))
         }
         (Type::Interval | Type::Duration(_), _) => {
             return Err(Error::unsupported("an interval in JSON, instead of its EXTRACT(EPOCH …),"));

@@ -154,6 +154,11 @@ impl VisitorMut for Rewriter {
             };
             *limit = Some(fetch.quantity.unwrap_or_else(|| template("1", [])));
         }
+        // Every query of WITH is inlined, because neither the later rules nor materialized views can look into one that DataFusion
+        // computes once. The result is the same: a query with random values may only be used once.
+        for named in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+            named.materialized = None;
+        }
         if let (Some(with), SetExpr::Select(select)) = (&mut query.with, &mut *query.body)
             && needs_order(select)
         {

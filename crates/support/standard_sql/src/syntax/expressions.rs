@@ -2,8 +2,8 @@
 
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CharacterLength, DataType, ExactNumberInfo, Expr,
-    Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query, Select, SetExpr, Subscript,
-    TableFactor, UnaryOperator, Value, VisitorMut, WindowType,
+    Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, OrderBySort, Query, Select, SetExpr,
+    Subscript, TableFactor, UnaryOperator, Value, VisitorMut, WindowType,
 };
 
 use super::parameters::{array_items, literal};
@@ -169,7 +169,7 @@ fn percentile_disc(call: &mut Function) -> Result<Expr> {
     else {
         return Err(Error::unsupported("percentile_disc with FILTER, or without a literal from 0 to 1,"));
     };
-    let direction = if key.options.asc == Some(false) { "DESC" } else { "ASC" };
+    let direction = if key.options.sort == Some(OrderBySort::Desc) { "DESC" } else { "ASC" };
     let text = format!(
         "array_element(array_agg(_ ORDER BY _ {direction} NULLS LAST), greatest(1, ceil({fraction} * count(_))::BIGINT))"
     );
@@ -185,7 +185,7 @@ fn percentile_cont(call: &mut Function) -> Result<Expr> {
     };
     let fraction = std::mem::replace(argument, cast(key.expr, DataType::Float8));
     call.name = vec![Ident::new("array_agg")].into();
-    let mirror = if key.options.asc == Some(false) { "1 - " } else { "" };
+    let mirror = if key.options.sort == Some(OrderBySort::Desc) { "1 - " } else { "" };
     Ok(template(
         &format!("{PERCENTILE}(_, {mirror}CAST(_ AS FLOAT8))"),
         [Expr::Function(call.clone()), fraction],
@@ -482,7 +482,7 @@ impl Rewriter<'_> {
             }
             Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
                 if let Some(escape) = escape_char.take() {
-                    **pattern = template("like_escape(_, _)", [take(pattern), Expr::Value(escape)]);
+                    **pattern = template("like_escape(_, _)", [take(pattern), *escape]);
                 }
                 None
             }

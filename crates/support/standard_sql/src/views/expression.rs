@@ -324,7 +324,7 @@ impl Evaluator {
         let schema = Arc::new(schema_of(&used, input));
         let names = DFSchema::try_from(schema.clone())?;
         let mut options = ConfigOptions::default();
-        options.execution.time_zone = Some(crate::types::UTC.to_owned());
+        options.execution.time_zone = Some(crate::types::utc_setting());
         let properties = ExecutionProps { config_options: Some(Arc::new(options)), ..ExecutionProps::new() };
         let mut outputs = Vec::new();
         for (expression, kind) in expressions.iter().zip(results) {

@@ -1,12 +1,11 @@
 //! The functions that a stored plan may name.
 //!
 //! Invariant: each keeps its name and its results. `testdata/views` of the crate `sql` records them. If an upgrade of DataFusion
-//! changes one, the name must keep the old code.
+//! changes one, [`crate::released_functions`] must restore the old results.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::ScalarUDF;
 
 use crate::{arithmetic, corrections, size_limits, text_forms, time_texts, times};
@@ -24,8 +23,7 @@ const LISTED: &str = "abs acos array_compact array_concat array_element array_ha
 
 pub(super) fn find(name: &str) -> Option<Arc<ScalarUDF>> {
     static ALL: LazyLock<BTreeMap<String, Arc<ScalarUDF>>> = LazyLock::new(|| {
-        let mut listed =
-            size_limits::bounded(SessionStateDefaults::default_scalar_functions(), VALUE_BYTES_MAX);
+        let mut listed = size_limits::bounded(crate::released_functions::for_stored_plans(), VALUE_BYTES_MAX);
         listed.retain(|function| LISTED.split_whitespace().any(|name| name == function.name()));
         let own = [
             crate::functions::all(VALUE_BYTES_MAX),

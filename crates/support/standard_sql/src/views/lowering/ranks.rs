@@ -17,6 +17,12 @@ const UNLIMITED: usize = usize::MAX;
 /// Reads `column <= 3` and the like as a column and its greatest value.
 pub(super) fn upper_bound(condition: &Expr, schema: &DFSchema) -> Option<(usize, usize)> {
     use logical::Operator::{Eq, Lt, LtEq, Or};
+    if let Expr::InList(list) = condition
+        && !list.negated
+    {
+        let bounds = list.list.iter().map(|item| upper_bound(&(*list.expr).clone().eq(item.clone()), schema));
+        return bounds.collect::<Option<Vec<_>>>()?.into_iter().max();
+    }
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = condition else { return None };
     if *op == Or {
         let (a, b) = upper_bound(left, schema).zip(upper_bound(right, schema))?;
