@@ -49,12 +49,16 @@ pub struct Statement {
     query: Box<Query>,
     parameters: Vec<Parameter>,
     pub(crate) is_explain: bool,
+    /// Whether the statement is the query of a materialized view.
     pub(crate) is_materialized: bool,
+    /// All tables that the statement names, including those of the catalog.
     pub(crate) relations: BTreeSet<Name>,
 
     pub(crate) hints: parameters::Hints,
     system_columns: Vec<&'static str>,
+    /// Whether the statement may look a table up by its name or OID, as `'t'::regclass` does.
     names_tables: bool,
+    /// How often the statement names a table.
     table_uses: usize,
     functions: BTreeSet<String>,
 }
@@ -69,7 +73,7 @@ impl Statement {
     /// A syntax error, an unsupported clause, or anything but a query.
     pub fn parse(sql: &str, parameters: Vec<Parameter>) -> Result<Self> {
         let tokens = tokens(sql)?;
-        let has_word = |name: &&str| tokens.iter().any(|one| is_word(&one.token, name));
+        let has_word = |name: &&str| tokens.iter().any(|token| is_word(&token.token, name));
         let system_columns: Vec<_> = Self::SYSTEM_COLUMNS.into_iter().filter(has_word).collect();
         let names_tables = [
             "regclass",
@@ -81,6 +85,7 @@ impl Statement {
         ]
         .iter()
         .any(has_word);
+
         let dialect = dialect::Postgres::default();
         let mut parser =
             Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
@@ -88,10 +93,13 @@ impl Statement {
         let mut query = parser.parse_query()?;
         while parser.consume_token(&Token::SemiColon) {}
         parser.expect_token(&Token::EOF)?;
+
+        // The complexity is checked first, because the later steps copy parts of the tree.
         walk(&mut query, complexity::Meter::default())?;
         walk(&mut query, window_tables::Rewriter)?;
         let relations::Resolver { found: relations, functions, table_uses, .. } =
             walk(&mut query, relations::Resolver::default())?;
+
         Ok(Self {
             query,
             parameters,
@@ -106,13 +114,14 @@ impl Statement {
         })
     }
 
-    /// Returns the query for DataFusion's planner, and sets the hints.
+    /// Returns the query for DataFusion's planner, and sets the hints for the types of parameters.
     pub(crate) fn rewrite(&mut self, environment: &Environment) -> Result<Box<Query>> {
         let mut query = self.query.clone();
         let is_catalog = !self.relations.is_empty() && self.tables().next().is_none();
         if is_catalog {
             walk(&mut query, empty_catalogs::Pruner { has_keys: self.reads_keys(environment) })?;
         }
+
         let series = if self.is_materialized {
             StreamedSeries::None
         } else if environment.time_zone.is_utc() {
@@ -123,6 +132,8 @@ impl Statement {
         if self.functions.contains(mz_now::NAME) && !environment.functions.contains_key(mz_now::NAME) {
             walk(&mut query, mz_now::Rewriter)?;
         }
+
+        // Columns get their names in `scopes`, before `expressions` replaces the calls that those names come from.
         walk(&mut query, clauses::Rewriter { series })?;
         walk(&mut query, scopes::Expander::new(environment))?;
         self.hints = walk(&mut query, parameters::Binder::new(&self.parameters))?.hints;
@@ -131,34 +142,37 @@ impl Statement {
         Ok(query)
     }
 
-    /// Like [`Self::rewrite`], for a query whose expressions differ only in casts. Returns `None` if it casts no column.
+    /// Like [`Self::rewrite`], for a query that has expressions which differ only in their casts. Returns `None` if
+    /// the query casts no column.
     pub(crate) fn rewrite_with_named_casts(&mut self, environment: &Environment) -> Option<Box<Query>> {
         let mut query = self.rewrite(environment).ok()?;
         walk(&mut query, named_casts::Rewriter::default()).ok()?.has_changed.then_some(query)
     }
 
-    /// Whether it reads a row of the catalog that describes a primary key.
+    /// Whether the statement reads a row of the catalog that describes a primary key.
     pub(crate) fn reads_keys(&self, environment: &Environment) -> bool {
         self.relations.iter().any(|table| table.is_system() && crate::catalog::describes_keys(&table.name))
             && environment.listings.iter().any(|listing| listing.key_columns > 0)
     }
 
-    /// The names of the tables that it reads, other than those of the catalog.
+    /// Returns the names of the tables that the statement reads, other than those of the catalog.
     pub fn tables(&self) -> impl Iterator<Item = &Name> {
         self.relations.iter().filter(|name| !name.is_system())
     }
 
-    /// Those of [`Self::SYSTEM_COLUMNS`] that it names. Each table must have exactly these.
+    /// Returns those of [`Self::SYSTEM_COLUMNS`] that the statement names. Each of its tables must have exactly these
+    /// system columns.
     pub fn system_columns(&self) -> &[&'static str] {
         &self.system_columns
     }
 
-    /// The names of the functions that it calls.
+    /// Returns the names of the functions that the statement calls.
     pub fn functions(&self) -> impl Iterator<Item = &str> {
         self.functions.iter().map(|name| &**name)
     }
 
-    /// The only table whose columns it needs, if it is a plain query of `information_schema.columns` for one name.
+    /// Returns the only table whose columns the statement needs, if the statement is a plain query of
+    /// `information_schema.columns` for one table name.
     pub fn described_table(&self) -> Option<String> {
         let select = self.query.body.as_select()?;
         let [from] = &select.from[..] else { return None };
@@ -168,6 +182,7 @@ impl Statement {
         {
             return None;
         }
+
         conjuncts(&mut select.selection.clone()?).into_iter().find_map(|condition| {
             let Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } = condition else { return None };
             let text =
@@ -182,12 +197,12 @@ impl Statement {
         })
     }
 
-    /// Whether it needs the [`ViewStatus`](crate::ViewStatus) of materialized views.
+    /// Whether the statement needs the [`ViewStatus`](crate::ViewStatus) of materialized views.
     pub fn reads_view_status(&self) -> bool {
         self.relations.iter().any(|table| table.is_system() && table.name == crate::catalog::VIEW_STATUS)
     }
 
-    /// What it needs to know of all tables.
+    /// Returns what the statement needs to know about all tables.
     pub fn catalog_use(&self) -> CatalogUse {
         let uses =
             self.relations.iter().filter(|table| table.is_system()).map(|table| CatalogUse::of(&table.name));
@@ -203,14 +218,15 @@ fn is_word(token: &Token, name: &str) -> bool {
     matches!(token, Token::Word(word) if word.value.eq_ignore_ascii_case(name))
 }
 
-/// Leaves out `pg_catalog.` before types and functions.
+/// Splits a statement into tokens, without whitespace, and without `pg_catalog.` before types and functions.
 fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>> {
     let mut all = parser().try_with_sql(sql)?.into_tokens();
-    all.retain(|one| !matches!(one.token, Token::Whitespace(_)));
+    all.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     if all.len() > TOKENS_MAX {
         return Err(Error::too_complex(TOKENS_MAX, "tokens"));
     }
-    let at = |index: usize| all.get(index).map_or(&Token::EOF, |one| &one.token);
+
+    let at = |index: usize| all.get(index).map_or(&Token::EOF, |token| &token.token);
     let is_qualifier = |index: usize| {
         let before = at(index.wrapping_sub(1));
         is_word(at(index), PG_CATALOG)
@@ -221,7 +237,7 @@ fn tokens(sql: &str) -> Result<Vec<TokenWithSpan>> {
     Ok(kept.flat_map(|index| split_sign(&all[index])).collect())
 }
 
-/// The tokenizer takes the `>-` of `a>-1` for one operator.
+/// Splits a trailing sign off an operator, because the tokenizer takes the `>-` of `a>-1` for one operator.
 fn split_sign(whole: &TokenWithSpan) -> Vec<TokenWithSpan> {
     if let Token::CustomBinaryOperator(text) = &whole.token
         && let Some(operator @ ("<" | "<=" | "<>" | ">" | ">=" | "=" | "+" | "-" | "*" | "/" | "->" | "->>")) =
@@ -233,6 +249,7 @@ fn split_sign(whole: &TokenWithSpan) -> Vec<TokenWithSpan> {
     vec![whole.clone()]
 }
 
+/// Returns a name as PostgreSQL reads it: in lower case, unless it is quoted.
 fn normalized(name: &Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
 }
@@ -241,6 +258,7 @@ fn quoted(name: impl Into<String>) -> Ident {
     Ident::with_quote('"', name)
 }
 
+/// Returns the last part of a qualified name, [`normalized`].
 pub(crate) fn last_name(name: &ObjectName) -> String {
     name.0.last().and_then(|part| part.as_ident()).map(normalized).unwrap_or_default()
 }
@@ -275,10 +293,11 @@ fn string(text: impl Into<String>) -> Expr {
     Expr::value(Value::SingleQuotedString(text.into()))
 }
 
+/// Returns the text of a quoted literal, also inside parentheses or a cast to text.
 fn as_string(expression: &Expr) -> Option<&str> {
     match expression {
-        Expr::Value(own)
-            if let Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) = &own.value =>
+        Expr::Value(literal)
+            if let Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) = &literal.value =>
         {
             Some(text)
         }
@@ -298,10 +317,11 @@ fn cast(value: Expr, data_type: ast::DataType) -> Expr {
     Expr::Cast { kind: ast::CastKind::Cast, expr: Box::new(value), data_type, format: None }
 }
 
-/// Parses an expression that has no user's text, and puts a part in the place of each `_`.
+/// Parses an expression, and puts the next of `parts` in the place of each `_`. `text` must not contain text of a
+/// user.
 fn template<const N: usize>(text: &str, parts: [Expr; N]) -> Expr {
     let mut whole =
-        parser().try_with_sql(text).and_then(|mut own| own.parse_expr()).expect("templates are valid");
+        parser().try_with_sql(text).and_then(|mut parser| parser.parse_expr()).expect("templates are valid");
     let mut parts = parts.into_iter();
     visit_all(&mut whole, |part| {
         if matches!(part, Expr::Identifier(name) if name.value == "_") {
@@ -311,22 +331,23 @@ fn template<const N: usize>(text: &str, parts: [Expr; N]) -> Expr {
     whole
 }
 
-/// Like [`template`], for a query. Returns it with its SELECT changed.
+/// Like [`template`], for a query. Returns the query after `change` has edited its SELECT.
 fn query_template(text: &str, change: impl FnOnce(&mut ast::Select)) -> Box<Query> {
     let mut query =
-        parser().try_with_sql(text).and_then(|mut own| own.parse_query()).expect("templates are valid");
+        parser().try_with_sql(text).and_then(|mut parser| parser.parse_query()).expect("templates are valid");
     if let ast::SetExpr::Select(select) = &mut *query.body {
         change(select);
     }
     query
 }
 
+/// Returns the arguments that are expressions without a name.
 fn positional(arguments: &mut [FunctionArg]) -> Vec<&mut Expr> {
-    let all = arguments.iter_mut();
-    all.filter_map(
-        |one| if let FunctionArg::Unnamed(FunctionArgExpr::Expr(own)) = one { Some(own) } else { None },
-    )
-    .collect()
+    let values = arguments.iter_mut().filter_map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => Some(value),
+        _ => None,
+    });
+    values.collect()
 }
 
 fn arguments(call: &mut Function) -> Vec<&mut Expr> {

@@ -27,6 +27,7 @@ fn check_set_operations(body: &SetExpr) -> Flow {
     check_set_operations(right)
 }
 
+/// Whether an aggregate's arguments have DISTINCT or ORDER BY, so that the order of its input does not matter.
 fn sorts_itself(arguments: &FunctionArguments) -> bool {
     let FunctionArguments::List(list) = arguments else { return false };
     list.duplicate_treatment == Some(DuplicateTreatment::Distinct)
@@ -40,16 +41,17 @@ fn ignores_order(function: &str, window: &WindowSpec) -> bool {
     is_commutative && window.window_frame.is_none()
 }
 
-/// Whether a function depends on the order of the input.
+/// Whether a function in the SELECT list depends on the order of the input.
 fn needs_order(select: &mut Select) -> bool {
     let mut needs_order = false;
     visit_own(&mut select.projection, |part| {
-        needs_order |= matches!(part, Expr::Function(call) if match &call.over {
+        let Expr::Function(call) = part else { return };
+        needs_order |= match &call.over {
             Some(WindowType::WindowSpec(window)) => {
                 window.order_by.is_empty() && !ignores_order(&last_name(&call.name), window)
             }
             _ => last_name(&call.name).ends_with("_agg") && !sorts_itself(&call.args),
-        });
+        };
     });
     needs_order
 }
@@ -64,7 +66,7 @@ pub(super) fn keep_order(select: &mut Select) {
     }
 }
 
-/// DataFusion drops an ORDER BY without a LIMIT.
+/// Gives a sorted subquery a LIMIT that is never reached, because DataFusion drops an ORDER BY without a LIMIT.
 fn pin_order(subquery: &mut Query) {
     if subquery.order_by.is_some() {
         let limit = Some(template(&ORDER_KEEPING_LIMIT.to_string(), []));
@@ -76,32 +78,37 @@ fn pin_order(subquery: &mut Query) {
     }
 }
 
+/// Copies the clauses of the named window that a window extends, as in `(w ORDER BY a)`.
 fn extend_window(window: &mut WindowSpec, named: &[NamedWindowDefinition]) -> Result<()> {
     let Some(name) = window.window_name.take().as_ref().map(normalized) else { return Ok(()) };
     let Some(NamedWindowDefinition(_, NamedWindowExpr::WindowSpec(base))) =
-        named.iter().find(|own| normalized(&own.0) == name)
+        named.iter().find(|definition| normalized(&definition.0) == name)
     else {
         return Err(Error::new("42704", format!("window \"{name}\" does not exist")));
     };
+
     if base.window_frame.is_some()
         || !window.partition_by.is_empty()
         || !window.order_by.is_empty() && !base.order_by.is_empty()
     {
         return Err(Error::new("42P20", format!("cannot override a clause of window \"{name}\"")));
     }
+
     super::row_comparisons::check_copy(base)?;
     window.partition_by.clone_from(&base.partition_by);
     window.order_by.extend_from_slice(&base.order_by);
     Ok(())
 }
 
+/// Returns the definition of a named window, if it is short enough to be copied.
 fn short_window<'a>(name: &Ident, named: &'a [NamedWindowDefinition]) -> Option<&'a WindowSpec> {
-    let definition = named.iter().find(|own| normalized(&own.0) == normalized(name))?;
+    let definition = named.iter().find(|definition| normalized(&definition.0) == normalized(name))?;
     let NamedWindowExpr::WindowSpec(window) = &definition.1 else { return None };
     super::row_comparisons::check_copy(window).is_ok().then_some(window)
 }
 
-/// Copies the clauses of `w` into `(w ORDER BY a)`, and into `OVER w`, which DataFusion looks up in the outermost SELECT.
+/// Copies the clauses of a named window `w` into each `(w ORDER BY a)` and `OVER w`, so that DataFusion has no name to
+/// look up.
 fn extend_windows(select: &mut Select) -> Result<()> {
     for index in 0..select.named_window.len() {
         if let [earlier @ .., NamedWindowDefinition(_, NamedWindowExpr::WindowSpec(window))] =
@@ -110,6 +117,7 @@ fn extend_windows(select: &mut Select) -> Result<()> {
             extend_window(window, earlier)?;
         }
     }
+
     let mut outcome = Ok(());
     visit_own(&mut select.projection, |part| {
         if let Expr::Function(call) = part
@@ -127,7 +135,8 @@ fn extend_windows(select: &mut Select) -> Result<()> {
     outcome
 }
 
-/// The only column of a function in FROM has the name of the table.
+/// Names the only column of a function in FROM. As in PostgreSQL, the column has the name of the table unless the
+/// alias names it.
 fn name_column(alias: &mut Option<TableAlias>, function: &str) {
     let alias = alias.get_or_insert_with(|| TableAlias {
         explicit: true,
@@ -145,6 +154,8 @@ impl VisitorMut for Rewriter {
 
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
         refuse(!query.locks.is_empty() || query.for_clause.is_some(), "a FOR clause")?;
+
+        // FETCH FIRST becomes LIMIT.
         if let Some(fetch) = query.fetch.take() {
             refuse(fetch.with_ties || fetch.percent, "FETCH with PERCENT or WITH TIES")?;
             let none = LimitClause::LimitOffset { limit: None, offset: None, limit_by: Vec::new() };
@@ -164,6 +175,7 @@ impl VisitorMut for Rewriter {
         {
             with.cte_tables.iter_mut().for_each(|named| pin_order(&mut named.query));
         }
+
         check_set_operations(&query.body)
     }
 
@@ -204,11 +216,13 @@ impl VisitorMut for Rewriter {
                             template(&format!("{}(_)", crate::arithmetic::SERIES_BOUND), [take(argument)]);
                     }
                 } else {
+                    // Any other function has one row, so it becomes `(SELECT f(…))`.
                     let mut call = template("f()", []);
-                    if let Expr::Function(own) = &mut call
-                        && let FunctionArguments::List(list) = &mut own.args
+                    if let Expr::Function(function) = &mut call
+                        && let FunctionArguments::List(list) = &mut function.args
                     {
-                        (own.name, list.args) = (name.clone(), std::mem::take(&mut arguments.args));
+                        function.name = name.clone();
+                        list.args = std::mem::take(&mut arguments.args);
                     }
                     let subquery = query_template("SELECT 1", |select| {
                         select.projection[0] = SelectItem::UnnamedExpr(call)

@@ -7,18 +7,21 @@ use super::{Flow, last_name};
 use crate::error::Error;
 
 const DEPTH_MAX: usize = 1000;
-/// About a sum of 150 terms.
+/// The highest cost of a statement, which is about that of a sum of 150 terms.
 const COST_MAX: usize = 1_200_000;
 
+/// An expression whose operands are being visited.
 #[derive(Default)]
 struct Operator {
-    /// Without AND and OR, which are cheap.
+    /// The number of enclosing operators. AND and OR do not count, because they are cheap to plan.
     depth: usize,
-    /// The sizes of all its operands, and of the last.
+    /// The sum of the sizes of all operands so far.
     total: usize,
+    /// The size of the last operand so far.
     last: usize,
 }
 
+/// Sums the cost of all expressions. The cost of each is its size times its depth.
 #[derive(Default)]
 pub(super) struct Meter {
     open: Vec<Operator>,
@@ -46,6 +49,8 @@ impl VisitorMut for Meter {
 
     fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {
         let Operator { depth, total, last } = self.open.pop().unwrap_or_default();
+
+        // The planner copies the operands of some expressions, so those count several times.
         let size = 1 + match expression {
             Expr::Function(call) if ["coalesce", "nvl", "ifnull"].contains(&&*last_name(&call.name)) => {
                 3 * total - 2 * last
@@ -54,9 +59,12 @@ impl VisitorMut for Meter {
             Expr::InSubquery { .. } | Expr::AnyOp { .. } | Expr::AllOp { .. } => 3 * total,
             _ => total,
         };
+
         if let Some(outer) = self.open.last_mut() {
-            (outer.total, outer.last) = (outer.total + size, size);
+            outer.total += size;
+            outer.last = size;
         }
+
         self.cost += if is_logical(expression) { 0 } else { size * depth };
         if self.cost > COST_MAX {
             return Flow::Break(Error::new(

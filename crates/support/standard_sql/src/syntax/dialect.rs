@@ -1,5 +1,5 @@
-//! The parser's dialect for PostgreSQL, without its exponential backtracking, and with the right precedence of IS DISTINCT FROM
-//! and of a minus sign. It adds ISNULL, and Flink's `TABLE name` as an argument.
+//! The parser's dialect for PostgreSQL, without its exponential backtracking, and with the right precedence of IS
+//! DISTINCT FROM and of a minus sign. The dialect adds ISNULL, and Flink's `TABLE name` as an argument.
 
 use std::any::TypeId;
 use std::cell::Cell;
@@ -12,6 +12,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::is_word;
 
+/// The most expressions that the parser may try, including those that it backtracks from.
 const STEPS_MAX: usize = 500_000;
 
 #[derive(Debug, Default)]
@@ -20,7 +21,7 @@ pub(super) struct Postgres {
 }
 
 impl Postgres {
-    /// The copy of an operand counts too.
+    /// Copies an operand, and counts the length of its text as steps of the parser.
     fn copy(&self, operand: &Expr) -> Result<Box<Expr>, ParserError> {
         self.steps.update(|steps| steps + operand.to_string().len());
         self.step().map(|()| Box::new(operand.clone()))
@@ -50,7 +51,8 @@ macro_rules! delegate {
     };
 }
 
-// Arguments that an expression names are left out: with them, each call parses its arguments twice.
+// Support for arguments that are named by an expression is left out on purpose: with it, each call parses its
+// arguments twice.
 impl Dialect for Postgres {
     delegate! {
         dialect() -> TypeId;
@@ -79,16 +81,20 @@ impl Dialect for Postgres {
     }
 
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
-        self.step().err().map(Err).or_else(|| {
-            if is_at_table_argument(parser) {
-                parser.advance_token();
-                return Some(parser.parse_expr());
-            }
-            let operand = parser
-                .consume_token(&Token::Minus)
-                .then(|| parser.parse_subexpr(self.prec_value(Precedence::Caret)))?;
-            Some(operand.map(|operand| Expr::UnaryOp { op: UnaryOperator::Minus, expr: operand.into() }))
-        })
+        if let Err(error) = self.step() {
+            return Some(Err(error));
+        }
+        if is_at_table_argument(parser) {
+            parser.advance_token();
+            return Some(parser.parse_expr());
+        }
+        if !parser.consume_token(&Token::Minus) {
+            return None;
+        }
+
+        // A minus sign binds more tightly than `^`, as in PostgreSQL.
+        let operand = parser.parse_subexpr(self.prec_value(Precedence::Caret));
+        Some(operand.map(|operand| Expr::UnaryOp { op: UnaryOperator::Minus, expr: operand.into() }))
     }
 
     fn parse_infix(
@@ -102,6 +108,7 @@ impl Dialect for Postgres {
             parser.advance_token();
             return Some(self.copy(left).map(Expr::IsNull));
         }
+
         let build = match parser.parse_keywords(&[IS, DISTINCT, FROM]) {
             true => Expr::IsDistinctFrom,
             false if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) => Expr::IsNotDistinctFrom,

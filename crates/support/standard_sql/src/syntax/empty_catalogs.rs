@@ -1,5 +1,6 @@
-//! Most of the catalog never has a row: there are no foreign keys, triggers or policies. A SELECT that needs a row of such a table has
-//! no result, whatever else it says. It is replaced before it is planned, because tools use rare syntax in just these queries.
+//! Most of the catalog never has a row: there are no foreign keys, triggers or policies. A SELECT that needs a row of
+//! such a table has no result, whatever else it says. Such a SELECT is replaced before it is planned, because tools
+//! use rare syntax in just these queries.
 
 use std::sync::LazyLock;
 
@@ -20,7 +21,9 @@ use crate::error::Error;
 pub(super) fn is_aggregate(expression: &Expr) -> bool {
     static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
         let all = SessionStateDefaults::default_aggregate_functions();
-        all.iter().flat_map(|one| one.aliases().iter().cloned().chain([one.name().to_owned()])).collect()
+        all.iter()
+            .flat_map(|function| function.aliases().iter().cloned().chain([function.name().to_owned()]))
+            .collect()
     });
     let Expr::Function(call) = expression else { return false };
     let name = last_name(&call.name);
@@ -33,9 +36,9 @@ pub(super) fn has_aggregates(items: &[SelectItem]) -> bool {
     found
 }
 
-/// Whether its WHERE asks for a constraint or an index other than a primary key.
+/// Whether the WHERE of a SELECT asks for a constraint or an index other than a primary key.
 fn excludes_keys(select: &Select) -> bool {
-    let is_column = |value: &Expr, name: &str| column_name(value).is_some_and(|own| own == name);
+    let is_column = |value: &Expr, name: &str| column_name(value).is_some_and(|found| found == name);
     select.selection.clone().iter_mut().flat_map(conjuncts).any(|condition| match condition {
         Expr::UnaryOp { op: UnaryOperator::Not, expr } => is_column(expr, "indisprimary"),
         Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => {
@@ -45,7 +48,9 @@ fn excludes_keys(select: &Select) -> bool {
     })
 }
 
+/// Replaces each SELECT and subquery that can have no row by a constant.
 pub(super) struct Pruner {
+    /// Whether the tables that describe primary keys have rows.
     pub(super) has_keys: bool,
 }
 
@@ -76,11 +81,15 @@ impl Pruner {
     }
 
     fn is_empty_select(&self, select: &Select) -> bool {
-        let has_groups = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(|key| column_name(key).is_some() || matches!(key, Expr::Value(_))));
-        (select.from.iter().any(|from| self.is_empty_join(from))
+        let has_no_input = select.from.iter().any(|from| self.is_empty_join(from))
             || excludes_keys(select)
-            || select.selection == Some(Expr::value(Value::Boolean(false))))
-            && (has_groups || select.having.is_none() && !has_aggregates(&select.projection))
+            || select.selection == Some(Expr::value(Value::Boolean(false)));
+
+        // An aggregate without groups has one row even without input.
+        let is_key = |key: &Expr| column_name(key).is_some() || matches!(key, Expr::Value(_));
+        let has_groups =
+            matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.iter().any(is_key));
+        has_no_input && (has_groups || select.having.is_none() && !has_aggregates(&select.projection))
     }
 
     fn is_empty(&self, body: &SetExpr) -> bool {
@@ -112,8 +121,9 @@ impl VisitorMut for Pruner {
     }
 
     fn post_visit_expr(&mut self, expression: &mut Expr) -> Flow {
-        // No type is a domain or a composite. asyncpg describes them with a correlated recursion, and with arrays of
-        // integers, which it could read only after this very query.
+        // No type here is a domain or a composite, so the branches for those are dropped from asyncpg's query for
+        // types. One has a correlated recursion. The other returns arrays of integers, which asyncpg could read only
+        // after this very query.
         if let Expr::Case { operand: None, conditions, .. } = expression
             && let [only] = &mut conditions[..]
             && matches!(only.result, Expr::Subquery(_))
@@ -124,6 +134,7 @@ impl VisitorMut for Pruner {
                 _ => {}
             }
         }
+
         *expression = match expression {
             Expr::Subquery(query) if self.is_empty(&query.body) => null(),
             Expr::Exists { subquery, negated } | Expr::InSubquery { subquery, negated, .. }

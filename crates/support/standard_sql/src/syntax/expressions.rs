@@ -24,7 +24,7 @@ pub(super) struct Rewriter<'a> {
     pub(super) is_catalog: bool,
 }
 
-/// Whether it is a keyword that calls a function.
+/// Whether an identifier is a keyword that calls a function without parentheses.
 fn is_session_value(value: &Expr) -> bool {
     matches!(value, Expr::Identifier(name)
         if name.quote_style.is_none() && ["current_schema", "current_role"].contains(&&*normalized(name)))
@@ -34,18 +34,20 @@ fn wrap(value: &mut Expr, text: &str) {
     *value = template(text, [take(value)]);
 }
 
+/// Wraps a value in a call of a conversion function, unless the value is a parameter.
 fn convert(value: &mut Expr, function: &str) {
     // DataFusion infers the type of a parameter only from an operator.
-    if !matches!(value, Expr::Value(own) if matches!(own.value, Value::Placeholder(_))) {
+    if !matches!(value, Expr::Value(literal) if matches!(literal.value, Value::Placeholder(_))) {
         wrap(value, &format!("{function}(_)"));
     }
 }
 
-/// Makes a small literal an INTEGER, in a place where that decides the type of a result. DataFusion's are BIGINT.
+/// Casts a small integer literal to INTEGER, in a place where that decides the type of a result. DataFusion makes all
+/// integer literals BIGINT.
 fn narrow(value: &mut Expr) {
     match value {
         Expr::Nested(inner) | Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner } => narrow(inner),
-        Expr::Value(own) if matches!(&own.value, Value::Number(digits, _) if digits.parse::<i32>().is_ok()) =>
+        Expr::Value(literal) if matches!(&literal.value, Value::Number(digits, _) if digits.parse::<i32>().is_ok()) =>
         {
             *value = cast(take(value), DataType::Integer(None));
         }
@@ -63,6 +65,7 @@ fn reference_type(kind: &DataType) -> Option<&'static str> {
     ["regtype", "regnamespace", "regproc"].into_iter().find(|known| *known == name)
 }
 
+/// Makes a value such as `oid::regclass` show the name of its object instead of the OID.
 fn show_reference(value: &mut Expr) {
     match value {
         Expr::Nested(inner) => show_reference(inner),
@@ -77,6 +80,7 @@ fn show_reference(value: &mut Expr) {
     }
 }
 
+/// Returns the replacement for a cast of `value` to `kind`, or `None` if DataFusion's cast is right.
 fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
     Ok(Some(match kind {
         _ if let Some(name) = reference_type(kind) => template(&format!("{name}(_)"), [take(value)]),
@@ -90,7 +94,9 @@ fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
             template("left(CAST(_ AS TEXT), 1)", [take(value)])
         }
         DataType::Timestamp(Some(digits @ ..6), zone) => {
-            let (step, exact) = (10_u32.pow(6 - *digits as u32), DataType::Timestamp(None, *zone));
+            // The timestamp is rounded to its digits by adding half a step and then truncating.
+            let step = 10_u32.pow(6 - *digits as u32);
+            let exact = DataType::Timestamp(None, *zone);
             let time = rewrite_cast(value, &exact)?.unwrap_or_else(|| cast(take(value), exact.clone()));
             let rounded =
                 format!("date_bin(INTERVAL '{step} microseconds', _ + INTERVAL '{} microseconds')", step / 2);
@@ -111,14 +117,14 @@ fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
     }))
 }
 
-/// The elements of an array that the statement lists.
+/// Takes the elements of an array, if the statement lists them.
 fn elements(array: &mut Expr) -> Result<Option<Vec<Expr>>> {
     Ok(match array {
         _ if let Some(text) = as_string(array) => {
             Some(array_items(text)?.into_iter().map(|item| item.map_or_else(null, string)).collect())
         }
         Expr::Nested(inner) => elements(inner)?,
-        Expr::Array(own) => Some(std::mem::take(&mut own.elem)),
+        Expr::Array(listed) => Some(std::mem::take(&mut listed.elem)),
         Expr::Cast { expr, data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(kind, _)), .. } => {
             elements(expr)?.map(|items| items.into_iter().map(|item| cast(item, (**kind).clone())).collect())
         }
@@ -126,6 +132,7 @@ fn elements(array: &mut Expr) -> Result<Option<Vec<Expr>>> {
     })
 }
 
+/// Rewrites `= ANY` or `<> ALL` to IN or NOT IN, if the statement lists the elements of the array.
 fn in_list(value: &mut Expr, array: &mut Expr, negated: bool) -> Result<Option<Expr>> {
     Ok(elements(array)?.map(|list| match list.is_empty() {
         true => Expr::value(Value::Boolean(negated)),
@@ -133,7 +140,8 @@ fn in_list(value: &mut Expr, array: &mut Expr, negated: bool) -> Result<Option<E
     }))
 }
 
-/// DataFusion's parts are whole numbers.
+/// Returns EXTRACT of a field as a double. DataFusion's fields are whole numbers, so seconds and milliseconds are
+/// computed from microseconds.
 fn date_part(field: &str, value: Expr) -> Expr {
     if long_unit(field).is_some() {
         return template("pg_date_part(_, _)", [string(field), value]);
@@ -146,7 +154,8 @@ fn date_part(field: &str, value: Expr) -> Expr {
     template(&format!("(CAST(date_part(_, _) AS FLOAT8){divisor})"), [field, value])
 }
 
-/// Whether it is EXTRACT, or arithmetic on that and literals. It is a double here, and a decimal in PostgreSQL.
+/// Whether a number is EXTRACT, or arithmetic on EXTRACT and literals. Such a number is a double here, and a decimal
+/// in PostgreSQL.
 fn is_extracted(number: &Expr) -> bool {
     use BinaryOperator::{Divide, Minus, Multiply, Plus};
     match number {
@@ -159,9 +168,10 @@ fn is_extracted(number: &Expr) -> bool {
     }
 }
 
+/// Rewrites `percentile_disc` to an element of the sorted array of all values.
 fn percentile_disc(call: &mut Function) -> Result<Expr> {
     let fraction = match &arguments(call)[..] {
-        [Expr::Value(own)] => own.to_string(),
+        [Expr::Value(literal)] => literal.to_string(),
         _ => String::new(),
     };
     let (Ok(fraction @ 0.0..=1.0), [key], None, None) =
@@ -169,6 +179,7 @@ fn percentile_disc(call: &mut Function) -> Result<Expr> {
     else {
         return Err(Error::unsupported("percentile_disc with FILTER, or without a literal from 0 to 1,"));
     };
+
     let direction = if key.options.sort == Some(OrderBySort::Desc) { "DESC" } else { "ASC" };
     let text = format!(
         "array_element(array_agg(_ ORDER BY _ {direction} NULLS LAST), greatest(1, ceil({fraction} * count(_))::BIGINT))"
@@ -177,12 +188,14 @@ fn percentile_disc(call: &mut Function) -> Result<Expr> {
     Ok(template(&text, [(); 3].map(|()| key.expr.clone())))
 }
 
-/// DataFusion's interpolates in steps of a millionth.
+/// Rewrites `percentile_cont` to a function of the array of all values. DataFusion's own aggregate interpolates in
+/// steps of a millionth.
 fn percentile_cont(call: &mut Function) -> Result<Expr> {
     let keys = <[_; 1]>::try_from(std::mem::take(&mut call.within_group));
     let (Ok([key]), Ok([argument])) = (keys, <[_; 1]>::try_from(arguments(call))) else {
         return Err(Error::new("42809", "percentile_cont needs one fraction, and WITHIN GROUP with one key"));
     };
+
     let fraction = std::mem::replace(argument, cast(key.expr, DataType::Float8));
     call.name = vec![Ident::new("array_agg")].into();
     let mirror = if key.options.sort == Some(OrderBySort::Desc) { "1 - " } else { "" };
@@ -206,11 +219,12 @@ fn check_call(call: &Function) -> Result<()> {
     }))
 }
 
+/// Whether a regular expression may have several groups, of which one may take no part in a match.
 fn may_skip_group(pattern: &str) -> bool {
     pattern.matches('(').count() > 1 && [")?", ")*", "){0", "|"].iter().any(|part| pattern.contains(part))
 }
 
-/// Whether it is a vector of `pg_index`, which is an array here.
+/// Whether an array is one of the vectors of `pg_index`, whose subscripts start at 0 in PostgreSQL.
 fn counts_from_zero(array: &Expr) -> bool {
     column_name(array).is_some_and(|name| ["indkey", "indoption", "indclass"].contains(&&*name))
 }
@@ -222,7 +236,8 @@ fn renamed(call: &Function, name: &str) -> Expr {
 /// Gives a quoted date, boolean or JSON value the type of another argument. DataFusion finds no common type for the two.
 fn type_literals(values: &mut [&mut Expr]) {
     let is_small = |value: &Expr| value.to_string().len() < 200;
-    // A cast here would apply an offset, which a timestamp without a time zone ignores.
+    // Text with an offset is left alone. A cast here would apply the offset, which a timestamp without a time zone
+    // ignores.
     let is_local_time = |text: &str| {
         text.len() <= "2026-01-01 00:00:00".len()
             && text.matches(['+', '-']).count() == 2
@@ -230,6 +245,7 @@ fn type_literals(values: &mut [&mut Expr]) {
     };
     let has_type =
         |text: &str| is_local_time(text) || ["[]", "{}", "t", "f", "true", "false"].contains(&text);
+
     for index in 0..values.len() {
         if as_string(values[index]).is_some_and(has_type)
             && let Some(other) = values.iter().find(|value| as_string(value).is_none() && is_small(value))
@@ -242,10 +258,12 @@ fn type_literals(values: &mut [&mut Expr]) {
     }
 }
 
-/// An aggregate that builds JSON converts the result of `array_agg`.
+/// Rewrites a call that builds JSON to the internal `function`. An aggregate becomes that function of the result of
+/// `array_agg`.
 fn build_json(call: &mut Function, function: &str) -> Result<Expr> {
     check_call(call)?;
     let name = last_name(&call.name);
+
     if function == json_builders::OBJECT_AGG {
         let [key, value] = &mut arguments(call)[..] else {
             return Err(Error::new("42883", format!("{name} takes a key and a value")));
@@ -255,6 +273,7 @@ fn build_json(call: &mut Function, function: &str) -> Result<Expr> {
             list.args = vec![FunctionArg::Unnamed(member.into())];
         }
     }
+
     let built = if name.ends_with("_agg") {
         template(&format!("{function}(_)"), [renamed(call, "array_agg")])
     } else {
@@ -263,7 +282,8 @@ fn build_json(call: &mut Function, function: &str) -> Result<Expr> {
     Ok(if name.contains("jsonb") { template("pg_jsonb(_)", [built]) } else { built })
 }
 
-/// Calls the functions of [`crate::postgres`] that have other names or arguments than PostgreSQL's.
+/// Rewrites calls to the functions of [`crate::postgres`], where those have other names or arguments than
+/// PostgreSQL's.
 fn rewrite_added_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name).replace("jsonb_", "json_");
     if name.trim_start_matches("pg_") == "generate_series" {
@@ -274,12 +294,14 @@ fn rewrite_added_call(call: &mut Function) -> Result<Option<Expr>> {
             wrap(step, "CAST(_ AS INTERVAL)");
         }
     }
+
     if let Some(function) = super::row_functions::array_function(&name) {
         return Ok(Some(template("unnest(_)", [renamed(call, function)])));
     }
     if let Some(function) = json_builders::internal_name(&last_name(&call.name)) {
         return build_json(call, function).map(Some);
     }
+
     Ok(Some(match (&*name, &mut arguments(call)[..]) {
         ("_pg_expandarray", [array]) => template("unnest(pg_numbered(_))", [take(array)]),
         ("generate_subscripts", [array, dimension]) => {
@@ -302,28 +324,46 @@ fn rewrite_added_call(call: &mut Function) -> Result<Option<Expr>> {
     }))
 }
 
+/// Rewrites `ARRAY(query)` to a scalar subquery that aggregates the rows.
+fn array_of_subquery(query: &mut Box<Query>) -> Expr {
+    let all = query_template(
+        "SELECT coalesce(array_agg(item), ARRAY[]) FROM (SELECT 1) AS items (item)",
+        |select| {
+            if let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation {
+                std::mem::swap(subquery, query);
+            }
+            super::clauses::keep_order(select);
+        },
+    );
+    Expr::Subquery(all)
+}
+
+/// Gives a call DataFusion's name for its function, if that differs from PostgreSQL's `name`.
+fn use_synonym(call: &mut Function, name: &str) {
+    let synonym = match name {
+        "every" => "bool_and",
+        "variance" => "var_samp",
+        "ceiling" => "ceil",
+        "sign" => "signum",
+        "array_remove" => "array_remove_all",
+        "array_replace" => "array_replace_all",
+        _ => return,
+    };
+    call.name = vec![Ident::new(synonym)].into();
+}
+
+/// Rewrites a call of one of DataFusion's functions. Returns its replacement, or `None` if the call stays, perhaps with changed arguments.
 fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name);
     check_call(call)?;
-    if let (FunctionArguments::Subquery(query), "array") = (&mut call.args, &*name) {
-        let all = query_template(
-            "SELECT coalesce(array_agg(item), ARRAY[]) FROM (SELECT 1) AS items (item)",
-            |select| {
-                if let TableFactor::Derived { subquery, .. } = &mut select.from[0].relation {
-                    std::mem::swap(subquery, query);
-                }
-                super::clauses::keep_order(select);
-            },
-        );
-        return Ok(Some(Expr::Subquery(all)));
+    match (&*name, &mut call.args) {
+        ("array", FunctionArguments::Subquery(query)) => return Ok(Some(array_of_subquery(query))),
+        ("percentile_cont", _) => return percentile_cont(call).map(Some),
+        ("percentile_disc", _) => return percentile_disc(call).map(Some),
+        _ => {}
     }
-    if name == "percentile_cont" {
-        return percentile_cont(call).map(Some);
-    }
-    if name == "percentile_disc" {
-        return percentile_disc(call).map(Some);
-    }
-    let result = match (&*name, &mut arguments(call)[..]) {
+
+    let result_type = match (&*name, &mut arguments(call)[..]) {
         ("sum", [value]) => {
             narrow(value);
             convert(value, WIDEN);
@@ -372,7 +412,7 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             return Ok(Some(date_part(field, take(value))));
         }
         ("regexp_replace", [_, _, replacement, ..]) => {
-            // Only a backslash is special in PostgreSQL's.
+            // Only a backslash is special in PostgreSQL's replacement text, whereas DataFusion also expands `$`.
             wrap(replacement, r"replace(replace(replace(_, '$', '$$'), '\\', '\${none}'), '\&', '${0}')");
             None
         }
@@ -390,20 +430,12 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
         ("ntile" | "cardinality" | "array_position", _) => Some(DataType::Integer(None)),
         _ => None,
     };
-    let synonyms = [
-        ("every", "bool_and"),
-        ("variance", "var_samp"),
-        ("ceiling", "ceil"),
-        ("sign", "signum"),
-        ("array_remove", "array_remove_all"),
-        ("array_replace", "array_replace_all"),
-    ];
-    if let Some((_, own)) = synonyms.iter().find(|(known, _)| *known == name) {
-        call.name = vec![Ident::new(*own)].into();
-    }
-    Ok(result.map(|kind| cast(Expr::Function(call.clone()), kind)))
+
+    use_synonym(call, &name);
+    Ok(result_type.map(|kind| cast(Expr::Function(call.clone()), kind)))
 }
 
+/// Marks the values of the recursive term of WITH, so that a cast which would round them is refused.
 fn mark_recursive_term(term: &mut SetExpr) {
     match term {
         SetExpr::Query(inner) => mark_recursive_term(&mut inner.body),
@@ -429,11 +461,13 @@ fn operator_named(name: &str) -> Option<BinaryOperator> {
 }
 
 impl Rewriter<'_> {
+    /// Rewrites a binary operator or its operands. Returns a replacement for the whole expression, if it needs one.
     fn operator(&self, left: &mut Expr, operator: &mut BinaryOperator, right: &mut Expr) -> Option<Expr> {
         use BinaryOperator::*;
         if let PGCustomBinaryOperator(name) = operator {
             *operator = operator_named(name.last()?)?;
         }
+
         match operator {
             Plus | Minus | Multiply | Divide | Modulo => [left, right].into_iter().for_each(narrow),
             HashArrow | HashLongArrow => {
@@ -463,23 +497,55 @@ impl Rewriter<'_> {
         None
     }
 
+    fn call(&self, call: &mut Function) -> Result<Option<Expr>> {
+        let name = last_name(&call.name);
+        let is_callers = self.environment.functions.contains_key(&name);
+
+        // `round` and `trunc` keep their literals, because the type of a rounded decimal depends on a literal.
+        if is_callers && !["round", "trunc"].contains(&&*name) {
+            arguments(call).into_iter().for_each(narrow);
+        }
+
+        // A function of the caller takes precedence over an added one of the same name, except for `generate_series`.
+        if (!is_callers || name == "generate_series")
+            && let Some(added) = rewrite_added_call(call)?
+        {
+            return Ok(Some(added));
+        }
+        rewrite_call(call)
+    }
+
+    /// Rewrites the subscripts, slices and field names that follow `root`.
+    fn accesses(&self, root: &Expr, access_chain: &mut [AccessExpr]) {
+        if self.is_catalog
+            && let [before @ .., AccessExpr::Subscript(Subscript::Index { index })] = access_chain
+        {
+            let array = if let Some(AccessExpr::Dot(column)) = before.last() { column } else { root };
+            if counts_from_zero(array) {
+                wrap(index, "_ + 1");
+            }
+        }
+
+        // The names before the first subscript of `t.a[1].b` are those of a column.
+        let is_column = matches!(root, Expr::Identifier(_));
+        for step in access_chain.iter_mut().skip_while(|step| is_column && matches!(step, AccessExpr::Dot(_)))
+        {
+            if let AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, .. }) = step {
+                lower_bound.get_or_insert_with(|| template("1", []));
+                upper_bound.get_or_insert_with(|| template(&i32::MAX.to_string(), []));
+            }
+            if let AccessExpr::Dot(Expr::Identifier(field)) = step {
+                *step = AccessExpr::Dot(string(normalized(field)));
+            }
+        }
+    }
+
+    /// Rewrites one expression, whose operands have been rewritten.
     fn rewrite(&self, expression: &mut Expr) -> Result<()> {
         let new = match expression {
             _ if is_session_value(expression) => Some(template(&format!("{expression}()"), [])),
             _ if let Some(fields) = super::row_comparisons::compare_rows(expression)? => Some(fields),
-            Expr::Function(call) => {
-                let name = last_name(&call.name);
-                // The type of a rounded decimal depends on a literal.
-                if self.environment.functions.contains_key(&name) && !["round", "trunc"].contains(&&*name) {
-                    arguments(call).into_iter().for_each(narrow);
-                }
-                let added = if self.environment.functions.contains_key(&name) && name != "generate_series" {
-                    None
-                } else {
-                    rewrite_added_call(call)?
-                };
-                if added.is_some() { added } else { rewrite_call(call)? }
-            }
+            Expr::Function(call) => self.call(call)?,
             Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
                 if let Some(escape) = escape_char.take() {
                     **pattern = template("like_escape(_, _)", [take(pattern), *escape]);
@@ -495,9 +561,9 @@ impl Rewriter<'_> {
             } if as_string(pattern).is_some() => {
                 Some(template("pg_substring(_, _)", [take(expr), take(pattern)]))
             }
-            // No decimal has the range of most such numbers.
-            Expr::Value(own)
-                if let Value::Number(text, _) = &own.value
+            // A number with a large exponent becomes a double, because no decimal has the range of most such numbers.
+            Expr::Value(number)
+                if let Value::Number(text, _) = &number.value
                     && text
                         .split_once(['e', 'E'])
                         .is_some_and(|(_, exponent)| !matches!(exponent.parse(), Ok(-15..=15))) =>
@@ -508,11 +574,11 @@ impl Rewriter<'_> {
                     &if is_exact { DataType::Numeric(ExactNumberInfo::None) } else { DataType::Float8 },
                 )?)
             }
-            Expr::Interval(own)
-                if own.leading_field.is_none()
-                    && let Some(text) = as_string(&own.value) =>
+            Expr::Interval(interval)
+                if interval.leading_field.is_none()
+                    && let Some(text) = as_string(&interval.value) =>
             {
-                *own.value = string(crate::times::interval_in_words(text));
+                *interval.value = string(crate::times::interval_in_words(text));
                 None
             }
             Expr::AtTimeZone { timestamp, time_zone } => {
@@ -522,8 +588,10 @@ impl Rewriter<'_> {
             Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, .. } => {
                 rewrite_cast(expr, data_type)?
             }
-            Expr::TypedString(own) => rewrite_cast(&mut Expr::Value(own.value.clone()), &own.data_type)?,
-            // DataFusion's ANY ignores the nulls of an array.
+            Expr::TypedString(typed) => {
+                rewrite_cast(&mut Expr::Value(typed.value.clone()), &typed.data_type)?
+            }
+            // DataFusion's ANY ignores the nulls of an array, so ANY becomes IN, or the negation of an ALL.
             Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. }
                 if !matches!(**right, Expr::Subquery(_)) =>
             {
@@ -532,7 +600,7 @@ impl Rewriter<'_> {
             }
             Expr::AnyOp { left, compare_op, right, .. } if !matches!(**right, Expr::Subquery(_)) => {
                 let opposites = [("<>", "="), ("<", ">="), ("<=", ">"), (">", "<="), (">=", "<")];
-                let found = opposites.iter().find(|(own, _)| *own == compare_op.to_string());
+                let found = opposites.iter().find(|(symbol, _)| *symbol == compare_op.to_string());
                 found.map(|(_, opposite)| {
                     template(&format!("NOT (_ {opposite} ALL (_))"), [take(left), take(right)])
                 })
@@ -560,30 +628,7 @@ impl Rewriter<'_> {
                 None
             }
             Expr::CompoundFieldAccess { root, access_chain } => {
-                if self.is_catalog
-                    && let [before @ .., AccessExpr::Subscript(Subscript::Index { index })] =
-                        &mut access_chain[..]
-                    && counts_from_zero(if let Some(AccessExpr::Dot(column)) = before.last() {
-                        column
-                    } else {
-                        root
-                    })
-                {
-                    wrap(index, "_ + 1");
-                }
-                // The names before the first subscript of `t.a[1].b` are those of a column.
-                let is_column = matches!(**root, Expr::Identifier(_));
-                for step in
-                    access_chain.iter_mut().skip_while(|step| is_column && matches!(step, AccessExpr::Dot(_)))
-                {
-                    if let AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, .. }) = step {
-                        lower_bound.get_or_insert_with(|| template("1", []));
-                        upper_bound.get_or_insert_with(|| template(&i32::MAX.to_string(), []));
-                    }
-                    if let AccessExpr::Dot(Expr::Identifier(field)) = step {
-                        *step = AccessExpr::Dot(string(normalized(field)));
-                    }
-                }
+                self.accesses(root, access_chain);
                 None
             }
             Expr::Array(array) => {
@@ -604,7 +649,7 @@ impl VisitorMut for Rewriter<'_> {
 
     fn pre_visit_expr(&mut self, expression: &mut Expr) -> Flow {
         use DataType::{BigInt, Int, Int2, Int4, Int8, Integer, SmallInt};
-        // The cast of a double would round a half to the even number.
+        // The result of EXTRACT is rounded first, because the cast of a double would round a half to the even number.
         if let Expr::Cast {
             expr,
             data_type: SmallInt(_) | Int(_) | Integer(_) | BigInt(_) | Int2(_) | Int4(_) | Int8(_),
@@ -636,6 +681,7 @@ impl VisitorMut for Rewriter<'_> {
                 mark_recursive_term(right);
             }
         }
+
         if let SetExpr::Values(values) = &mut *query.body {
             for value in values.rows.iter_mut().flat_map(|row| row.iter_mut()) {
                 let is_literal = matches!(value, Expr::Value(_));

@@ -1,15 +1,16 @@
-//! Plans `GROUP BY at, at::date` and `sum(n), sum(n::int)`. DataFusion leaves casts out of the names by which it tells expressions
-//! apart, so each gets a call around it that has its type.
+//! Plans `GROUP BY at, at::date` and `sum(n), sum(n::int)`. DataFusion leaves casts out of the names by which it tells
+//! expressions apart, so each cast is wrapped in a call that has the name of its type as an argument.
 
 use datafusion::sql::sqlparser::ast::{Expr, Query, Select, VisitMut, VisitorMut};
 
 use super::{Flow, column_name, string, take, template, visit_own};
 use crate::error::Error;
 
-/// Returns its first argument. The second is the name of a type.
+/// The function that returns its first argument. The second argument is the name of a type.
 pub(crate) const NAMED_CAST: &str = "named_cast";
 
-/// Leaves conditions on rows as they are, because scans and joins must recognize them.
+/// Wraps the casts of columns. Casts in WHERE and ON stay as they are, because scans and joins must recognize those
+/// conditions.
 #[derive(Default)]
 pub(super) struct Rewriter {
     pub(super) has_changed: bool,

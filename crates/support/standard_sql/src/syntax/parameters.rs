@@ -18,21 +18,24 @@ const ITEMS_MAX: usize = 100_000;
 /// A parameter of a statement.
 #[derive(Clone, Debug)]
 pub enum Parameter {
-    /// Its type is to be inferred.
+    /// A parameter without a value, whose type is to be inferred.
     Unknown,
-    /// The id of PostgreSQL's type, and a value in its text format.
+    /// The OID of PostgreSQL's type, and a value in that type's text format, or null.
     Typed(u32, Option<String>),
 }
 
 /// What the syntax says about the types of unknown parameters.
 #[derive(Clone, Default)]
 pub(crate) struct Hints {
+    /// The OID of the type that each parameter is cast to, by the parameter's name.
     casts: BTreeMap<String, u32>,
-    /// The arguments of ANY and ALL. They are planned as one of their elements.
+    /// The parameters that are the array of ANY or ALL. Each is planned as if it were one element of that array.
     arrays: BTreeSet<String>,
 }
 
 impl Hints {
+    /// Returns the OID of a parameter's type. A cast in the statement takes precedence over the type that DataFusion
+    /// has inferred.
     pub(crate) fn oid(&self, name: &str, mut inferred: Option<DataType>) -> Option<u32> {
         if self.arrays.contains(name) {
             inferred = Some(DataType::new_list(inferred.unwrap_or(DataType::Utf8), true));
@@ -49,25 +52,26 @@ fn oid_of_name(kind: &ast::DataType) -> Option<u32> {
         "decimal" => "numeric",
         other => other,
     };
-    let own = PG_TYPES.iter().find(|one| one.name == name || one.sql == name)?;
-    Some(if text.ends_with(']') { own.array } else { own.oid })
+    let pg_type = PG_TYPES.iter().find(|pg_type| pg_type.name == name || pg_type.sql == name)?;
+    Some(if text.ends_with(']') { pg_type.array } else { pg_type.oid })
 }
 
 fn placeholder(expression: &Expr) -> Option<String> {
     match expression {
-        Expr::Value(own) if let Value::Placeholder(name) = &own.value => Some(name.clone()),
+        Expr::Value(literal) if let Value::Placeholder(name) = &literal.value => Some(name.clone()),
         _ => None,
     }
 }
 
-/// A literal of a type. A bare NUMERIC keeps all its digits.
+/// Returns a literal of the type `kind` from its text. A NUMERIC without a precision keeps all its digits.
 pub(super) fn literal(text: &str, kind: &ast::DataType) -> Result<Expr> {
     Ok(match kind {
         ast::DataType::Array(ArrayElemTypeDef::SquareBracket(item, _)) => {
-            let items =
-                array_items(text)?.into_iter().map(|one| one.map_or(Ok(null()), |text| literal(&text, item)));
+            let items = array_items(text)?
+                .into_iter()
+                .map(|element| element.map_or(Ok(null()), |text| literal(&text, item)));
             let elem = items.collect::<Result<Vec<_>>>()?;
-            let is_typed = elem.iter().any(|one| *one != null());
+            let is_typed = elem.iter().any(|element| *element != null());
             let array = Expr::Array(ast::Array { elem, named: true });
             if is_typed { array } else { cast(array, kind.clone()) }
         }
@@ -92,10 +96,13 @@ pub(super) fn array_items(text: &str) -> Result<Vec<Option<String>>> {
         || Error::new("22P02", "malformed array literal: it must have one dimension, as in {a,\"b c\",NULL}");
     let inner =
         text.trim().strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).ok_or_else(malformed)?;
-    let (mut items, mut rest) = (Vec::new(), inner.trim());
+
+    let mut items = Vec::new();
+    let mut rest = inner.trim();
     while !rest.is_empty() {
         if let Some(quoted) = rest.strip_prefix('"') {
-            let (mut item, mut letters) = (String::new(), quoted.chars());
+            let mut item = String::new();
+            let mut letters = quoted.chars();
             loop {
                 match letters.next().ok_or_else(malformed)? {
                     '"' => break,
@@ -113,6 +120,7 @@ pub(super) fn array_items(text: &str) -> Result<Vec<Option<String>>> {
             }
             items.push(Some(item.trim().to_owned()).filter(|item| !item.eq_ignore_ascii_case("null")));
         }
+
         if !rest.is_empty() {
             rest = rest.strip_prefix(',').filter(|rest| !rest.is_empty()).ok_or_else(malformed)?.trim_start();
         }
@@ -123,6 +131,7 @@ pub(super) fn array_items(text: &str) -> Result<Vec<Option<String>>> {
     Ok(items)
 }
 
+/// Replaces each parameter that has a value by a literal, and collects hints for the others.
 pub(super) struct Binder<'a> {
     parameters: &'a [Parameter],
     bytes: usize,
@@ -134,6 +143,7 @@ impl<'a> Binder<'a> {
         Self { parameters, bytes: 0, hints: Hints::default() }
     }
 
+    /// Returns the literal for a parameter such as `$1`, or `None` if the parameter is unknown.
     fn value(&mut self, name: &str) -> Result<Option<Expr>> {
         let index = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()?.checked_sub(1));
         let (oid, text) = match index.and_then(|index| self.parameters.get(index)) {
@@ -141,12 +151,14 @@ impl<'a> Binder<'a> {
             Some(Parameter::Unknown) => return Ok(None),
             None => return Err(Error::new("42P02", format!("there is no parameter {name}"))),
         };
-        let (own, is_array) =
+
+        let (pg_type, is_array) =
             PgType::with_oid(*oid).ok_or_else(|| Error::unsupported(format!("the type of {name}")))?;
         let kind = parser()
-            .try_with_sql(&format!("{}{}", own.sql, if is_array { "[]" } else { "" }))?
+            .try_with_sql(&format!("{}{}", pg_type.sql, if is_array { "[]" } else { "" }))?
             .parse_data_type()?;
         let Some(text) = text else { return Ok(Some(cast(null(), kind))) };
+
         self.bytes += text.len();
         if self.bytes > BYTES_MAX {
             return Err(Error::too_complex(BYTES_MAX, "bytes of parameters"));

@@ -51,6 +51,8 @@ impl VisitorMut for Rewriter {
         if reusing.is_empty() || !are_named {
             return Flow::Continue(());
         }
+
+        // The inner SELECT hides the reused names, and the outer one gives all columns their names back.
         let mut outer_items = Vec::new();
         for (position, item) in select.projection.iter_mut().enumerate() {
             let SelectItem::ExprWithAlias { alias, .. } = item else { continue };
@@ -61,6 +63,7 @@ impl VisitorMut for Rewriter {
             outer_items
                 .push(SelectItem::ExprWithAlias { expr: Expr::Identifier(alias.clone()), alias: name });
         }
+
         query_template("SELECT 1 FROM (SELECT 1) AS __rows", |outer| {
             outer.projection = outer_items;
             if let TableFactor::Derived { subquery, .. } = &mut outer.from[0].relation

@@ -18,6 +18,7 @@ fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
     Expr::Nested(Box::new(Expr::BinaryOp { left: left.into(), op, right: right.into() }))
 }
 
+/// Expands a comparison of two rows to comparisons of their fields.
 fn compare(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Result<Expr> {
     use BinaryOperator::*;
     let refused = || Error::unsupported("this comparison of rows");
@@ -26,6 +27,9 @@ fn compare(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Result<Expr>
         return Err(refused());
     }
     [left, right].into_iter().try_for_each(check_copy)?;
+
+    // The condition is built from the last field backwards. For an order, a later field decides only if the earlier
+    // ones are equal.
     let whole = a.iter().zip(b).rfold(None, |later, (a, b)| {
         let field = |operator| binary(a.clone(), operator, b.clone());
         Some(match (later, operator) {
@@ -42,6 +46,7 @@ fn compare(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Result<Expr>
     whole.ok_or_else(refused)
 }
 
+/// Expands IN for a row. The list is split in halves, so that the tree of ORs stays shallow.
 fn is_among(row: &Expr, list: &[Expr]) -> Result<Expr> {
     match list.split_at(list.len() / 2) {
         ([], []) => Err(Error::unsupported("an empty list")),
@@ -50,7 +55,7 @@ fn is_among(row: &Expr, list: &[Expr]) -> Result<Expr> {
     }
 }
 
-/// Returns `None` for anything but a comparison of rows.
+/// Returns the expansion of a comparison of rows, or `None` for any other expression.
 pub(super) fn compare_rows(expression: &Expr) -> Result<Option<Expr>> {
     let is_row = |operand: &Expr| matches!(operand, Expr::Tuple(_));
     Ok(Some(match expression {
@@ -66,13 +71,15 @@ pub(super) fn compare_rows(expression: &Expr) -> Result<Option<Expr>> {
     }))
 }
 
-/// Turns `(a, b) IN (SELECT …)` into EXISTS. As a whole condition of WHERE, unknown counts as false.
+/// Turns `(a, b) IN (SELECT …)` into EXISTS. `is_condition` says that the expression is a whole condition of WHERE,
+/// where an unknown result counts as false and one EXISTS is enough.
 pub(super) fn rewrite_in_subquery(expression: &mut Expr, is_condition: bool) -> Result<()> {
     let Expr::InSubquery { expr: row, subquery, negated } = expression else { return Ok(()) };
     let Expr::Tuple(fields) = &**row else { return Ok(()) };
     if is_condition && *negated {
         return Ok(());
     }
+
     let has_wildcard =
         |select: &Select| select.projection.iter().any(|item| super::column_names::item_name(item).is_none());
     if subquery
@@ -82,6 +89,7 @@ pub(super) fn rewrite_in_subquery(expression: &mut Expr, is_condition: bool) -> 
     {
         return Err(Error::new("42601", "the subquery must have as many columns as the row"));
     }
+
     let names = Vec::from_iter((0..fields.len()).map(|index| format!("__field_{index}"))).join(", ");
     let is_equal = compare(&template(&format!("({names})"), []), &BinaryOperator::Eq, row)?;
     let exists = |condition: &str| Expr::Exists {
@@ -93,6 +101,7 @@ pub(super) fn rewrite_in_subquery(expression: &mut Expr, is_condition: bool) -> 
             }
         }),
     };
+
     *expression = if is_condition {
         exists("_")
     } else {

@@ -19,7 +19,7 @@ pub(super) enum StreamedSeries {
     None,
 }
 
-/// The function that returns the rows of another as an array.
+/// For a function that returns rows, returns the function that gives the same rows as an array.
 pub(super) fn array_function(name: &str) -> Option<&'static str> {
     Some(match &*name.replace("jsonb_", "json_") {
         "generate_series" => "pg_generate_series",
@@ -33,7 +33,7 @@ pub(super) fn array_function(name: &str) -> Option<&'static str> {
     })
 }
 
-/// `name` must be no text of a user.
+/// Builds a call. `name` is parsed, so it must not be text of a user.
 pub(super) fn call(name: &str, arguments: Vec<FunctionArg>) -> Expr {
     let mut call = template(&format!("{name}()"), []);
     if let Expr::Function(function) = &mut call
@@ -50,18 +50,21 @@ fn has_columns(value: &mut Expr) -> bool {
     found
 }
 
-/// Whether DataFusion's `generate_series` takes it. That one has no limit, because it builds no array.
+/// Whether DataFusion's `generate_series` accepts a bound. That function builds no array, so the length of its series
+/// has no limit.
 fn is_simple_bound(bound: &mut Expr) -> bool {
     let is_fraction = matches!(bound, Expr::Value(literal) if matches!(&literal.value, Value::Number(digits, _) if digits.contains('.')));
     !is_fraction && as_string(bound).is_none() && !has_columns(bound)
 }
 
-/// DataFusion's `generate_series` is computed before the session's time zone applies.
+/// Whether a series may depend on the session's time zone. DataFusion's `generate_series` is computed before that zone
+/// applies.
 fn may_use_time_zone(arguments: &mut Vec<FunctionArg>) -> bool {
     let has_step = arguments.len() > 2;
     let mut found = false;
     visit_own(arguments, |part| {
-        let is_parameter = matches!(part, Expr::Value(own) if matches!(own.value, Value::Placeholder(_)));
+        let is_parameter =
+            matches!(part, Expr::Value(literal) if matches!(literal.value, Value::Placeholder(_)));
         found |= matches!(part, Expr::Function(_) | Expr::TypedString(_))
             || as_string(part).is_some()
             || is_parameter && has_step
@@ -69,7 +72,8 @@ fn may_use_time_zone(arguments: &mut Vec<FunctionArg>) -> bool {
     found
 }
 
-/// `has_left` tells whether other tables come before it.
+/// Rewrites a function in FROM to a subquery that unnests arrays. `has_left` tells whether other tables come before
+/// the function.
 fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeries) -> Result<()> {
     let (name, mut arguments, is_numbered, alias) = match factor {
         TableFactor::UNNEST { array_exprs, with_ordinality, alias, with_offset: false, .. } => (
@@ -86,6 +90,7 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeri
         }
         _ => return Ok(()),
     };
+
     let is_correlated = positional(&mut arguments).into_iter().any(has_columns);
     let mut arrays = match array_function(&name) {
         _ if name == "unnest" => positional(&mut arguments).into_iter().map(take).collect(),
@@ -100,6 +105,7 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeri
         Some(function) => vec![call(function, arguments)],
         None => return Ok(()),
     };
+
     let mut alias = alias.take().unwrap_or_else(|| TableAlias {
         explicit: true,
         name: quoted(&name),
@@ -115,6 +121,7 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeri
             data_type: None,
         });
     }
+
     if is_numbered {
         let [array] = &arrays[..] else {
             return Err(Error::unsupported("WITH ORDINALITY for several arrays"));
@@ -123,6 +130,7 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeri
         arrays.push(template("pg_positions(_)", [array.clone()]));
         names.push(quoted("ordinality"));
     }
+
     let subquery = query_template("SELECT 1", |select| {
         let items = arrays.into_iter().zip(names);
         select.projection = items
@@ -138,6 +146,7 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeri
     Ok(())
 }
 
+/// Rewrites all functions in the FROM clause of a SELECT.
 pub(super) fn rewrite_from(select: &mut Select, series: StreamedSeries) -> Result<()> {
     for mut from in std::mem::take(&mut select.from) {
         rewrite_factor(&mut from.relation, !select.from.is_empty(), series)?;
@@ -157,10 +166,12 @@ pub(super) fn rewrite_from(select: &mut Select, series: StreamedSeries) -> Resul
     Ok(())
 }
 
-/// `a, LATERAL b JOIN c ON …` is planned as `a CROSS JOIN LATERAL b JOIN c ON …`, in which `b` is next to `a`.
+/// Whether an item of FROM is joined onto the item before it. `a, LATERAL b JOIN c ON …` is planned as `a CROSS JOIN
+/// LATERAL b JOIN c ON …`, in which `b` is next to `a`.
 fn continues_left(from: &TableWithJoins) -> bool {
     use JoinOperator::{Inner, Join, Left, LeftOuter};
+    let has_on = |operator: &JoinOperator| matches!(operator, Join(on) | Inner(on) | Left(on) | LeftOuter(on) if matches!(on, JoinConstraint::On(_)));
     matches!(from.relation, TableFactor::Derived { lateral: true, .. })
         && !from.joins.is_empty()
-        && from.joins.iter().all(|join| matches!(&join.join_operator, Join(on) | Inner(on) | Left(on) | LeftOuter(on) if matches!(on, JoinConstraint::On(_))))
+        && from.joins.iter().all(|join| has_on(&join.join_operator))
 }

@@ -51,7 +51,7 @@ impl VisitorMut for DynVisitor<'_> {
     }
 }
 
-/// Returns the visitor, with what it has collected.
+/// Walks a query, and returns the visitor with what it has collected.
 pub(super) fn walk<V: VisitorMut<Break = Error>>(query: &mut Query, mut visitor: V) -> Result<V> {
     match query.visit(&mut DynVisitor(&mut visitor)) {
         Flow::Continue(()) => Ok(visitor),

@@ -1,5 +1,5 @@
-//! A whole row as an argument: `count(t.*)` and `to_json(t)`. A row that an outer join has made up is null, which a constant column
-//! of `t` shows.
+//! A whole row as an argument: `count(t.*)` and `to_json(t)`. Where an outer join has found no row of `t`, the whole
+//! row is null. To tell that, `t` gets a constant column, which is null only in such rows.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +13,10 @@ use super::scopes::Columns;
 use super::{last_name, normalized, query_template, quoted, shown_name, string, template, visit_own};
 use crate::postgres::json_builders;
 
+/// The name of the constant column.
 const PRESENT: &str = "__present";
 
-/// Makes the calls count that column, and returns the names of their tables.
+/// Makes each `count(t.*)` count the constant column of `t`, and returns the names of those tables.
 pub(super) fn rewrite_counts(tree: &mut impl VisitMut) -> BTreeSet<String> {
     let mut tables = BTreeSet::new();
     visit_own(tree, |part| {
@@ -34,7 +35,7 @@ pub(super) fn rewrite_counts(tree: &mut impl VisitMut) -> BTreeSet<String> {
     tables
 }
 
-/// Makes each row that a function converts to JSON an object. Returns the tables that need the column.
+/// Makes each row that a function converts to JSON an object. Returns the tables that need the constant column.
 pub(super) fn rewrite_json_arguments(
     select: &mut Select,
     tables: &[(String, Columns)],
@@ -52,6 +53,7 @@ pub(super) fn rewrite_json_arguments(
             }
             _ => return None,
         };
+
         let (_, members) = tables.iter().find(|table| table.0 == name)?;
         let members = members.iter().flat_map(|(key, value)| [string(shown_name(key)), value.clone()]);
         let object =
@@ -63,6 +65,7 @@ pub(super) fn rewrite_json_arguments(
         marked.insert(name);
         Some(template("CASE WHEN _ THEN _ END", [is_present, object]))
     };
+
     visit_own(&mut select.projection, |part| {
         let Expr::Function(call) = part else { return };
         let FunctionArguments::List(list) = &mut call.args else { return };
@@ -80,7 +83,7 @@ pub(super) fn rewrite_json_arguments(
     marked
 }
 
-/// Adds the column to these tables, after `*` was expanded.
+/// Adds the constant column to these tables. This must happen after `*` was expanded, so that the column stays hidden.
 pub(super) fn mark_rows(from: &mut TableWithJoins, tables: &BTreeSet<String>) {
     for factor in from.joins.iter_mut().map(|join| &mut join.relation).chain([&mut from.relation]) {
         let name = match factor {

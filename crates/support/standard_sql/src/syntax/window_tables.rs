@@ -29,10 +29,11 @@ pub(super) struct Rewriter;
 struct Call {
     table: Expr,
     time: Expr,
-    /// That of HOP.
+    /// The slide of HOP, or `None` for TUMBLE.
     slide: Option<Expr>,
     size: Expr,
     offset: Expr,
+    /// Whether the call has Flink's form, whose result also has the column `window_time`.
     is_flinks: bool,
 }
 
@@ -43,12 +44,14 @@ fn usage() -> Error {
     )
 }
 
+/// Returns an argument as an interval. A quoted argument is cast.
 fn interval(value: Expr) -> Result<Expr> {
     check_copy(&value)?;
     Ok(if as_string(&value).is_some() { template("CAST(_ AS INTERVAL)", [value]) } else { value })
 }
 
-/// Returns a value or `None` for each of the parameters.
+/// Matches positional and named arguments with the parameters, and returns a value or `None` for each parameter.
+/// Returns `None` if an argument fits no parameter, or repeats one.
 fn by_position(given: Vec<FunctionArg>, parameters: &[&str]) -> Option<Vec<Option<Expr>>> {
     let mut values = vec![None; parameters.len()];
     for (position, argument) in given.into_iter().enumerate() {
@@ -72,6 +75,7 @@ impl Call {
         parameters.retain(|name| is_hop || *name != "slide");
         let mut values = by_position(given, &parameters).ok_or_else(usage)?.into_iter();
         let mut next = || values.next().flatten().ok_or_else(usage);
+
         let table = next()?;
         let mut time = next()?;
         let mut is_flinks = false;
@@ -82,6 +86,7 @@ impl Call {
             time = take(column);
             is_flinks = true;
         }
+
         check_copy(&time)?;
         Ok(Self {
             table,
@@ -93,6 +98,8 @@ impl Call {
         })
     }
 
+    /// Builds two nested subqueries: the inner one adds the start of each window, and the outer one computes the end
+    /// from that.
     fn into_subquery(self, alias: Option<TableAlias>) -> Result<TableFactor> {
         let (source, name) = source(self.table)?;
         let start = match self.slide {
@@ -105,18 +112,20 @@ impl Call {
             ),
         };
         let mut first_columns = vec![(START.to_owned(), start)];
-        // `*` would leave it out.
+        // A system column such as `rowtime` is selected by name, because `*` would leave it out.
         if let Some(name) =
             column_name(&self.time).filter(|name| Statement::SYSTEM_COLUMNS.contains(&&**name))
         {
             first_columns.insert(0, (name, self.time));
         }
+
         let end = template(&format!("{SHIFT}({START}, _)"), [self.size]);
         let mut last_columns = vec![(END.to_owned(), end.clone())];
         if self.is_flinks {
             let last_time = template(&format!("{SHIFT}(_, INTERVAL '-1 millisecond')"), [end]);
             last_columns.push((LAST_TIME.to_owned(), last_time));
         }
+
         let started = derived(with_columns(source, first_columns), None);
         let alias = alias.or_else(|| {
             name.map(|name| TableAlias { explicit: true, name: quoted(name), columns: Vec::new(), at: None })
