@@ -3,8 +3,8 @@
 //! ```text
 //! DataFusion's plan ──► checks, clock ──► its optimizer ──► lowering ──► sharing ──► lateness, references ──► plan (stored) ──► expression
 //! ```
-//! Invariant: a [`Plan`] has nothing of DataFusion's or Arrow's, and is never optimized again. It must give a row the same values in
-//! every later version, or that row could not be retracted.
+//! Invariant: a [`Plan`] has nothing of DataFusion's or Arrow's, and is never optimized again. A plan must give a row
+//! the same values in every later version, or that row could not be retracted.
 
 mod checks;
 mod clock;
@@ -43,7 +43,8 @@ use crate::query::logical_plan;
 use crate::session::{self, Environment, Goal};
 use crate::syntax::{Statement, shown_name};
 
-/// The first two would double the state of an aggregate, and the last would hide the conditions that the lowering looks for.
+/// The optimizer rules that do not run for a materialized view. The first two would double the state of an aggregate,
+/// and the last would hide the conditions that the lowering looks for.
 const SKIPPED_RULES: [&str; 3] = [
     crate::distinct_counts::NAME,
     "single_distinct_aggregation_to_group_by",
@@ -54,12 +55,14 @@ fn refused(construct: impl std::fmt::Display) -> Error {
     Error::new("0A000", format!("a materialized view cannot maintain {construct}: use a plain view"))
 }
 
-/// `names` replace the first names of the query.
+/// Returns the columns of a view, given its plan before and after optimization. `names` replace the first names of the
+/// query.
 fn columns(written: &LogicalPlan, optimized: &LogicalPlan, names: &[String]) -> Result<Vec<TypedColumn>> {
     let fields = optimized.schema().fields();
     if names.len() > fields.len() {
         return Err(Error::new("42601", "the view has more column names than columns"));
     }
+
     let mut taken = BTreeSet::new();
     let mut columns = Vec::new();
     for (index, field) in fields.iter().enumerate() {
@@ -96,9 +99,9 @@ pub fn describe(
 /// How late the records of a view's streams may be.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Lateness {
-    /// How far a record's time may be behind the latest.
+    /// How far a record's time may be behind the latest time, in microseconds.
     pub micros: i64,
-    /// EMIT ON WINDOW CLOSE.
+    /// Whether the view has EMIT ON WINDOW CLOSE.
     pub emits_on_close: bool,
 }
 
@@ -125,10 +128,14 @@ pub fn plan(
     let mut state = session::state(&statement, environment, Goal::Speed, RowWidth::DEFAULT)?;
     let written = logical_plan(&mut statement, environment, &state)?;
     crate::size_limits::inlined_sizes(&written)?;
+
+    // A view runs every subquery as a join, so the optimizer must not leave scalar subqueries to be computed ahead.
     state.config_mut().options_mut().optimizer.enable_physical_uncorrelated_scalar_subquery = false;
     let mut rules = crate::dependencies::optimizer_rules();
     rules.retain(|rule| !SKIPPED_RULES.contains(&rule.name()));
     let state = SessionStateBuilder::new_from_existing(state).with_optimizer_rules(rules).build();
+
+    // The checks and the markers for the clock come before the optimizer, which would replace `now()` by a constant.
     checks::check(&written)?;
     let marked = clock::mark_lower_bounds(written.clone(), environment)?;
     let analyzed = state.analyzer().execute_and_check(marked, state.config_options(), |_, _| {})?;
@@ -137,6 +144,7 @@ pub fn plan(
     if environment.notes.has(Note::UsesTimeZone) {
         environment.notes.add(Note::KeepsTimeZone);
     }
+
     let columns = columns(&written, &optimized, names)?;
     let mut plan = lowering::lower(&optimized, &clocks, lateness.map(|lateness| lateness.micros))?;
     plan.operators = sharing::share(plan.operators);
@@ -145,6 +153,8 @@ pub fn plan(
     }
     references::add(&mut plan.operators);
     plan.version = plan.needed_version();
+
+    // Compiling each expression now refuses a view that could not be evaluated later.
     for operator in &plan.operators {
         plan.evaluator(operator)?;
     }

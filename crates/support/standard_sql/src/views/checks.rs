@@ -1,4 +1,5 @@
-//! Refuses what would not give the same rows each time. This runs before the optimizer turns the session's values into constants.
+//! Refuses what would not give the same rows each time. The checks run before the optimizer turns the session's values
+//! into constants.
 
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, LogicalPlan, ScalarUDF};
@@ -6,12 +7,14 @@ use datafusion::logical_expr::{Expr, LogicalPlan, ScalarUDF};
 use super::{clock, functions, refused};
 use crate::error::Result;
 
+/// Fails unless a stored plan may call this function.
 pub(super) fn check_function(function: &ScalarUDF) -> Result<()> {
     match function.name() {
         "now" | "current_date" | "current_time" | clock::IS_RECENT | clock::COMPARISON => {
             Err(clock::other_use())
         }
-        // A user's function is volatile, and can have the name of an internal one.
+        // A user's function can have the name of an internal one. The volatility tells them apart, because a user's
+        // function is volatile.
         name => match functions::find(name) {
             Some(listed) if listed.signature().volatility == function.signature().volatility => Ok(()),
             _ => Err(refused(format_args!("the function {name}"))),
@@ -38,6 +41,7 @@ fn check_operator(plan: &LogicalPlan) -> datafusion::common::Result<TreeNodeRecu
         LogicalPlan::RecursiveQuery(_) => return Err(refused("WITH RECURSIVE").into()),
         _ => {}
     }
+
     plan.apply_expressions(|expression| {
         expression.apply(|part| {
             if let Expr::ScalarFunction(call) = part
@@ -50,7 +54,7 @@ fn check_operator(plan: &LogicalPlan) -> datafusion::common::Result<TreeNodeRecu
     })
 }
 
-/// Takes a plan as it was written. [`clock`] checks the uses of the current time.
+/// Checks a plan as it was written, before any rule has run. [`clock`] checks the uses of the current time.
 pub(super) fn check(plan: &LogicalPlan) -> Result<()> {
     plan.apply_with_subqueries(check_operator)?;
     Ok(())

@@ -22,15 +22,17 @@ use crate::time_windows::fixed_length;
 use crate::times::in_zone;
 use crate::types::UTC;
 
-/// Stands for [`Step::Recent`](super::Step::Recent), with the time and the offset as its arguments.
+/// The marker for a [`Step::Recent`](super::Step::Recent), with the time and the offset as its arguments.
 pub(super) const IS_RECENT: &str = "is_recent";
-/// Stands for a [`Clock`], with its value and its index as the arguments.
+/// The marker for a [`Clock`], with the compared value and the clock's index as its arguments.
 pub(super) const COMPARISON: &str = "is_after_clock";
 
+/// Returns the error for a use of the current time that no marker covers.
 pub(super) fn other_use() -> Error {
     refused("the current time, except in a comparison with a value of the row")
 }
 
+/// Whether an expression is itself a call that returns the current time.
 pub(super) fn is_reading(value: &Expr) -> bool {
     matches!(value, Expr::ScalarFunction(call) if matches!(call.name(), "now" | "current_date"))
 }
@@ -39,11 +41,12 @@ fn reads_clock(value: &Expr) -> bool {
     value.exists(|part| Ok(is_reading(part))).expect("the test cannot fail")
 }
 
-/// Whether it depends on the clock alone.
+/// Whether an expression depends on the clock and on no column.
 fn is_bound(value: &Expr) -> bool {
     reads_clock(value) && !value.any_column_refs() && !value.contains_outer()
 }
 
+/// Returns a call that stands for a condition. The call is never evaluated.
 fn marker(name: &str, arguments: Vec<Expr>) -> Expr {
     columnar(name, 2, |_| DataType::Boolean, |_| Err(other_use().into())).call(arguments)
 }
@@ -53,7 +56,8 @@ fn interval_micros(interval: &Expr, environment: &Environment) -> Option<i64> {
         Expr::Cast(cast) => return interval_micros(&cast.expr, environment),
         _ => interval.as_literal()?.cast_to(&DataType::Interval(IntervalUnit::MonthDayNano)).ok()?,
     };
-    // A month before the clock can move backwards.
+
+    // Months are refused, because a bound that is a month before the clock can move backwards.
     let micros = fixed_length(&value)?;
     let has_days = matches!(value, ScalarValue::IntervalMonthDayNano(Some(interval)) if interval.days != 0);
     if has_days && environment.time_zone.has_transitions() {
@@ -62,12 +66,12 @@ fn interval_micros(interval: &Expr, environment: &Environment) -> Option<i64> {
     Some(micros)
 }
 
-/// By how many microseconds an expression is ahead of the clock.
+/// Returns by how many microseconds an expression is ahead of the clock, if that distance is constant.
 fn clock_offset(bound: &Expr, environment: &Environment) -> Option<i64> {
     match bound {
         Expr::Alias(alias) => clock_offset(&alias.expr, environment),
         Expr::ScalarFunction(call) if call.name() == "now" => Some(0),
-        // A local clock can move backwards.
+        // A cast to local time counts only in UTC, because a local clock can move backwards.
         Expr::Cast(cast) if matches!(cast.field.data_type(), DataType::Timestamp(_, zone) if zone.is_some() || environment.time_zone.is_utc()) => {
             clock_offset(&cast.expr, environment)
         }
@@ -81,6 +85,7 @@ fn clock_offset(bound: &Expr, environment: &Environment) -> Option<i64> {
     }
 }
 
+/// Returns the marker for a condition such as `time > now() - interval`, or `None` for any other condition.
 fn mark_recent(condition: &Expr, environment: &Environment) -> Option<Expr> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = condition else { return None };
     let (time, bound) = match op {
@@ -91,12 +96,14 @@ fn mark_recent(condition: &Expr, environment: &Environment) -> Option<Expr> {
     if reads_clock(time) {
         return None;
     }
+
+    // The marker means "after", so a bound that includes equal times moves back by one microsecond.
     let offset = clock_offset(bound, environment)?
         .checked_sub(matches!(op, Operator::GtEq | Operator::LtEq).into())?;
     Some(marker(IS_RECENT, vec![cast((**time).clone(), in_zone(UTC)), lit(offset)]))
 }
 
-/// Returns the time and the offset of a condition on the clock.
+/// Returns the time and the offset, if a condition is the marker [`IS_RECENT`].
 pub(super) fn as_recent(condition: &Expr) -> Option<(&Expr, i64)> {
     let Expr::ScalarFunction(call) = condition else { return None };
     match (call.name(), &call.args[..]) {
@@ -105,7 +112,8 @@ pub(super) fn as_recent(condition: &Expr) -> Option<(&Expr, i64)> {
     }
 }
 
-/// Returns a constant that can be added to the clock. A comparison takes a month for 30 days, and a day for 24 hours.
+/// Returns a value as a constant that can be added to the clock. A comparison of intervals takes a month for 30 days,
+/// and a day for 24 hours, so the constant has only that fixed length.
 fn distance(value: &Expr) -> Option<Expr> {
     let constant = folded(value.clone()).ok()?;
     let ScalarValue::IntervalMonthDayNano(Some(parts)) = constant.as_literal()? else {
@@ -123,10 +131,11 @@ fn distance(value: &Expr) -> Option<Expr> {
 /// Rewrites `now() - time < distance` to `time > now() - distance`, and likewise `time - now()`.
 fn solved_for_time(difference: &Expr, operator: Operator, other: &Expr, schema: &DFSchema) -> Option<Expr> {
     let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Minus, right }) = difference else { return None };
-    // The sum of doubles would be rounded in another way.
+    // Only times are rearranged. For doubles, the rearranged sum would be rounded in another way.
     if ![left, right].iter().all(|side| side.get_type(schema).is_ok_and(|kind| kind.is_temporal())) {
         return None;
     }
+
     let [left, right] = [left, right].map(|side| (**side).clone());
     if is_bound(&left) && right.any_column_refs() {
         return Some(binary_expr(right, operator.swap()?, left - distance(other)?));
@@ -143,7 +152,7 @@ fn is_comparison(operator: Operator) -> bool {
     matches!(operator, Eq | NotEq | Lt | LtEq | Gt | GtEq)
 }
 
-/// Makes a condition on the clock one or two comparisons that have it on one side.
+/// Rewrites a condition on the clock to one or two comparisons that have the clock on only one side.
 fn normalized(condition: &Expr, schema: &DFSchema) -> Option<Expr> {
     match condition {
         Expr::Between(Between { expr, negated, low, high }) if reads_clock(condition) => {
@@ -161,11 +170,13 @@ fn normalized(condition: &Expr, schema: &DFSchema) -> Option<Expr> {
     }
 }
 
-/// Takes a plan as it was written, and marks the lower bounds in WHERE, whose rows need not be kept after they have passed.
+/// Marks the lower bounds on times in WHERE, in a plan as it was written. A row that has fallen below such a bound
+/// need not be kept.
 pub(super) fn mark_lower_bounds(plan: LogicalPlan, environment: &Environment) -> Result<LogicalPlan> {
     let plan = rewrite_expressions(plan, &|part, schema| {
         Ok(normalized(&part, schema).map_or_else(|| Transformed::no(part), Transformed::yes))
     })?;
+
     let marked = plan.transform_up_with_subqueries(|mut plan| {
         if let LogicalPlan::Filter(filter) = &mut plan {
             let conditions = split_conjunction(&filter.predicate).into_iter();
@@ -182,7 +193,8 @@ fn has_months(step: &Expression) -> bool {
     step.as_literal().is_none_or(|(_, value)| interval_parts(&value).is_some_and(|[months, ..]| months != 0))
 }
 
-/// Whether a later clock never gives a lesser bound. A month before the clock can move backwards, and so can a local time.
+/// Whether a later clock never gives a lesser bound. A bound that is a month before the clock can move backwards, and
+/// so can a local time.
 fn only_rises(bound: &Expression) -> bool {
     let (term, operands) = bound.split();
     match (term, &operands[..]) {
@@ -196,7 +208,7 @@ fn only_rises(bound: &Expression) -> bool {
     }
 }
 
-/// Makes the clock the only column of a bound.
+/// Converts a bound to a stored expression whose only column is the clock.
 fn lowered(bound: &Expr) -> Result<Expression> {
     const NAME: &str = "clock";
     let schema = DFSchema::try_from(Schema::new(vec![Field::new(NAME, in_zone(UTC), true)]))?;
@@ -210,6 +222,8 @@ fn lowered(bound: &Expr) -> Result<Expression> {
     Expression::of(&ExprSimplifier::new(context).simplify(of_column.data()?)?, &schema)
 }
 
+/// Rewrites a comparison of a value with the clock to [`COMPARISON`] markers, and adds what those stand for to
+/// `clocks`.
 fn mark_comparison(condition: &Expr, clocks: &mut Vec<Clock>) -> Result<Option<Expr>> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = condition else { return Ok(None) };
     let (value, operator, bound) = match op.swap() {
@@ -219,6 +233,7 @@ fn mark_comparison(condition: &Expr, clocks: &mut Vec<Clock>) -> Result<Option<E
         }
         _ => return Ok(None),
     };
+
     let bound = lowered(bound)?;
     let mut is_after = |includes_equal: bool| {
         let clock = Clock { column: 0, bound: bound.clone(), includes_equal, only_rises: only_rises(&bound) };
@@ -228,6 +243,7 @@ fn mark_comparison(condition: &Expr, clocks: &mut Vec<Clock>) -> Result<Option<E
         });
         marker(COMPARISON, vec![(**value).clone(), lit(index as i64)])
     };
+
     Ok(Some(match operator {
         Operator::Gt => is_after(false),
         Operator::GtEq => is_after(true),
@@ -238,13 +254,16 @@ fn mark_comparison(condition: &Expr, clocks: &mut Vec<Clock>) -> Result<Option<E
     }))
 }
 
-/// Takes an analyzed plan, in which both sides of a comparison have one type. Returns it with what its markers stand for.
+/// Marks all comparisons with the clock, and returns the plan with what its markers stand for. The plan must be
+/// analyzed, so that both sides of a comparison have one type.
 pub(super) fn mark_comparisons(plan: LogicalPlan) -> Result<(LogicalPlan, Vec<Clock>)> {
     let clocks = RefCell::new(Vec::new());
     let marked = rewrite_expressions(plan, &|part, _| {
         let marker = mark_comparison(&part, &mut clocks.borrow_mut())?;
         Ok(marker.map_or_else(|| Transformed::no(part), Transformed::yes))
     })?;
+
+    // Any use of the clock that is left cannot be maintained.
     marked.apply_with_subqueries(|plan| {
         plan.apply_expressions(|value| {
             if reads_clock(value) { Err(other_use().into()) } else { Ok(TreeNodeRecursion::Continue) }

@@ -22,6 +22,7 @@ use super::{Type, functions, json, refused};
 use crate::error::{Error, Result};
 use crate::values::{self, Times};
 
+/// The stored name of each binary operator.
 #[rustfmt::skip]
 const OPERATORS: [(&str, Operator); 25] = [
     ("=", Operator::Eq), ("<>", Operator::NotEq), ("<", Operator::Lt), ("<=", Operator::LtEq), (">", Operator::Gt),
@@ -34,14 +35,15 @@ const OPERATORS: [(&str, Operator); 25] = [
     ("||", Operator::StringConcat),
 ];
 
-/// Terms in postfix order, each with the number of its operands. A tree could be deeper than a JSON parser allows.
+/// An expression, as its terms in postfix order, each with the number of its operands. A tree could be deeper than a
+/// JSON parser allows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Expression(Vec<(Term, usize)>);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Term {
     Column(usize),
-    /// With its JSON.
+    /// A value of this type, as JSON text.
     Literal(Type, String),
     Binary(String),
     Function(String),
@@ -74,7 +76,7 @@ fn is_negated(expression: &Expr) -> bool {
 }
 
 impl Term {
-    /// Leaves out the NOT of [`is_negated`].
+    /// Converts the outermost part of an expression. If that [`is_negated`], the caller must add the NOT.
     fn of(expression: &Expr, schema: &DFSchema) -> Result<Self> {
         Ok(match expression {
             Expr::Column(column) => Self::Column(schema.index_of_column(column)?),
@@ -117,6 +119,8 @@ impl Term {
         })
     }
 
+    /// Builds DataFusion's expression for this term. Returns `None` if an operand is missing, or if this version does
+    /// not know the term.
     fn build(&self, operands: Vec<Expr>) -> Option<Expr> {
         let mut operands = operands.into_iter();
         let mut next = || operands.next();
@@ -162,7 +166,7 @@ impl Expression {
         if let [(Term::Column(index), _)] = self.0[..] { Some(index) } else { None }
     }
 
-    /// Returns the column of `input` that it copies without changing its type.
+    /// Returns the column of `input` that the expression copies, if the column already has the type `result`.
     pub(super) fn copied_column(&self, input: &[Type], result: &Type) -> Option<usize> {
         self.as_column().filter(|index| input[*index] == *result)
     }
@@ -201,6 +205,7 @@ impl Expression {
         }
     }
 
+    /// Returns the expression with `value_of` each column in the place of that column.
     pub(super) fn map_columns(&self, mut value_of: impl FnMut(usize) -> Self) -> Self {
         let mut terms = Vec::new();
         for (term, operands) in &self.0 {
@@ -217,12 +222,12 @@ impl Expression {
         self
     }
 
-    /// The number of its terms.
+    /// Returns the number of terms.
     pub(super) fn size(&self) -> usize {
         self.0.len()
     }
 
-    /// The part whose last term is at this index.
+    /// Returns the subexpression whose outermost term is at the index `last`.
     fn part_ending_at(&self, last: usize) -> Self {
         let mut first = last;
         let mut missing = self.0[last].1;
@@ -233,7 +238,7 @@ impl Expression {
         Self(self.0[first..=last].to_vec())
     }
 
-    /// Returns its outermost term, and the operands of that.
+    /// Returns the outermost term, and the operands of that term.
     pub(super) fn split(&self) -> (&Term, Vec<Self>) {
         let mut end = self.0.len() - 1;
         let (term, count) = &self.0[end];
@@ -247,14 +252,14 @@ impl Expression {
         (term, operands)
     }
 
-    /// Returns a call of this function that contains no other.
+    /// Returns a call of this function that contains no other call of it.
     pub(super) fn find_call(&self, function: &str) -> Option<Self> {
         let last =
             self.0.iter().position(|(term, _)| matches!(term, Term::Function(name) if name == function))?;
         Some(self.part_ending_at(last))
     }
 
-    /// Puts a column in the place of each copy of a part, which must be no column.
+    /// Puts a column in the place of each copy of `part`, which must not be a column itself.
     pub(super) fn replace(&mut self, part: &Self, column: usize) {
         assert!(part.as_column().is_none(), "a column would replace itself");
         while let Some(first) = self.0.windows(part.size()).position(|terms| terms == part.0) {
@@ -267,13 +272,13 @@ impl Expression {
         Some((kind, json::read(text, kind)?))
     }
 
-    /// Its type over rows of the types `input`.
+    /// Returns the type of the expression over rows of the types `input`.
     pub(super) fn result_type(&self, input: &[Type]) -> Result<Type> {
         let names = DFSchema::try_from(schema_of(&self.columns().collect(), input))?;
         Type::of(&self.build()?.get_type(&names)?)
     }
 
-    /// The columns that it reads.
+    /// Returns the columns that the expression reads.
     pub fn columns(&self) -> impl Iterator<Item = usize> {
         self.0.iter().filter_map(|(term, _)| if let Term::Column(index) = term { Some(*index) } else { None })
     }
@@ -291,14 +296,19 @@ impl Expression {
     }
 }
 
-/// A column's name is its index.
+/// Returns the schema of some columns of the input. A column's name is its index.
 fn schema_of(columns: &BTreeSet<usize>, input: &[Type]) -> Schema {
     let field = |index: &usize| Field::new(index.to_string(), input[*index].arrow(), true);
     Schema::new(columns.iter().map(field).collect::<Fields>())
 }
 
+/// How one value of a result row is obtained.
 enum Output {
-    Copied { index: usize, is_last_use: bool },
+    /// A column of the input. At its last use, the value can be moved instead of cloned.
+    Copied {
+        index: usize,
+        is_last_use: bool,
+    },
     Computed(Arc<dyn PhysicalExpr>, Type),
 }
 
@@ -323,9 +333,11 @@ impl Evaluator {
         let used: BTreeSet<usize> = computed.flat_map(|(expression, _)| expression.columns()).collect();
         let schema = Arc::new(schema_of(&used, input));
         let names = DFSchema::try_from(schema.clone())?;
+
         let mut options = ConfigOptions::default();
         options.execution.time_zone = Some(crate::types::utc_setting());
         let properties = ExecutionProps { config_options: Some(Arc::new(options)), ..ExecutionProps::new() };
+
         let mut outputs = Vec::new();
         for (expression, kind) in expressions.iter().zip(results) {
             outputs.push(match expression.copied_column(input, kind) {
@@ -336,6 +348,7 @@ impl Evaluator {
                 ),
             });
         }
+
         let mut copied = BTreeSet::new();
         for output in outputs.iter_mut().rev() {
             if let Output::Copied { index, is_last_use } = output {
@@ -357,20 +370,21 @@ impl Evaluator {
         match self.evaluate_all(rows) {
             Ok(results) => results.into_iter().map(Ok).collect(),
             Err(error) if rows.len() == 1 => vec![Err(error)],
-            // One row fails its whole batch.
+            // One failing row fails its whole batch, so the batch is halved until those rows are found.
             Err(_) => rows.chunks(rows.len().div_ceil(2)).flat_map(|half| self.evaluate(half)).collect(),
         }
     }
 
-    /// Replaces each row with its values. That allocates less than [`Self::evaluate`].
+    /// Replaces each row with its values. This allocates less than [`Self::evaluate`].
     ///
     /// # Errors
-    /// The error of any row. Then none has changed.
+    /// The error of any row. In that case no row has changed.
     pub fn replace<'a>(&self, rows: impl Iterator<Item = &'a mut Vec<Value>>) -> Result<()> {
         let rows = Vec::from_iter(rows);
         let computed = self.computed_columns(&Vec::from_iter(rows.iter().map(|row| &row[..])))?;
         let mut computed = Vec::from_iter(computed.into_iter().map(Vec::into_iter));
         let width = self.outputs.len();
+
         // Each result gets the allocation of the row before it, unless that is too small or much larger.
         let mut result = Vec::new();
         for row in rows {
@@ -391,7 +405,7 @@ impl Evaluator {
         Ok(())
     }
 
-    /// Returns for each row whether its only expression is true.
+    /// Returns, for each row, whether the evaluator's only expression is true.
     ///
     /// # Errors
     /// The error of any row.
@@ -424,11 +438,13 @@ impl Evaluator {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
+
         let arrays =
             self.used.iter().map(|(index, kind)| kind.array(rows.iter().map(|row| &row[*index]).collect()));
         let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
         let batch =
             RecordBatch::try_new_with_options(self.schema.clone(), arrays.collect::<Result<_>>()?, &options)?;
+
         let mut columns = Vec::new();
         for output in &self.outputs {
             let Output::Computed(expression, kind) = output else { continue };
@@ -440,7 +456,8 @@ impl Evaluator {
     }
 }
 
-/// Arithmetic can leave a decimal with more digits than its type has, which could not be read back.
+/// Fails if a decimal has more digits than its type allows. Arithmetic can produce such a value, which could not be
+/// read back.
 fn check_digits(array: &dyn datafusion::arrow::array::Array) -> Result<()> {
     use datafusion::arrow::array::AsArray;
     use datafusion::arrow::datatypes::{Decimal128Type, Decimal256Type};

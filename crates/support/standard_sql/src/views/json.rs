@@ -56,6 +56,7 @@ pub fn read_object(text: &[u8], columns: &[TypedColumn]) -> Option<Vec<Value>> {
     columns.iter().map(value).collect()
 }
 
+/// Writes a date, time or timestamp in ISO 8601. Returns `None` for a value beyond the calendar's range.
 fn time_text(kind: &Type, number: i64) -> Option<String> {
     let time = |micros| Some(DateTime::from_timestamp_micros(micros)?.naive_utc());
     match kind {
@@ -69,6 +70,7 @@ fn time_text(kind: &Type, number: i64) -> Option<String> {
     }
 }
 
+/// Appends a value as JSON.
 pub(crate) fn write(out: &mut String, kind: &Type, value: &Value) {
     match (kind, value) {
         (Type::Date | Type::Time(_) | Type::Timestamp(..), _) if let Some(number) = value.as_i64() => {
@@ -87,7 +89,7 @@ pub(crate) fn write(out: &mut String, kind: &Type, value: &Value) {
         (Type::Array(kind), Value::Array(items)) => {
             write_list(out, ['[', ']'], items.iter(), |out, item| write(out, kind, item))
         }
-        // As text, so that its null differs from SQL's.
+        // A JSON document is written as a string, so that its null differs from SQL's.
         (_, Value::Struct(parts)) if kind.is_document() => write(out, &Type::Text, &parts[0]),
         (Type::Struct(fields), Value::Struct(parts)) => {
             write_list(out, ['{', '}'], fields.iter().zip(parts.iter()), |out, ((name, kind), part)| {
@@ -118,10 +120,11 @@ fn read_interval(text: &str) -> Option<Value> {
     Some(crate::values::interval(months.parse().ok()?, days.parse().ok()?, micros))
 }
 
-/// Returns the value of some JSON, or `None` if it does not have this type.
+/// Reads a value from JSON text. Returns `None` if the text does not have the type `kind`.
 pub fn read(raw: &str, kind: &Type) -> Option<Value> {
     let text = raw.trim_matches('"');
     let epoch = DateTime::UNIX_EPOCH.naive_utc();
+
     Some(match kind {
         _ if raw == "null" => Value::Null,
         Type::Date if let Ok(days) = raw.parse() => Value::Date(days),

@@ -9,7 +9,7 @@ use super::time_bounds::{Adjustment, Rounding, comparisons, derive};
 use super::{Expiry, Expression, Join, JoinKind, Operator, Plan, Step, Type};
 use crate::error::{Error, Result};
 
-/// The terms that the search may visit. Each join doubles the paths below it.
+/// The most terms that the search may visit. Each join doubles the paths below it.
 const WORK_MAX: usize = 200_000;
 
 /// The index of an operator.
@@ -18,9 +18,9 @@ type Id = usize;
 /// A lower bound on a time in all later changes of an operator.
 #[derive(Default)]
 struct Bound {
-    /// See [`Expiry`]. Rows that never change add none.
+    /// How the bound follows from the watermark: see [`Expiry`]. An input whose rows never change adds no list.
     adjustments: Vec<Vec<Adjustment>>,
-    /// The event times that it relies on, by their scans.
+    /// The event times that the bound relies on, by their scans.
     times: BTreeMap<Id, Expression>,
     rounding: Rounding,
 }
@@ -31,7 +31,7 @@ impl Bound {
         self
     }
 
-    /// Returns the lesser of two, unless they take different times from one scan.
+    /// Returns the lesser of two bounds, or `None` if they take different event times from one scan.
     fn least(mut self, other: Self) -> Option<Self> {
         for (scan, time) in other.times {
             if *self.times.entry(scan).or_insert_with(|| time.clone()) != time {
@@ -65,12 +65,14 @@ struct Candidate {
     is_in_band: bool,
 }
 
+/// The search for bounds over the operators of one plan.
 struct Search<'a> {
     operators: &'a [Operator],
     /// Whether each operator reads no topic and no clock.
     is_constant: Vec<bool>,
     /// The event times that have been chosen, by their scans.
     times: BTreeMap<Id, Expression>,
+    /// The terms that have been visited, which [`WORK_MAX`] limits.
     work: usize,
 }
 
@@ -98,13 +100,15 @@ impl<'a> Search<'a> {
         &self.operators[self.operators[id].inputs[side]].types
     }
 
+    /// Returns the links between the timestamps of a join's sides, from its keys and its condition.
     fn links(&self, id: Id, join: &Join) -> Vec<Link> {
         let mut links = Vec::new();
-        // A row without a time could never be forgotten.
+        // Keys give no link if nulls match, because a row without a time could never be forgotten.
         for (&left, &right) in join.keys[0].iter().zip(&join.keys[1]).filter(|_| !join.matches_nulls) {
             links.push(Link { side: 0, column: left, partner: right, distance: 0 });
             links.push(Link { side: 1, column: right, partner: left, distance: 0 });
         }
+
         let right_start = self.input_types(id, 0).len();
         let types = [self.input_types(id, 0), self.input_types(id, 1)].concat();
         for comparison in join.condition.iter().flat_map(|condition| comparisons(condition, &types)) {
@@ -119,11 +123,12 @@ impl<'a> Search<'a> {
                 _ => None,
             });
         }
+
         links.retain(|link| matches!(self.input_types(id, link.side)[link.column], Type::Timestamp(..)));
         links
     }
 
-    /// Takes an expression over the output of an operator.
+    /// Returns the bound on `time`, which is an expression over the output of the operator `id`.
     fn bound(&mut self, id: Id, time: &Expression) -> Option<Bound> {
         self.work += time.size();
         if self.work > WORK_MAX {
@@ -132,12 +137,14 @@ impl<'a> Search<'a> {
         if self.is_constant[id] {
             return Some(Bound::default());
         }
+
         let derivation = derive(time, &self.operators[id].types);
         let mut bound = self.bound_of_base(id, derivation.base)?.adjusted(&derivation.adjustments);
         bound.rounding = bound.rounding.max(derivation.rounding);
         Some(bound)
     }
 
+    /// Like [`Self::bound`], for a time from which [`derive()`] has removed all shifts and roundings.
     fn bound_of_base(&mut self, id: Id, time: Expression) -> Option<Bound> {
         let operator = &self.operators[id];
         let reads_only = |columns: &[usize]| time.columns().all(|column| columns.contains(&column));
@@ -156,7 +163,7 @@ impl<'a> Search<'a> {
                 let value_of = |column: usize| {
                     let value = expressions[column].clone();
                     let kind = &operator.types[column];
-                    let is_converted = !value.result_type(input_types).is_ok_and(|own| own == *kind);
+                    let is_converted = !value.result_type(input_types).is_ok_and(|found| found == *kind);
                     if is_converted { value.cast_to(kind.clone()) } else { value }
                 };
                 self.bound(operator.inputs[0], &time.map_columns(value_of))
@@ -179,10 +186,12 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Returns the bound on a time in the output of a join. The time must come from one side.
     fn bound_above_join(&mut self, id: Id, join: &Join, time: Expression) -> Option<Bound> {
         let right_start = self.input_types(id, 0).len();
         let side = usize::from(time.columns().next()? >= right_start);
-        // The times of a side that an outer join can make up can be null.
+
+        // A time from the optional side of an outer join can be null, and so has no bound.
         let has_own_times = match join.kind {
             JoinKind::Inner => true,
             JoinKind::Right => side == 1,
@@ -192,6 +201,7 @@ impl<'a> Search<'a> {
         if !has_own_times || time.columns().any(|column| usize::from(column >= right_start) != side) {
             return None;
         }
+
         let time = time.map_columns(|column| Expression::column(column - side * right_start));
         let inputs = &self.operators[id].inputs;
         if self.is_constant[inputs[1 - side]] {
@@ -200,18 +210,20 @@ impl<'a> Search<'a> {
         self.bound_of_pairs(id, join, side, time.as_column()?)
     }
 
-    /// The bound on a column of one side of a join, in the rows that change or that a change of the other side is paired with.
+    /// Returns the bound on a column of one side of a join. The bound covers that side's own changes, and the rows
+    /// that a change of the other side is paired with.
     fn bound_of_pairs(&mut self, id: Id, join: &Join, side: usize, column: usize) -> Option<Bound> {
         let inputs = &self.operators[id].inputs;
         let mut links =
             self.links(id, join).into_iter().filter(|link| link.side == side && link.column == column);
         links.find_map(|link| {
-            let own = self.bound(inputs[side], &Expression::column(column))?;
+            let of_changes = self.bound(inputs[side], &Expression::column(column))?;
             let of_partners = self.bound(inputs[1 - side], &Expression::column(link.partner))?;
-            own.least(of_partners.adjusted(&[Adjustment::Shift(link.distance)]))
+            of_changes.least(of_partners.adjusted(&[Adjustment::Shift(link.distance)]))
         })
     }
 
+    /// Returns all timestamps by which an operator groups its rows, or by which a join links its sides.
     fn candidates(&self) -> Vec<Candidate> {
         let mut candidates = Vec::new();
         for (id, operator) in self.operators.iter().enumerate() {
@@ -219,6 +231,7 @@ impl<'a> Search<'a> {
             let times =
                 groups.filter(|column| matches!(self.input_types(id, 0)[*column], Type::Timestamp(..)));
             candidates.extend(times.map(|column| Candidate { id, side: 0, column, is_in_band: false }));
+
             let Step::Join(join) = &operator.step else { continue };
             let links = self.links(id, join);
             candidates.extend(links.iter().map(|link| {
@@ -245,7 +258,8 @@ impl<'a> Search<'a> {
         bound.filter(|bound| !bound.times.is_empty())
     }
 
-    /// A stream has one event time. That of a window comes first, then one that is rounded, and then that of a join.
+    /// Chooses the one event time of each stream. The time of a window is preferred, then one that a function rounds,
+    /// and then one that a join limits in both directions.
     fn choose_times(&mut self, candidates: &[Candidate]) {
         for rounding in [Rounding::Window, Rounding::Function, Rounding::None] {
             for candidate in candidates {
@@ -259,27 +273,33 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Turns a bound into an expiry, if the bound relies only on chosen event times.
     fn as_expiry(&self, column: usize, bound: Bound) -> Option<Expiry> {
         let is_chosen =
             !bound.times.is_empty() && bound.times.keys().all(|scan| self.times.contains_key(scan));
         is_chosen.then_some(Expiry { column, adjustments: bound.adjustments })
     }
 
-    /// Returns the last operator whose rows become final, below projections and filters, and when they do.
+    /// Returns the last operator whose rows become final, and when they do. Only projections and filters may lie above
+    /// that operator.
     fn final_rows(&mut self) -> Option<(Id, Expiry)> {
         let mut id = self.operators.len() - 1;
         loop {
             let operator = &self.operators[id];
-            // A null would never become final, so the time of a window is preferred.
+            // A row whose time is null would never become final, so the time of a window is preferred.
             let mut best: Option<(Rounding, Expiry)> = None;
             for (column, kind) in operator.types.iter().enumerate() {
                 if matches!(kind, Type::Timestamp(..))
                     && let Some(bound) = self.bound(id, &Expression::column(column))
                     && best.as_ref().is_none_or(|(rounding, _)| *rounding < bound.rounding)
                 {
-                    best = Some(bound.rounding).zip(self.as_expiry(column, bound)).or(best);
+                    let rounding = bound.rounding;
+                    if let Some(expiry) = self.as_expiry(column, bound) {
+                        best = Some((rounding, expiry));
+                    }
                 }
             }
+
             match (best, &operator.step) {
                 (Some((_, expiry)), _) => return Some((id, expiry)),
                 (None, Step::Project(_) | Step::Filter(_)) => id = operator.inputs[0],
@@ -289,7 +309,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Puts an operator between another and all its readers.
+/// Puts a new operator between the operator `id` and all its readers, and returns the new operator's index.
 fn insert_after(operators: &mut Vec<Operator>, id: Id, step: Step) -> Id {
     for input in operators.iter_mut().flat_map(|operator| &mut operator.inputs) {
         *input += usize::from(*input >= id);
@@ -313,7 +333,8 @@ fn never_final() -> Error {
     )
 }
 
-/// Adds the watermark and the expiries to a plan that scans each input once. With `emits_on_close`, it publishes only final rows.
+/// Adds the watermarks and the expiries to a plan that scans each input once. With `emits_on_close`, the plan then
+/// publishes only final rows.
 pub(super) fn apply(plan: &mut Plan, emits_on_close: bool) -> Result<()> {
     let mut search = Search::new(&plan.operators);
     let candidates = search.candidates();
@@ -321,14 +342,18 @@ pub(super) fn apply(plan: &mut Plan, emits_on_close: bool) -> Result<()> {
     if search.times.is_empty() {
         return Err(without_effect());
     }
+
     let mut expiries = Vec::new();
     for candidate in &candidates {
-        let bound = search.bound_of_candidate(candidate);
-        expiries
-            .extend(bound.and_then(|bound| search.as_expiry(candidate.column, bound)).zip(Some(candidate)));
+        if let Some(bound) = search.bound_of_candidate(candidate)
+            && let Some(expiry) = search.as_expiry(candidate.column, bound)
+        {
+            expiries.push((expiry, candidate));
+        }
     }
-    let holds = emits_on_close && !plan.only_appends();
-    let held = holds.then(|| search.final_rows().ok_or_else(never_final)).transpose()?;
+
+    let must_hold = emits_on_close && !plan.only_appends();
+    let held = if must_hold { Some(search.final_rows().ok_or_else(never_final)?) } else { None };
     if search.work > WORK_MAX {
         return Err(Error::too_complex(WORK_MAX, "terms in the times of its windows and joins"));
     }
@@ -340,10 +365,14 @@ pub(super) fn apply(plan: &mut Plan, emits_on_close: bool) -> Result<()> {
         operator.expiries.resize(operator.inputs.len(), None);
         operator.expiries[candidate.side].get_or_insert(expiry);
     }
+
+    // An insertion shifts the indexes of all later operators, so operators are inserted from the last to the first.
     if let Some((id, expiry)) = held {
         let hold = insert_after(operators, id, Step::Hold);
         operators[hold].expiries = vec![Some(expiry)];
-        operators[hold..].iter_mut().for_each(|above| above.only_appends = true);
+        for above in &mut operators[hold..] {
+            above.only_appends = true;
+        }
     }
     for (scan, time) in times.into_iter().rev() {
         insert_after(operators, scan, Step::Watermark(time));

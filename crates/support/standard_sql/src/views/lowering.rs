@@ -26,7 +26,7 @@ type Id = usize;
 
 struct Lowering<'a> {
     operators: Vec<Operator>,
-    /// Those of each operator.
+    /// The properties of each operator.
     properties: Vec<Properties>,
     /// What the markers of comparisons with the clock stand for.
     clocks: &'a [Clock],
@@ -34,7 +34,7 @@ struct Lowering<'a> {
     has_lateness: bool,
 }
 
-/// Returns a tree.
+/// Returns the stored plan for an optimized plan. The operators form a tree, in which no part is shared yet.
 pub(super) fn lower(plan: &LogicalPlan, clocks: &[Clock], lateness_micros: Option<i64>) -> Result<Plan> {
     let has_lateness = lateness_micros.is_some();
     let mut lowering = Lowering { operators: Vec::new(), properties: Vec::new(), clocks, has_lateness };
@@ -43,6 +43,7 @@ pub(super) fn lower(plan: &LogicalPlan, clocks: &[Clock], lateness_micros: Optio
     if root >= OPERATORS_MAX {
         return Err(Error::too_complex(OPERATORS_MAX, "operators"));
     }
+
     lowering.operators.iter_mut().try_for_each(ranks::settle_limit)?;
     Ok(Plan {
         version: Plan::VERSION,
@@ -86,7 +87,8 @@ fn without_alias(expression: &Expr) -> &Expr {
     if let Expr::Alias(alias) = expression { without_alias(&alias.expr) } else { expression }
 }
 
-/// A projection converts each value to the type of its column anyway. Without the cast, a key stays a key.
+/// Removes a cast between integer types. A projection converts each value to the type of its column anyway, and
+/// without the cast, a key stays a key.
 fn without_integer_cast<'a>(value: &'a Expr, schema: &DFSchema) -> &'a Expr {
     match without_alias(value) {
         Expr::Cast(cast)
@@ -114,6 +116,7 @@ impl Lowering<'_> {
         id
     }
 
+    /// Derives the properties of an operator from those of its inputs.
     fn derive(&mut self, id: Id) {
         let operator = &mut self.operators[id];
         let inputs: Vec<_> = operator.inputs.iter().map(|input| &self.properties[*input]).collect();
@@ -129,6 +132,7 @@ impl Lowering<'_> {
         self.operators[id].types.len()
     }
 
+    /// Adds a projection, unless it would return its input unchanged.
     fn add_projection(&mut self, input: Id, expressions: Vec<Expression>, types: Vec<Type>) -> Id {
         let keeps_columns = expressions.iter().map(Expression::as_column).eq((0..types.len()).map(Some));
         if keeps_columns && types == self.operators[input].types {
@@ -137,7 +141,7 @@ impl Lowering<'_> {
         self.add(Step::Project(expressions), vec![input], types)
     }
 
-    /// Appends one column.
+    /// Appends one column with this value. If the value is a comparison with the clock, a [`Step::Clock`] computes it.
     fn append(&mut self, input: Id, value: &Expression) -> Result<Id> {
         let mut types = self.types(input);
         let width = types.len();
@@ -146,6 +150,9 @@ impl Lowering<'_> {
             let expressions = (0..width).map(Expression::column).chain([value.clone()]).collect();
             return Ok(self.add(Step::Project(expressions), vec![input], types));
         }
+
+        // The clock's operator compares a column, so a computed value is appended first, and left out again
+        // afterwards.
         let (_, operands) = value.split();
         let index = operands[1].as_literal().and_then(|(_, index)| usize::try_from(index.as_i64()?).ok());
         let clock = index.and_then(|index| self.clocks.get(index)).ok_or_else(clock::other_use)?.clone();
@@ -158,7 +165,8 @@ impl Lowering<'_> {
         Ok(self.select(compared, (0..width).chain([self.width(input)])))
     }
 
-    /// Appends the comparisons with the clock that some expressions have, and makes them read those columns.
+    /// Appends a column for each comparison with the clock in some expressions, and makes the expressions read those
+    /// columns.
     fn append_clocks(&mut self, mut input: Id, expressions: &mut [Expression]) -> Result<Id> {
         while let Some(comparison) = expressions.iter().find_map(|value| value.find_call(clock::COMPARISON)) {
             let column = self.width(input);
@@ -179,6 +187,7 @@ impl Lowering<'_> {
         Ok(self.add_projection(input, lowered, types))
     }
 
+    /// Keeps only these columns, in this order.
     fn select(&mut self, input: Id, columns: impl Iterator<Item = usize>) -> Id {
         let (expressions, types) = columns
             .map(|column| (Expression::column(column), self.operators[input].types[column].clone()))
@@ -186,6 +195,7 @@ impl Lowering<'_> {
         self.add_projection(input, expressions, types)
     }
 
+    /// Converts all columns to the types of `schema`.
     fn cast(&mut self, input: Id, schema: &DFSchema) -> Result<Id> {
         assert_eq!(self.width(input), schema.fields().len(), "an operator keeps the columns of its plan");
         Ok(self.add_projection(
@@ -195,7 +205,7 @@ impl Lowering<'_> {
         ))
     }
 
-    /// Appends those values that are not columns yet. Returns the column of each.
+    /// Appends those values that are not columns yet. Returns the new operator, and the column of each value.
     fn extend(&mut self, input: Id, values: Vec<&Expr>, schema: &DFSchema) -> Result<(Id, Vec<usize>)> {
         let mut types = self.types(input);
         let mut expressions: Vec<_> = (0..types.len()).map(Expression::column).collect();
@@ -213,6 +223,7 @@ impl Lowering<'_> {
         Ok((self.add_projection(input, expressions, types), columns))
     }
 
+    /// Lowers a plan, and returns the operator that has its columns and their types.
     fn lower(&mut self, plan: &LogicalPlan) -> Result<Id> {
         let inputs = plan.inputs().into_iter().map(|input| self.lower(input)).collect::<Result<Vec<_>>>()?;
         let schema = plan.schema();
@@ -254,6 +265,7 @@ impl Lowering<'_> {
         let (input, changes) = table.input();
         let columns: Vec<String> =
             scan.projected_schema.fields().iter().map(|field| field.name().clone()).collect();
+
         let mut properties = Properties { width: columns.len(), ..Properties::default() };
         match changes {
             Changes::Appends => properties.only_appends = true,
@@ -265,6 +277,7 @@ impl Lowering<'_> {
                     .extend(key.and_then(|key| key.into_iter().map(position).collect::<Option<Vec<_>>>()));
             }
         }
+
         let types = types_of(&scan.projected_schema)?;
         self.operators.push(Operator::new(
             Step::Scan { input, columns },
@@ -299,20 +312,24 @@ impl Lowering<'_> {
         {
             self.limit_row_number(input, column, limit);
         }
+
         let uses_clock = |condition: &&Expr| {
             let is_marker =
                 |part: &Expr| matches!(part, Expr::ScalarFunction(call) if call.name() == clock::COMPARISON);
             condition.exists(|part| Ok(is_marker(part))).expect("the test cannot fail")
         };
-        // The operators for the clock keep their rows, so the other conditions come first.
+
+        // The operators for the clock keep their rows as state, so the other conditions come first.
         let others = conditions.iter().copied().filter(|condition| as_recent(condition).is_none());
         let (timed, timeless): (Vec<&Expr>, Vec<&Expr>) = others.partition(uses_clock);
         input = self.add_filter(input, timeless, schema)?;
+
         for (time, offset_micros) in conditions.into_iter().filter_map(as_recent) {
             let (timed, columns) = self.extend(input, vec![time], schema)?;
             input =
                 self.add(Step::Recent { column: columns[0], offset_micros }, vec![timed], self.types(timed));
         }
+
         input = self.add_filter(input, timed, schema)?;
         Ok(self.select(input, 0..schema.fields().len()))
     }
@@ -326,6 +343,8 @@ impl Lowering<'_> {
         if !is_plain {
             return Err(refused("this form of unnest"));
         }
+
+        // Each level of a nested array needs an operator of its own.
         let columns = Vec::from_iter(lists.iter().map(|(column, _)| *column));
         for _ in 1..lists.first().map_or(0, |(_, list)| list.depth) {
             let mut types = self.types(input);

@@ -7,13 +7,14 @@ use super::{Expiry, Expression, Reference, Type};
 /// A graph of operators over rows with signed counts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// It also covers the layout of the operators' state. A call that depends on a time zone other than UTC names it.
+    /// The version of the format, which also covers the layout of the operators' state.
     pub version: u32,
-    /// Each comes after its inputs, and the last one gives the result. An index identifies an operator's state.
+    /// The operators. Each comes after its inputs, and the last one gives the result. An operator's index identifies
+    /// its state.
     pub operators: Vec<Operator>,
     /// The columns that identify a row of the result, if any do.
     pub key: Option<Vec<usize>>,
-    /// By how much the watermark follows the times of its records, if it has one.
+    /// How far the watermark stays behind the times of the records, if the plan has a watermark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lateness_micros: Option<i64>,
 }
@@ -27,12 +28,12 @@ impl Plan {
         self.operators.last().is_none_or(|operator| operator.only_appends)
     }
 
-    /// Whether its rows depend on the current time.
+    /// Whether the rows of the result depend on the current time.
     pub fn uses_clock(&self) -> bool {
         self.operators.iter().any(|operator| matches!(operator.step, Step::Recent { .. } | Step::Clock(_)))
     }
 
-    /// The least version that describes it.
+    /// Returns the least version that can describe the plan.
     pub(super) fn needed_version(&self) -> u32 {
         let reads: usize = self.operators.iter().map(|operator| operator.inputs.len()).sum();
         let is_tree = reads + 1 == self.operators.len();
@@ -43,9 +44,9 @@ impl Plan {
 
 /// How the rows of a table change.
 pub enum Changes {
-    /// They are only added.
+    /// Rows are only added.
     Appends,
-    /// They are also replaced and deleted.
+    /// Rows are also replaced and deleted.
     Updates {
         /// The columns that identify a row, if any do.
         key: Option<Vec<usize>>,
@@ -55,18 +56,18 @@ pub enum Changes {
 /// A node of a plan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Operator {
-    /// What it does.
+    /// What the operator does.
     pub step: Step,
-    /// Indexes of earlier operators.
+    /// The indexes of the earlier operators that this one reads.
     pub inputs: Vec<usize>,
-    /// Those of its output.
+    /// The types of the output's columns.
     pub types: Vec<Type>,
-    /// Whether it never retracts a row.
+    /// Whether the operator never retracts a row.
     pub only_appends: bool,
-    /// For each input, which of its rows the watermark lets it forget.
+    /// For each input, which of its rows the watermark lets the operator forget.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expiries: Vec<Option<Expiry>>,
-    /// For each input of a join, the table whose rows it refers to.
+    /// For each input of a join, the table whose rows the join refers to instead of keeping copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub references: Vec<Option<Reference>>,
 }
@@ -92,9 +93,9 @@ impl Operator {
 pub enum Step {
     /// Reads a topic.
     Scan {
-        /// See [`Table::input`](crate::Table::input).
+        /// The number of the table. See [`Table::input`](crate::Table::input).
         input: usize,
-        /// The names of those that it reads.
+        /// The names of the columns that the scan reads.
         columns: Vec<String>,
     },
     /// One row without columns.
@@ -107,7 +108,8 @@ pub enum Step {
     Union,
     /// Replaces the arrays in these columns by their elements, side by side.
     Unnest(Vec<usize>),
-    /// Its input has the keys and then an argument for each call, and its output their results instead.
+    /// Groups rows. The input has the keys and then an argument for each call. The output has the keys and then the
+    /// result of each call.
     Aggregate(Vec<Call>),
     /// Combines two inputs.
     Join(Join),
@@ -115,27 +117,28 @@ pub enum Step {
     TopN(TopN),
     /// Keeps a row while the time in a column is after the clock plus an offset.
     Recent {
-        /// A timestamp.
+        /// The column, which is a timestamp.
         column: usize,
-        /// Negative for a time in the past.
+        /// The offset from the clock, which is negative for a time in the past.
         offset_micros: i64,
     },
     /// Appends the result of a comparison with the clock.
     Clock(Clock),
     /// Appends the results of window functions.
     Window(Window),
-    /// Reads a scan. It notes the time of each partition, which this computes, and leaves out the late rows.
+    /// Follows a scan. Computes each row's event time by this expression, notes the latest time of each partition, and
+    /// leaves out the late rows.
     Watermark(Expression),
-    /// Holds each row back until its expiry, after which it cannot change.
+    /// Holds each row back until its expiry, after which the row cannot change.
     Hold,
 }
 
 /// Whether a column is greater than a bound that depends on the clock.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Clock {
-    /// It has the type of the bound.
+    /// The column, which has the type of the bound.
     pub column: usize,
-    /// Its only column is the clock, as a `timestamptz`.
+    /// The bound, as an expression whose only column is the clock as a `timestamptz`.
     pub bound: Expression,
     /// Whether a value that equals the bound counts as greater.
     pub includes_equal: bool,
@@ -143,7 +146,7 @@ pub struct Clock {
     pub only_rises: bool,
 }
 
-/// A call of an aggregate function. It ignores nulls.
+/// A call of an aggregate function. The function ignores nulls.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Call {
     /// The function.
@@ -166,12 +169,12 @@ pub enum Aggregate {
     List(List),
 }
 
-/// `array_agg` or `string_agg`. Its argument is a struct that starts with the item.
+/// A call of `array_agg` or `string_agg`. The call's argument is a struct that starts with the item.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct List {
-    /// Its columns are the fields of that struct. Ties are broken by the item.
+    /// The order of the items. Each key's column is a field of the argument's struct. Ties are broken by the item.
     pub order: Vec<SortKey>,
-    /// That of `string_agg`.
+    /// The separator of `string_agg`, or `None` for `array_agg`.
     pub separator: Option<String>,
     /// The index of the only item that is the result, as for `first_value`.
     pub only_item: Option<usize>,
@@ -180,7 +183,7 @@ pub struct List {
 /// A join. Without keys, each row is paired with all rows of the other side.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Join {
-    /// Which rows it returns.
+    /// Which rows the join returns.
     pub kind: JoinKind,
     /// The columns of the left and of the right input that must be equal.
     pub keys: [Vec<usize>; 2],
@@ -210,7 +213,7 @@ pub enum JoinKind {
 }
 
 impl JoinKind {
-    /// Whether its rows have the columns of both sides.
+    /// Whether the join's rows have the columns of both sides.
     #[doc(hidden)]
     pub fn returns_pairs(self) -> bool {
         !matches!(self, Self::Semi | Self::Anti | Self::Mark)
@@ -222,11 +225,11 @@ impl JoinKind {
 pub struct TopN {
     /// The columns of PARTITION BY.
     pub partition: Vec<usize>,
-    /// Ties are broken by the rest of the row.
+    /// The order within a partition. Ties are broken by the rest of the row.
     pub order: Vec<SortKey>,
     /// The most rows of a partition.
     pub limit: usize,
-    /// Whether it appends each row's position, from 1.
+    /// Whether the operator appends each row's position, which counts from 1.
     pub is_numbered: bool,
 }
 
@@ -235,14 +238,14 @@ pub struct TopN {
 pub struct Window {
     /// The columns of PARTITION BY.
     pub partition: Vec<usize>,
-    /// Ties are broken by the rest of the row.
+    /// The order within a partition. Ties are broken by the rest of the row.
     pub order: Vec<SortKey>,
-    /// Each adds a column.
+    /// The calls, each of which adds a column.
     pub calls: Vec<WindowCall>,
 }
 
 impl Window {
-    /// How many rows before and after a row its results can depend on, or `None` if that has no limit.
+    /// Returns how many rows before and after a row that row's results can depend on, or `None` if there is no limit.
     pub fn reach(&self) -> Option<usize> {
         let of_call = |call: &WindowCall| match call {
             WindowCall::Shifted { rows, .. } => Some(rows.unsigned_abs()),
@@ -274,7 +277,7 @@ pub enum WindowCall {
         rows: i64,
         default: usize,
     },
-    /// `position` counts from 1, or from -1 for the last row of the frame.
+    /// `nth_value`, `first_value` or `last_value`. `position` counts from 1, or from -1 for the last row of the frame.
     Nth {
         column: usize,
         position: i64,
@@ -290,23 +293,23 @@ pub enum WindowCall {
 /// The start or the end of a row's frame. Negative numbers precede the row.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum FrameBound {
-    /// That of the partition.
+    /// The start or the end of the partition.
     Unbounded,
     /// So many rows away.
     Rows(i64),
     /// So many groups of peers away.
     Groups(i64),
-    /// Where the first key of the order has the value that the row has in this column.
+    /// The place where the first key of the order reaches the value that the current row has in this column.
     Value(usize),
 }
 
 /// A key of ORDER BY.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SortKey {
-    /// Its column.
+    /// The column to sort by.
     pub column: usize,
-    /// DESC.
+    /// Whether the key has DESC.
     pub is_descending: bool,
-    /// NULLS FIRST.
+    /// Whether nulls come first.
     pub nulls_first: bool,
 }

@@ -1,10 +1,12 @@
-//! Derives what is known about the rows of an operator. DataFusion's keys are wrong above joins.
+//! Derives what is known about the rows of an operator. DataFusion's own keys are not used, because they are wrong
+//! above joins.
 
 use super::expression::Term;
 use super::{Expression, Join, JoinKind, Step};
 use crate::time_windows::SHIFT;
 
-/// Joins multiply the keys of their inputs, and copies of a column its twins.
+/// The most keys, and the most twins, that are kept for an operator. Joins multiply the keys of their inputs, and
+/// copies of a column multiply its twins.
 const KEYS_MAX: usize = 16;
 
 #[derive(Clone, Default)]
@@ -15,7 +17,7 @@ pub(super) struct Properties {
     /// Pairs of columns that determine each other, as the start and the end of a window do.
     pub(super) twins: Vec<[usize; 2]>,
     pub(super) only_appends: bool,
-    /// Whether it reads no topic.
+    /// Whether the operator reads no topic.
     pub(super) is_constant: bool,
 }
 
@@ -28,7 +30,7 @@ impl Properties {
         self.twins.contains(&[first.min(second), first.max(second)])
     }
 
-    /// For any step but a scan.
+    /// Derives the properties of any step but a scan from those of its inputs.
     pub(super) fn derive(step: &Step, inputs: &[&Self], width: usize) -> Self {
         let mut keys = match step {
             Step::Scan { .. } | Step::Union | Step::Unnest(_) => Vec::new(),
@@ -36,25 +38,7 @@ impl Properties {
             Step::Filter(_) | Step::Recent { .. } | Step::Clock(_) | Step::Watermark(_) | Step::Hold => {
                 inputs[0].keys.clone()
             }
-            Step::Project(expressions) => {
-                // A column can be selected twice, as by DISTINCT ON, and either copy be dropped later.
-                let copies = |column: usize| {
-                    (0..width).filter(move |index| expressions[*index].as_column() == Some(column))
-                };
-                let twin = |column: usize| {
-                    let is_twin = |other: usize| inputs[0].are_twins(column, other);
-                    expressions.iter().position(|value| value.as_column().is_some_and(is_twin))
-                };
-                let first = |column: &usize| copies(*column).next().or_else(|| twin(*column));
-                let last = |column: &usize| copies(*column).next_back().or_else(|| twin(*column));
-                let mut keys = Vec::new();
-                for key in &inputs[0].keys {
-                    keys.extend(key.iter().map(first).collect::<Option<Vec<_>>>());
-                    keys.extend(key.iter().map(last).collect::<Option<Vec<_>>>());
-                }
-                keys.dedup();
-                keys
-            }
+            Step::Project(expressions) => projected_keys(expressions, inputs[0], width),
             Step::Aggregate(calls) => vec![(0..width - calls.len()).collect()],
             Step::TopN(top) if top.limit == 1 => {
                 [vec![top.partition.clone()], inputs[0].keys.clone()].concat()
@@ -65,11 +49,13 @@ impl Properties {
             Step::TopN(_) | Step::Window(_) => inputs[0].keys.clone(),
             Step::Join(join) => join_keys(join, inputs[0], inputs[1]),
         };
+
         keys.truncate(KEYS_MAX);
         for key in &mut keys {
             key.sort_unstable();
             key.dedup();
         }
+
         let retracts = match step {
             Step::Aggregate(calls) => !calls.is_empty(),
             Step::Join(join) => !matches!(join.kind, JoinKind::Inner | JoinKind::Semi),
@@ -86,6 +72,27 @@ impl Properties {
     }
 }
 
+/// Returns the keys of the input that a projection keeps. A column's twin can stand in for a column that is left out.
+fn projected_keys(expressions: &[Expression], input: &Properties, width: usize) -> Vec<Vec<usize>> {
+    let copies =
+        |column: usize| (0..width).filter(move |index| expressions[*index].as_column() == Some(column));
+    let twin = |column: usize| {
+        let is_twin = |other: usize| input.are_twins(column, other);
+        expressions.iter().position(|value| value.as_column().is_some_and(is_twin))
+    };
+
+    // A column can be selected twice, as by DISTINCT ON, and either copy can be dropped later. So each key is kept in both forms.
+    let first = |column: &usize| copies(*column).next().or_else(|| twin(*column));
+    let last = |column: &usize| copies(*column).next_back().or_else(|| twin(*column));
+    let mut keys = Vec::new();
+    for key in &input.keys {
+        keys.extend(key.iter().map(first).collect::<Option<Vec<_>>>());
+        keys.extend(key.iter().map(last).collect::<Option<Vec<_>>>());
+    }
+    keys.dedup();
+    keys
+}
+
 /// Returns the start of a window, if a time is another of its bounds.
 fn window_start(time: &Expression) -> Option<Expression> {
     match time.split() {
@@ -96,6 +103,7 @@ fn window_start(time: &Expression) -> Option<Expression> {
     }
 }
 
+/// Returns the twins of a projection: the bounds of one window that it computes, and the input's twins that it keeps.
 fn projected_twins(expressions: &[Expression], input: &Properties) -> Vec<[usize; 2]> {
     let mut twins = Vec::new();
     let starts = Vec::from_iter(expressions.iter().map(window_start));
@@ -109,6 +117,7 @@ fn projected_twins(expressions: &[Expression], input: &Properties) -> Vec<[usize
                 .map(|other| [index.min(other), index.max(other)]),
         );
     }
+
     let position = |column: usize| expressions.iter().position(|value| value.as_column() == Some(column));
     for pair in &input.twins {
         if let [Some(first), Some(second)] = pair.map(position) {
@@ -133,10 +142,13 @@ fn twins(step: &Step, inputs: &[&Properties], width: usize) -> Vec<[usize; 2]> {
 fn join_keys(join: &Join, left: &Properties, right: &Properties) -> Vec<Vec<usize>> {
     match join.kind {
         JoinKind::Semi | JoinKind::Anti | JoinKind::Mark => return left.keys.clone(),
-        // An unmatched row of each side can have nulls in both keys.
+        // A full join has no key, because an unmatched row of each side can have nulls in the keys of both sides.
         JoinKind::Full => return Vec::new(),
         JoinKind::Inner | JoinKind::Left | JoinKind::Right => {}
     }
+
+    // A side's keys survive if each of its rows matches at most one row of the other side. A key of each side together
+    // is always a key.
     let shifted = |key: &Vec<usize>| Vec::from_iter(key.iter().map(|column| column + left.width));
     let mut keys = Vec::new();
     if join.kind != JoinKind::Right && right.is_unique_in(&join.keys[1]) {

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Join, Operator, Step, Type};
 
-/// A reference takes about as much room as so many numbers, and a join that keeps equal rows only counts them.
+/// The most numeric columns that a join copies instead of referring to them. A reference takes about as much room as
+/// so many numbers, and a join that keeps copies only counts equal rows.
 const COPIED_NUMBERS_MAX: usize = 2;
 
 /// Where a join finds the columns of one of its inputs. Only filters and projections lie between the scan and the join.
@@ -17,6 +18,7 @@ pub struct Reference {
     pub columns: Vec<Option<usize>>,
 }
 
+/// Follows an operator down to the scan of a table, through filters and projections.
 fn reference_to(operators: &[Operator], id: usize) -> Option<Reference> {
     let operator = &operators[id];
     match &operator.step {
@@ -51,17 +53,19 @@ fn has_any_length(kind: &Type) -> bool {
     )
 }
 
+/// Returns the reference for one side of a join, if it saves room.
 fn useful_reference(
     operators: &[Operator],
     operator: &Operator,
     join: &Join,
     side: usize,
 ) -> Option<Reference> {
-    // For EXISTS, equal right rows count once.
+    // A join for EXISTS only counts equal right rows, which takes less room than a reference to each.
     let merges_rows = side == 1 && !join.kind.returns_pairs();
     if merges_rows || operator.expiry(side).is_some() {
         return None;
     }
+
     let input = operator.inputs[side];
     let reference = reference_to(operators, input)?;
     let is_saved = |column: &usize| reference.columns[*column].is_some() && !join.keys[side].contains(column);
@@ -70,6 +74,7 @@ fn useful_reference(
     (is_wide || saved.len() > COPIED_NUMBERS_MAX).then_some(reference)
 }
 
+/// Gives each join the references that save room.
 pub(super) fn add(operators: &mut [Operator]) {
     for id in 0..operators.len() {
         let operator = &operators[id];

@@ -7,11 +7,12 @@ use super::{Expression, Operator, Step, Type};
 #[derive(Default)]
 struct Graph {
     operators: Vec<Operator>,
-    /// By the JSON of each.
+    /// The index of each operator, by the operator's JSON.
     ids: BTreeMap<String, usize>,
 }
 
 impl Graph {
+    /// Adds an operator unless an equal one exists, and returns its index.
     fn add(&mut self, operator: Operator) -> usize {
         let identity = serde_json::to_string(&operator).expect("a plan is JSON");
         *self.ids.entry(identity).or_insert_with(|| {
@@ -20,13 +21,14 @@ impl Graph {
         })
     }
 
-    /// Adds a scan of `all` columns, and selects those that `scan` had.
+    /// Adds a scan of `all` columns, and a projection of those that `scan` had.
     fn add_scan(&mut self, scan: Operator, all: &[(String, Type)]) -> usize {
-        let Step::Scan { input, columns: own } = scan.step else { unreachable!("it is a scan") };
+        let Step::Scan { input, columns: wanted } = scan.step else { unreachable!("it is a scan") };
         let (columns, types): (Vec<String>, Vec<Type>) = all.iter().cloned().unzip();
         let position =
             |name| columns.iter().position(|known| known == name).expect("it has those of all scans");
-        let selection = (own != columns).then(|| own.iter().map(position).map(Expression::column).collect());
+        let selection =
+            (wanted != columns).then(|| wanted.iter().map(position).map(Expression::column).collect());
         let shared =
             self.add(Operator::new(Step::Scan { input, columns }, Vec::new(), types, scan.only_appends));
         selection.map_or(shared, |selection| {
@@ -35,7 +37,7 @@ impl Graph {
     }
 }
 
-/// The columns that any scan of each input reads.
+/// Returns, for each input, the columns that any of its scans reads.
 fn scanned_columns(tree: &[Operator]) -> BTreeMap<usize, Vec<(String, Type)>> {
     let mut scanned = BTreeMap::<_, Vec<_>>::new();
     for operator in tree {
@@ -55,7 +57,9 @@ pub(super) fn share(tree: Vec<Operator>) -> Vec<Operator> {
     let mut graph = Graph::default();
     let mut new_ids: Vec<usize> = Vec::new();
     for mut operator in tree {
-        operator.inputs.iter_mut().for_each(|input| *input = new_ids[*input]);
+        for input in &mut operator.inputs {
+            *input = new_ids[*input];
+        }
         new_ids.push(match operator.step {
             Step::Scan { input, .. } => graph.add_scan(operator, &scanned[&input]),
             _ => graph.add(operator),

@@ -7,7 +7,8 @@ use super::{Expression, Type, Unit, interval_parts};
 use crate::time_windows::{HOP, SHIFT, TUMBLE, floor};
 use crate::times::DAY_MICROS;
 
-/// A function of a time that never falls. The names of the variants are part of the format of plans.
+/// A function of a time whose result never falls when the time rises. The names of the variants are part of the format
+/// of plans.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Adjustment {
     Shift(i64),
@@ -21,7 +22,7 @@ pub(super) enum Adjustment {
 /// Which rows of its input an operator will never need again. No later change has a time below the bound, or affects such a row.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Expiry {
-    /// A timestamp. A row with a null in it never expires.
+    /// The column, which is a timestamp. A row with a null in it never expires.
     pub column: usize,
     /// The bound is the least result of applying one of these lists to the watermark.
     pub(super) adjustments: Vec<Vec<Adjustment>>,
@@ -40,7 +41,7 @@ impl Expiry {
     }
 }
 
-/// How surely a time that is rounded is the time of events.
+/// What has rounded a time. The later variants are the surer signs that the time is an event time.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rounding {
     #[default]
@@ -51,14 +52,15 @@ pub(super) enum Rounding {
     Window,
 }
 
-/// A time as a function of another. For the array of HOP, that is its least element.
+/// A time, as a function of the time `base`. For the array of HOP, the function gives the least element.
 pub(super) struct Derivation {
     pub(super) base: Expression,
-    /// In the order in which they apply.
+    /// The adjustments, in the order in which they apply.
     pub(super) adjustments: Vec<Adjustment>,
     pub(super) rounding: Rounding,
 }
 
+/// Returns the microseconds of a literal interval without months.
 fn length(interval: &Expression) -> Option<i64> {
     let (Type::Interval, value) = interval.as_literal()? else { return None };
     let [0, days, micros] = interval_parts(&value)? else { return None };
@@ -82,7 +84,7 @@ fn rounded_to(step: &Expression, origin: i64) -> Option<Adjustment> {
     Some(Adjustment::Floor { step: length(step).filter(|step| *step > 0)?, origin })
 }
 
-/// Reads the outermost term.
+/// Reads the outermost term of a time as adjustments of its operand.
 fn derive_once(time: &Expression) -> Option<Derivation> {
     use Adjustment::Shift;
     let (term, operands) = time.split();
@@ -91,6 +93,7 @@ fn derive_once(time: &Expression) -> Option<Derivation> {
         Term::Cast(Type::Timestamp(Unit::Micros | Unit::Nanos, _)) => "cast",
         _ => return None,
     };
+
     let (base, adjustments, rounding) = match (name, &operands[..]) {
         ("cast", [time]) => (time, Vec::new(), Rounding::None),
         ("+" | SHIFT, [time, step]) if let Some(micros) = length(step) => {
@@ -113,16 +116,18 @@ fn derive_once(time: &Expression) -> Option<Derivation> {
     Some(Derivation { base: base.clone(), adjustments, rounding })
 }
 
-/// Reads an expression over rows of these types, as far as its operands are timestamps in UTC.
+/// Reads a time over rows of the types `input` as adjustments of a base. The derivation stops at an operand that is no
+/// timestamp in UTC.
 pub(super) fn derive(time: &Expression, input: &[Type]) -> Derivation {
     let is_timestamp = |operand: &Expression| match operand.result_type(input) {
         Ok(Type::Timestamp(_, zone)) => zone.is_none_or(|zone| zone == crate::types::UTC),
         _ => false,
     };
+
     let mut whole = Derivation { base: time.clone(), adjustments: Vec::new(), rounding: Rounding::None };
     while let Some(inner) = derive_once(&whole.base) {
         let is_window = inner.rounding == Rounding::Window;
-        // A window converts a date by itself.
+        // TUMBLE and HOP also accept a date, which they convert to a timestamp themselves.
         let base = match is_timestamp(&inner.base) {
             true => inner.base,
             false if is_window => inner.base.cast_to(Type::Timestamp(Unit::Micros, None)),
@@ -168,6 +173,7 @@ pub(super) fn comparisons(condition: &Expression, input: &[Type]) -> Vec<Compari
         (Term::Between, [value, low, high]) => vec![(value, low), (high, value)],
         _ => Vec::new(),
     };
+
     let comparison = |(greater, lesser)| {
         let (greater, added) = unshifted(greater, input);
         let (lesser, distance) = unshifted(lesser, input);

@@ -69,11 +69,11 @@ pub enum Type {
 /// A column of a view.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TypedColumn {
-    /// Unique in its view.
+    /// The name, which is unique in its view.
     pub name: String,
-    /// Its type.
+    /// The type.
     pub kind: Type,
-    /// See [`Table::has_time_texts`](crate::Table::has_time_texts).
+    /// Whether the column is text that holds times. See [`Table::has_time_texts`](crate::Table::has_time_texts).
     pub has_time_texts: bool,
 }
 
@@ -134,13 +134,13 @@ fn part(value: &Value, index: usize) -> &Value {
     }
 }
 
-/// Months, days and microseconds.
+/// Returns the months, days and microseconds of an interval.
 pub(crate) fn interval_parts(value: &Value) -> Option<[i64; 3]> {
     Some([part(value, 0).as_i64()?, part(value, 1).as_i64()?, part(value, 2).as_i64()?])
 }
 
 impl Type {
-    /// Whether it is JSON that an expression has computed.
+    /// Whether this is the type of a JSON document that an expression has computed.
     pub fn is_document(&self) -> bool {
         matches!(self, Self::Struct(fields) if matches!(&fields[..], [(name, _)] if name == crate::postgres::json::FIELD))
     }
@@ -219,12 +219,13 @@ impl Type {
         }
     }
 
-    /// Whether a client sees the same type.
+    /// Whether a client sees the same PostgreSQL type for both types.
     pub fn looks_like(&self, other: &Self) -> bool {
         crate::types::oid_of(&self.arrow()) == crate::types::oid_of(&other.arrow())
     }
 
-    /// Converts a value of a source. Returns `None` if it is out of range.
+    /// Converts a value of a source to the form that a view has for this type. Returns `None` if the value is out of
+    /// range.
     pub fn import(&self, value: &Value) -> Option<Value> {
         Some(match (self, value) {
             (_, Value::Null) => Value::Null,
@@ -256,6 +257,7 @@ impl Type {
         })
     }
 
+    /// Builds an array of this type from values in the form of a view.
     pub(crate) fn array(&self, values: Vec<&Value>) -> Result<ArrayRef> {
         let kind = self.arrow();
         let nulls = || Some(values.iter().map(|value| !value.is_null()).collect::<NullBuffer>());

@@ -13,7 +13,8 @@ use crate::arithmetic::{AVERAGED, WIDEN};
 use crate::error::Result;
 use crate::views::{Aggregate, Call, List, Step, refused};
 
-/// Returns the call and its argument, which is null for the rows that FILTER excludes.
+/// Lowers an aggregate that keeps no list. Returns the call and its argument, which is null for the rows that FILTER
+/// excludes.
 pub(super) fn scalar_call(
     name: &str,
     arguments: &[Expr],
@@ -45,6 +46,8 @@ fn filtered(argument: Expr, filter: Option<Expr>) -> Result<Expr> {
     })
 }
 
+/// Lowers an aggregate that keeps a list of its items. Returns the call and its argument: a struct of the item and the
+/// keys of its order.
 fn list_call(
     params: &AggregateFunctionParams,
     separator: Option<&Expr>,
@@ -56,10 +59,12 @@ fn list_call(
             separator.as_literal().ok_or_else(|| refused("string_agg with a separator that varies"));
         constant.map(|text| text.try_as_str().flatten().unwrap_or_default().to_owned())
     });
+
     let skips_nulls =
         separator.is_some() || params.null_treatment == Some(logical::expr::NullTreatment::IgnoreNulls);
     let conditions =
         params.filter.as_deref().cloned().into_iter().chain(skips_nulls.then(|| item.clone().is_not_null()));
+
     let fields = [item].into_iter().chain(params.order_by.iter().map(|key| &key.expr)).enumerate();
     let packed =
         named_struct(fields.flat_map(|(index, field)| [lit(index.to_string()), field.clone()]).collect());
@@ -73,20 +78,21 @@ fn aggregate_call(call: &AggregateFunction, schema: &DFSchema) -> Result<(Call, 
     let name = match (call.func.name(), &params.args[..]) {
         ("array_agg", [_]) => return list_call(params, None, None),
         ("string_agg", [_, separator]) => return list_call(params, Some(separator), None),
-        // The only row of a scalar subquery.
+        // Without an order, `first_value` takes the only row of a scalar subquery, which `min` does too.
         ("first_value", _) if params.order_by.is_empty() => "min",
         ("first_value", [_]) => return list_call(params, None, Some(0)),
         ("last_value", [_]) if !params.order_by.is_empty() => {
             let order_by = params.order_by.iter().map(Sort::reverse).collect();
             return list_call(&AggregateFunctionParams { order_by, ..params.clone() }, None, Some(0));
         }
-        // `(array_agg(…))[position]`
+        // DataFusion plans `(array_agg(…))[position]` as `nth_value`.
         ("nth_value", [_, position]) => {
             let position = positive_constant(position, "a subscript of array_agg")?;
             return list_call(params, None, Some(position as usize - 1));
         }
         (name, _) => name,
     };
+
     let arguments = match (name, &params.args[..]) {
         ("sum" | "avg", [argument]) => without_widening(argument, schema)?,
         (_, arguments) => arguments,
@@ -94,7 +100,8 @@ fn aggregate_call(call: &AggregateFunction, schema: &DFSchema) -> Result<(Call, 
     scalar_call(name, arguments, params.distinct, params.filter.as_deref(), schema)
 }
 
-/// The planner converts a bigint to a decimal, so that its sum cannot overflow. The sum of a group becomes one only when it must.
+/// Removes the conversion of a bigint to a decimal, which the planner adds so that a sum cannot overflow. A view's sum
+/// becomes a decimal only when it must.
 fn without_widening<'a>(argument: &'a Expr, schema: &DFSchema) -> Result<&'a [Expr]> {
     if let Expr::ScalarFunction(conversion) = argument
         && [WIDEN, AVERAGED].contains(&conversion.name())
@@ -113,8 +120,10 @@ impl Lowering<'_> {
             let Expr::AggregateFunction(call) = call else { return Err(refused(call)) };
             functions.push(call);
         }
+
         let mut columns = aggregate.group_expr.clone();
-        // DISTINCT ON, whose values must come from one row.
+        // DataFusion plans DISTINCT ON as `first_value` of each column. The values must come from one row, so this
+        // keeps the first row of each group.
         if let Some(order) = functions.first().map(|call| &call.params.order_by)
             && !columns.is_empty()
             && functions.iter().all(|AggregateFunction { func, params }| {
@@ -128,6 +137,7 @@ impl Lowering<'_> {
             columns.extend(functions.iter().map(|call| call.params.args[0].clone()));
             return self.project(top, &columns, schema);
         }
+
         let mut calls = Vec::new();
         for function in functions {
             let (call, argument) = aggregate_call(function, schema)?;

@@ -9,7 +9,8 @@ use crate::views::time_bounds::comparisons;
 use crate::views::{Expression, Join, JoinKind, Step, Type, clock, refused};
 
 impl Lowering<'_> {
-    /// Makes a part of a condition a column of the side that it reads. Returns false if it reads both.
+    /// Makes a part of a join's condition a column of the side that it reads. Returns false if the part reads both
+    /// sides.
     fn move_to_side(
         &mut self,
         sides: &mut [Id; 2],
@@ -73,6 +74,9 @@ impl Lowering<'_> {
             JoinType::LeftAnti | JoinType::RightAnti => JoinKind::Anti,
             JoinType::LeftMark | JoinType::RightMark => JoinKind::Mark,
         };
+
+        // A stored semi, anti or mark join always returns its left rows, so DataFusion's right variants swap their
+        // sides.
         let mut schemas = [join.left.schema(), join.right.schema()];
         let mut keys: [Vec<&Expr>; 2] =
             [join.on.iter().map(|pair| &pair.0).collect(), join.on.iter().map(|pair| &pair.1).collect()];
@@ -81,6 +85,9 @@ impl Lowering<'_> {
             schemas.reverse();
             keys.reverse();
         }
+
+        // Keys and parts of the condition become extra columns of their sides. The last step leaves those columns out
+        // again.
         let [left_width, right_width] = inputs.map(|input| self.width(input));
         let [left_keys, right_keys] = keys;
         let (left, left_keys) = self.extend(inputs[0], left_keys, schemas[0])?;
@@ -92,6 +99,7 @@ impl Lowering<'_> {
             lowered.shift_columns(left_width, self.width(left) - left_width);
             self.prepare_condition(&mut sides, lowered)?;
         }
+
         let [left, right] = sides;
         let right_start = self.width(left);
         let (added, kept) = match kind {

@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::syntax::ORDER_KEEPING_LIMIT;
 use crate::views::{Operator, Step, TopN, Type, Window, WindowCall, refused};
 
-/// A change reads this many rows of its partition.
+/// The greatest limit of a [`TopN`], because a change reads that many rows of its partition.
 const LIMIT_MAX: usize = 100_000;
 /// The limit of a `row_number` for which no condition has been found.
 const UNLIMITED: usize = usize::MAX;
@@ -28,6 +28,7 @@ pub(super) fn upper_bound(condition: &Expr, schema: &DFSchema) -> Option<(usize,
         let (a, b) = upper_bound(left, schema).zip(upper_bound(right, schema))?;
         return (a.0 == b.0).then_some(a.max(b));
     }
+
     let (mut value, operator, bound) = match right.as_literal() {
         Some(bound) => (&**left, *op, bound),
         None => (&**right, op.swap()?, left.as_literal()?),
@@ -37,6 +38,7 @@ pub(super) fn upper_bound(condition: &Expr, schema: &DFSchema) -> Option<(usize,
     {
         value = &cast.expr;
     }
+
     let ScalarValue::UInt64(Some(bound)) = bound.cast_to(&DataType::UInt64).ok()? else { return None };
     let greatest = match operator {
         Eq | LtEq => bound,
@@ -46,7 +48,8 @@ pub(super) fn upper_bound(condition: &Expr, schema: &DFSchema) -> Option<(usize,
     Some((schema.maybe_index_of_column(value.try_as_col()?)?, greatest.try_into().ok()?))
 }
 
-/// Runs when all conditions are known. A `row_number` without a small bound is an ordinary window function.
+/// Checks the limit of a [`TopN`] once all conditions are known. A `row_number` without a small bound becomes an
+/// ordinary window function.
 pub(super) fn settle_limit(operator: &mut Operator) -> Result<()> {
     match &operator.step {
         Step::TopN(top) if top.limit > LIMIT_MAX && top.is_numbered => {
@@ -66,7 +69,7 @@ pub(super) fn settle_limit(operator: &mut Operator) -> Result<()> {
 }
 
 impl Lowering<'_> {
-    /// If a column is a `row_number`, tells its operator that no greater one is needed.
+    /// If a column is a `row_number`, tells the operator that computes it that no number above `limit` is needed.
     pub(super) fn limit_row_number(&mut self, id: Id, column: usize, limit: usize) {
         let operator = &mut self.operators[id];
         match &mut operator.step {
@@ -82,7 +85,8 @@ impl Lowering<'_> {
         self.derive(id);
     }
 
-    /// Its output starts with the columns of the input. Without a limit, it ends with the row's number.
+    /// Adds a [`TopN`]. The output starts with the columns of the input. Without a `limit`, the output ends with the
+    /// row's number.
     pub(super) fn top(
         &mut self,
         input: Id,
@@ -100,6 +104,7 @@ impl Lowering<'_> {
             limit: limit.unwrap_or(UNLIMITED),
             is_numbered: limit.is_none(),
         };
+
         let mut types = self.types(input);
         if top.is_numbered {
             types.push(Type::Int64);

@@ -36,6 +36,7 @@ pub(super) fn positive_constant(value: &Expr, function: &str) -> Result<i64> {
 }
 
 impl Arguments<'_> {
+    /// Adds a value, and returns its position.
     fn add(&mut self, value: Expr) -> usize {
         self.values.push(value);
         self.values.len() - 1
@@ -52,6 +53,7 @@ impl Arguments<'_> {
             WindowFrameBound::Preceding(distance) => (distance, true),
             WindowFrameBound::Following(distance) => (distance, false),
         };
+
         let count = || {
             let count = integer(distance).ok_or_else(|| refused("a frame of this size"))?;
             Result::Ok(if precedes { -count } else { count })
@@ -128,7 +130,9 @@ fn resolve(call: &mut WindowCall, columns: &[usize]) {
         }
         _ => {}
     }
-    positions.into_iter().for_each(|position| *position = columns[*position]);
+    for position in positions {
+        *position = columns[*position];
+    }
 }
 
 /// Each `row_number` gets an operator of its own, because a later condition may limit it.
@@ -139,7 +143,8 @@ fn can_share_operator(a: &WindowFunction, b: &WindowFunction) -> bool {
 }
 
 impl Lowering<'_> {
-    /// Its output starts with the columns of the input, and ends with the results, which have these types.
+    /// Adds the operator for functions that share their partitions and order. The output starts with the columns of
+    /// the input, and ends with the functions' results, which have the types `results`.
     fn window_calls(
         &mut self,
         input: Id,
@@ -151,10 +156,12 @@ impl Lowering<'_> {
         if functions[0].fun.name() == "row_number" {
             return self.top(input, partition_by, order_by, None, schema);
         }
+
         let keys = partition_by.iter().chain(order_by.iter().map(|key| &key.expr));
         let mut arguments = Arguments { values: keys.cloned().collect(), schema };
         let mut calls =
             functions.iter().map(|function| arguments.call(function)).collect::<Result<Vec<_>>>()?;
+
         let (input, columns) = self.extend(input, arguments.values.iter().collect(), schema)?;
         calls.iter_mut().for_each(|call| resolve(call, &columns));
         let (partition, rest) = columns.split_at(partition_by.len());
@@ -169,6 +176,7 @@ impl Lowering<'_> {
             let Expr::WindowFunction(function) = call else { return Err(refused(call)) };
             functions.push(&**function);
         }
+
         let types = super::types_of(&window.schema)?;
         for group in functions.chunk_by(|a, b| can_share_operator(a, b)) {
             let width = self.width(input);
