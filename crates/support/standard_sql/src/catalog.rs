@@ -48,46 +48,46 @@ pub enum ListingKind {
 /// How a materialized view is doing.
 #[derive(Clone, Default)]
 pub struct ViewStatus {
-    /// One word.
+    /// The state of the view, as one word.
     pub state: &'static str,
-    /// Where its changes are.
+    /// The topic that has the view's changes.
     pub topic: String,
-    /// The offsets of its inputs that it has not read.
+    /// The number of offsets in the view's inputs that the view has not read.
     pub lag: Option<i64>,
-    /// The size of its state file.
+    /// The size of the view's state file.
     pub state_bytes: Option<i64>,
-    /// The rows that it has left out.
+    /// The number of rows that the view has left out because of an error.
     pub errors: Option<i64>,
-    /// The records that came after its watermark, if it declares a lateness.
+    /// The number of records that came after the view's watermark, if the view declares a lateness.
     pub late_records: Option<i64>,
-    /// Why it does not run, or one of the errors.
+    /// Why the view does not run, or one of its errors.
     pub message: Option<String>,
 }
 
 /// A table or view that the user may know of.
 #[derive(Clone)]
 pub struct Listing {
-    /// Its name.
+    /// The name of the table or view.
     pub name: Name,
-    /// What it is.
+    /// Whether this is a table, a plain view or a materialized view.
     pub kind: ListingKind,
-    /// Its comment.
+    /// The comment on the table or view.
     pub description: Option<String>,
-    /// The comments of its columns, by name.
+    /// The comments on the columns, by the name of the column.
     pub column_descriptions: BTreeMap<String, String>,
     /// The query of a view.
     pub definition: Option<String>,
-    /// What cannot be dropped without it.
+    /// The tables and views that a view reads, which cannot be dropped while the view exists.
     pub depends_on: Vec<Name>,
     /// The user who has created a view, if the server has logins.
     pub owner: Option<String>,
-    /// That of a materialized view, if the statement reads it.
+    /// The status of a materialized view, if the statement reads the status.
     pub status: Option<ViewStatus>,
-    /// Empty if they are unknown or not needed.
+    /// The columns. The list is empty if the columns are unknown, or if the statement does not need them.
     pub columns: Vec<TypedColumn>,
-    /// How many of the first columns are its primary key.
+    /// How many of the first columns form the primary key.
     pub key_columns: usize,
-    /// Whether the user may read it.
+    /// Whether the user may read the rows.
     pub is_readable: bool,
 }
 
@@ -115,15 +115,15 @@ impl Listing {
     }
 }
 
-/// What a statement needs to know of all tables.
+/// What a statement needs to know about all tables, because it reads the catalog.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum CatalogUse {
-    /// Nothing.
+    /// The statement needs no listing.
     #[default]
     None,
-    /// All but their columns.
+    /// The statement needs the listings, but not their columns.
     Names,
-    /// Everything.
+    /// The statement needs the listings with their columns.
     Columns,
 }
 
@@ -133,15 +133,16 @@ impl CatalogUse {
     }
 }
 
+/// The tables, schemas and settings that one statement sees in the catalog.
 pub(crate) struct Catalog {
-    /// By their ids.
+    /// The tables and views, by their OIDs.
     tables: BTreeMap<i32, Listing>,
     schemas: BTreeMap<i32, String>,
     user: String,
     settings: BTreeMap<String, String>,
 }
 
-/// Whether it exists and has no row for any user.
+/// Whether a table of the catalog exists and has no row for any user.
 pub(crate) fn is_always_empty(schema: &str, name: &str) -> bool {
     rows::of(name).is_none() && !layouts::has_constant_rows(name) && layouts::exists(schema, name)
 }
@@ -150,17 +151,21 @@ pub(crate) fn column_names(schema: &str, name: &str) -> Option<Vec<String>> {
     Some(layouts::table(schema, name)?.schema().fields().iter().map(|field| field.name().clone()).collect())
 }
 
+/// Puts a name in double quotes, unless PostgreSQL would read it correctly without them.
 pub(crate) fn quote_identifier(name: &str) -> String {
     static RESERVED: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
         let keywords = layouts::table(PG_CATALOG, KEYWORDS).expect("it is built in");
         let [words, categories] =
             ["word", "catcode"].map(|name| keywords[name].as_string::<i32>().iter().flatten());
+
+        // The category U has the unreserved keywords, which need no quotes.
         words
             .zip(categories)
             .filter(|(_, category)| *category != "U")
             .map(|(word, _)| word.to_owned())
             .collect()
     });
+
     let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
         && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
     if is_plain && !RESERVED.contains(name) {
@@ -170,7 +175,8 @@ pub(crate) fn quote_identifier(name: &str) -> String {
     }
 }
 
-/// An id is a hash of the name, so that it is the same in the next statement and on other servers.
+/// Inserts an item under an OID that is the FNV-1a hash of its name, so that the OID is the same in the next statement
+/// and on other servers.
 fn insert_by_name<T>(all: &mut BTreeMap<i32, T>, name: &str, item: T) {
     let hash =
         name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
@@ -197,13 +203,16 @@ impl Catalog {
                 if listing.name.is_public() { listing.name.name.clone() } else { listing.name.to_string() };
             insert_by_name(&mut tables, &name, listing.clone());
         }
+
         let mut schemas = BTreeMap::from(SCHEMAS.map(|(oid, name)| (oid, name.to_owned())));
         for schema in &environment.schemas {
             insert_by_name(&mut schemas, &format!("{schema}."), schema.clone());
         }
+
         Self { tables, schemas, user: environment.user.clone(), settings: environment.settings.clone() }
     }
 
+    /// Builds a table of the catalog, or returns `None` if the catalog has no such table.
     pub(crate) fn table(&self, schema: &str, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
         let Some(mut batch) = layouts::table(schema, name) else { return Ok(None) };
         if let Some(rows) = rows::of(name).map(|rows| rows(self)) {
@@ -216,7 +225,8 @@ impl Catalog {
     }
 }
 
-/// A number that the rows leave out is 0, a flag is false, and anything else is null.
+/// Builds one column from the rows of a table. If the rows leave the column out, a number is 0, a flag is false, and
+/// anything else is null.
 fn column(field: &ArrowField, rows: &[rows::Row]) -> Result<ArrayRef> {
     let kind = field.data_type();
     Ok(match rows.first().and_then(|row| row.iter().position(|(name, _)| name == field.name())) {

@@ -1,6 +1,7 @@
 //! PostgreSQL's functions for dates, formatting, JSON and patterns, and those that return rows.
 //!
-//! They are called row by row, on the exact values of [`Type`]. A function that returns rows is one that returns an array here.
+//! Each function is called row by row, on the exact values of [`Type`]. A function that returns rows in PostgreSQL
+//! returns an array here.
 
 mod date_patterns;
 pub(crate) mod dates;
@@ -29,14 +30,15 @@ struct Arguments<'a> {
     values: &'a [Value],
     types: &'a [Type],
     result: &'a Type,
-    /// What its result may take.
+    /// The most bytes that the result may take.
     bytes_max: usize,
 }
 
+/// A function, before it is bound to a size limit and given to DataFusion.
 struct Definition {
     name: &'static str,
     arity: std::ops::RangeInclusive<usize>,
-    /// Otherwise its result is null if an argument is.
+    /// Whether the body is called with null arguments. Otherwise the result is null if an argument is.
     takes_nulls: bool,
     returns: fn(&[DataType]) -> DataType,
     body: fn(&Arguments<'_>) -> Result<Value>,
@@ -57,6 +59,7 @@ fn list_of(item: DataType) -> DataType {
 }
 
 impl Arguments<'_> {
+    /// Returns the error for arguments of the wrong number or types.
     fn mismatch(&self) -> Error {
         let types =
             Vec::from_iter(self.types.iter().map(|kind| crate::types::PgType::of(&kind.arrow()).0.sql));
@@ -66,7 +69,7 @@ impl Arguments<'_> {
         )
     }
 
-    /// A missing one is empty.
+    /// Returns a text argument. A missing argument counts as empty text.
     fn text(&self, index: usize) -> Result<&str> {
         self.values.get(index).map_or(Some(""), Value::as_str).ok_or_else(|| self.mismatch())
     }
@@ -76,6 +79,7 @@ impl Arguments<'_> {
     }
 }
 
+/// Estimates the bytes of a value in memory.
 fn size(value: &Value) -> usize {
     size_of::<Value>()
         + match value {
@@ -96,6 +100,7 @@ impl Definition {
             let result = Type::of(call.return_type())?;
             let columns = call.args.iter().map(|argument| argument.to_array(call.number_rows));
             let columns = columns.collect::<datafusion::common::Result<Vec<_>>>()?;
+
             let mut results = Vec::with_capacity(call.number_rows);
             let mut bytes = 0;
             for values in values::rows(&columns, call.number_rows, Times::Stored)? {
@@ -104,12 +109,14 @@ impl Definition {
                 if !self.arity.contains(&values.len()) {
                     return Err(arguments.mismatch().into());
                 }
+
                 let is_null = !self.takes_nulls && values.iter().any(Value::is_null);
                 let value = if is_null { Value::Null } else { (self.body)(&arguments)? };
                 bytes += size(&value) - size_of::<Value>();
                 arguments.check_size(bytes)?;
                 results.push(value);
             }
+
             Ok(result.array(results.iter().collect())?.into())
         })
     }
@@ -142,17 +149,21 @@ fn convert_from(call: &Arguments<'_>) -> Result<Value> {
     text.map(Value::text).map_err(|_| Error::new("22021", "invalid byte sequence for encoding \"UTF8\""))
 }
 
+/// Computes `width_bucket(value, low, high, count)`. A value below the range is in bucket 0, and one above it in
+/// bucket `count + 1`.
 fn width_bucket(call: &Arguments<'_>) -> Result<Value> {
     let numbers: Option<Vec<_>> = call.values.iter().map(Value::as_decimal).collect();
     let Some([value, low, high, count]) = numbers.as_deref() else { return Err(call.mismatch()) };
     if low == high || !(1..i32::MAX.into()).contains(&count.to_i64()) {
         return Err(Error::new("2201G", "width_bucket needs different bounds and a positive count"));
     }
+
     let (offset, width) =
         if low < high { (value.minus(low), high.minus(low)) } else { (low.minus(value), low.minus(high)) };
     if offset.is_negative() {
         return Ok(Value::Integer(0));
     }
+
     let scaled = offset.min(width.clone()).times(count);
     let whole = scaled.modulus(&width).and_then(|rest| scaled.minus(&rest).divide(&width, 0));
     Ok(Value::Integer(whole.ok_or_else(|| call.mismatch())?.to_i64() as i32 + 1))
@@ -164,10 +175,12 @@ fn typed_like() -> ScalarUDF {
             || json::is_document(&kinds[1]);
         kinds[usize::from(is_taken)].clone()
     };
+
     columnar(TYPED_LIKE, 2, returns, |call| {
         if call.return_type().is_string() {
             return Ok(call.args[0].clone());
         }
+
         let mut text = call.clone();
         text.args.truncate(1);
         text.arg_fields.truncate(1);
@@ -190,6 +203,7 @@ pub(crate) fn functions(bytes_max: usize) -> Vec<ScalarUDF> {
         strict("pg_convert_from", 2..=2, |_| DataType::Utf8, convert_from),
         strict("width_bucket", 4..=4, |_| DataType::Int32, width_bucket),
     ];
+
     let definitions = [
         others,
         dates::definitions(),

@@ -13,6 +13,7 @@ pub(super) struct PrimaryKey<'a> {
     table: &'a Listing,
 }
 
+/// Whether a table of the catalog has only rows that describe primary keys.
 pub(crate) fn describes_keys(table: &str) -> bool {
     rows_of(table).is_some()
 }
@@ -31,7 +32,8 @@ impl Catalog {
 }
 
 impl PrimaryKey<'_> {
-    /// That of the constraint and of the index. The ids of tables are in the lower half.
+    /// Returns the OID of the constraint, which is also that of its index. The OIDs of tables are in the lower half of
+    /// the range, so these go into the upper half.
     fn oid(&self) -> i32 {
         i32::MAX - self.table_oid
     }
@@ -52,7 +54,8 @@ impl PrimaryKey<'_> {
         format!("PRIMARY KEY ({})", self.column_list())
     }
 
-    /// With a position from 1, only that column.
+    /// Returns the statement that would create the index. For a `position` from 1, returns only the name of that
+    /// column.
     pub(super) fn index_definition(&self, position: usize) -> String {
         if let Some(index) = position.checked_sub(1) {
             return self.columns().nth(index).map(quote_identifier).unwrap_or_default();
@@ -65,7 +68,7 @@ impl PrimaryKey<'_> {
         )
     }
 
-    /// An array with a number for the position of each column.
+    /// Returns an array with one item for each key column: `number` of the column's position, which counts from 1.
     fn array(&self, number: fn(i16) -> i16) -> ScalarValue {
         let numbers =
             Vec::from_iter((1..=i16::MAX).take(self.table.key_columns).map(number).map(ScalarValue::from));
@@ -101,6 +104,7 @@ impl PrimaryKey<'_> {
         row! { schemaname: PUBLIC, tablename: &*self.table.name.name, indexname: self.name(), indexdef: self.index_definition(0) }
     }
 
+    /// Returns a row of `information_schema` that names the constraint and its table, followed by the columns `more`.
     fn information_schema(&self, more: Row) -> Row {
         let names = row! {
             constraint_catalog: DATABASE, constraint_schema: PUBLIC, constraint_name: self.name(),
@@ -117,24 +121,29 @@ impl PrimaryKey<'_> {
     }
 }
 
+/// Returns the function that builds the rows of a table, if the table describes primary keys.
 pub(super) fn rows_of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
     Some(match table {
-        "pg_constraint" => |own| own.keys().map(|key| key.pg_constraint()).collect(),
-        "pg_index" => |own| own.keys().map(|key| key.pg_index()).collect(),
-        "pg_indexes" => |own| own.keys().map(|key| key.pg_indexes()).collect(),
-        "table_constraints" => |own| {
-            own.keys().map(|key| key.information_schema(row! { constraint_type: "PRIMARY KEY" })).collect()
+        "pg_constraint" => |catalog| catalog.keys().map(|key| key.pg_constraint()).collect(),
+        "pg_index" => |catalog| catalog.keys().map(|key| key.pg_index()).collect(),
+        "pg_indexes" => |catalog| catalog.keys().map(|key| key.pg_indexes()).collect(),
+        "table_constraints" => |catalog| {
+            catalog
+                .keys()
+                .map(|key| key.information_schema(row! { constraint_type: "PRIMARY KEY" }))
+                .collect()
         },
-        "key_column_usage" => |own| {
-            own.keys()
+        "key_column_usage" => |catalog| {
+            catalog
+                .keys()
                 .flat_map(|key| {
                     key.column_usage(|name, position| row! { column_name: name, ordinal_position: position })
                 })
                 .collect()
         },
-        "constraint_column_usage" => {
-            |own| own.keys().flat_map(|key| key.column_usage(|name, _| row! { column_name: name })).collect()
-        }
+        "constraint_column_usage" => |catalog| {
+            catalog.keys().flat_map(|key| key.column_usage(|name, _| row! { column_name: name })).collect()
+        },
         _ => return None,
     })
 }

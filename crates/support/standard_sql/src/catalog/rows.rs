@@ -7,7 +7,7 @@ use super::{Catalog, DATABASE, Listing, ListingKind, OWNER_OID, PG_CATALOG, PG_C
 use crate::relation::Name;
 use crate::types::{PgType, oid_of};
 
-/// All rows of a table name the same columns.
+/// The columns of a row that have a value, by name. All rows of a table name the same columns in the same order.
 pub(super) type Row = Vec<(&'static str, ScalarValue)>;
 
 macro_rules! row {
@@ -18,6 +18,7 @@ pub(super) use row;
 const UTF8_ENCODING: i32 = 6;
 const DEFAULT_TABLESPACE_OID: i32 = 1663;
 
+/// A column of a user's table or view.
 struct Attribute<'a> {
     table_oid: i32,
     table: &'a Name,
@@ -38,10 +39,10 @@ impl Attribute<'_> {
     }
 
     fn pg_attribute(&self) -> Row {
-        let (own, is_array) = PgType::of(&self.kind);
+        let (pg_type, is_array) = PgType::of(&self.kind);
         row! {
             attrelid: self.table_oid, attname: self.name, attnum: self.number, atttypid: oid_of(&self.kind),
-            attlen: if is_array { -1 } else { own.length }, attndims: i32::from(is_array),
+            attlen: if is_array { -1 } else { pg_type.length }, attndims: i32::from(is_array),
             atttypmod: self.digits().map_or(-1, |(precision, scale)| (precision << 16 | scale) + 4),
             attstattarget: -1, attcacheoff: -1, attalign: "i", attstorage: "p", attcompression: "", attidentity: "",
             attgenerated: "", attislocal: true,
@@ -49,20 +50,22 @@ impl Attribute<'_> {
     }
 
     fn information_schema(&self) -> Row {
-        let ((own, is_array), (precision, scale)) = (PgType::of(&self.kind), self.digits().unzip());
+        let (pg_type, is_array) = PgType::of(&self.kind);
+        let (precision, scale) = self.digits().unzip();
         row! {
             table_catalog: DATABASE, table_schema: &*self.table.schema, table_name: &*self.table.name, column_name: self.name,
-            ordinal_position: self.number, is_nullable: "YES", data_type: if is_array { "ARRAY" } else { own.sql },
+            ordinal_position: self.number, is_nullable: "YES", data_type: if is_array { "ARRAY" } else { pg_type.sql },
             character_maximum_length: None::<i32>, numeric_precision: precision, numeric_scale: scale,
-            datetime_precision: own.name.starts_with("time").then_some(6),
-            udt_catalog: DATABASE, udt_schema: PG_CATALOG, udt_name: [if is_array { "_" } else { "" }, own.name].concat(),
+            datetime_precision: pg_type.name.starts_with("time").then_some(6),
+            udt_catalog: DATABASE, udt_schema: PG_CATALOG, udt_name: [if is_array { "_" } else { "" }, pg_type.name].concat(),
             is_identity: "NO", is_generated: "NEVER", is_updatable: "NO",
         }
     }
 }
 
 impl Catalog {
-    fn each(&self, kinds: &[ListingKind], row: impl Fn(i32, &Listing) -> Row) -> Vec<Row> {
+    /// Returns one row for each table or view of these kinds.
+    fn rows_per_listing(&self, kinds: &[ListingKind], row: impl Fn(i32, &Listing) -> Row) -> Vec<Row> {
         self.tables
             .iter()
             .filter(|(_, table)| kinds.contains(&table.kind))
@@ -74,6 +77,8 @@ impl Catalog {
         let mut rows = Vec::new();
         for (oid, table) in &self.tables {
             let of_columns = table.columns.iter().map(|column| table.column_descriptions.get(&column.name));
+
+            // The number 0 stands for the table itself, and its columns count from 1.
             for (number, text) in (0..).zip([table.description.as_ref()].into_iter().chain(of_columns)) {
                 let Some(text) = text else { continue };
                 rows.push(
@@ -84,14 +89,16 @@ impl Catalog {
         rows
     }
 
-    /// In PostgreSQL, it is the rule of a view that depends on a table. Here that has the id of its view.
+    /// Returns the rows of `pg_depend`. In PostgreSQL, what depends on a table is not a view but the view's rewrite
+    /// rule. Here that rule has the OID of its view.
     fn dependencies(&self) -> Vec<Row> {
         let rules = super::functions::system_table_oid("pg_rewrite");
         let mut rows = Vec::new();
         for (oid, view) in &self.tables {
-            let own = (view.kind != ListingKind::Table).then_some((*oid, "i"));
+            // A rule has an internal dependency (`i`) on its own view, and a normal one (`n`) on each input.
+            let on_itself = (view.kind != ListingKind::Table).then_some((*oid, "i"));
             let inputs = view.depends_on.iter().filter_map(|name| Some((self.table_oid(name)?, "n")));
-            for (table, kind) in own.into_iter().chain(inputs) {
+            for (table, kind) in on_itself.into_iter().chain(inputs) {
                 rows.push(row! { classid: rules, objid: *oid, refclassid: PG_CLASS_OID, refobjid: table, deptype: kind });
             }
         }
@@ -128,69 +135,76 @@ fn view_status(view: &Listing) -> Row {
     }
 }
 
+/// Returns the rows of `pg_class`: the tables and views, and then the indexes of their keys.
+fn classes(catalog: &Catalog) -> Vec<Row> {
+    use ListingKind::{MaterializedView, Table, View};
+    let tables = catalog.rows_per_listing(&[Table, View, MaterializedView], |oid, table| {
+        let kind = match table.kind {
+            Table => "r",
+            View => "v",
+            MaterializedView => "m",
+        };
+        row! {
+            oid: oid,
+            relname: &*table.name.name,
+            relnamespace: catalog.schema_oid(&table.name.schema),
+            relowner: OWNER_OID,
+            reltuples: -1,
+            relpersistence: "p",
+            relkind: kind,
+            relnatts: table.columns.len() as i32,
+            relispopulated: true,
+            relreplident: "d",
+            relhasindex: table.key_columns > 0,
+            relam: 0,
+        }
+    });
+    tables.into_iter().chain(catalog.keys().map(|key| key.pg_class())).collect()
+}
+
+/// Returns the function that builds the rows of a table of the catalog, if the rows depend on the user's tables or session.
 pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
     use ListingKind::{MaterializedView, Table, View};
     Some(match table {
-        "pg_class" => |own| {
-            let tables = own.each(&[Table, View, MaterializedView], |oid, table| {
-                let kind = match table.kind {
-                    Table => "r",
-                    View => "v",
-                    MaterializedView => "m",
-                };
-                row! {
-                    oid: oid,
-                    relname: &*table.name.name,
-                    relnamespace: own.schema_oid(&table.name.schema),
-                    relowner: OWNER_OID,
-                    reltuples: -1,
-                    relpersistence: "p",
-                    relkind: kind,
-                    relnatts: table.columns.len() as i32,
-                    relispopulated: true,
-                    relreplident: "d",
-                    relhasindex: table.key_columns > 0,
-                    relam: 0,
-                }
-            });
-            tables.into_iter().chain(own.keys().map(|key| key.pg_class())).collect()
-        },
+        "pg_class" => classes,
         "pg_description" => Catalog::descriptions,
         "pg_depend" => Catalog::dependencies,
-        "pg_rewrite" => |own| {
-            own.each(&[View, MaterializedView], |oid, _| {
+        "pg_rewrite" => |catalog| {
+            catalog.rows_per_listing(&[View, MaterializedView], |oid, _| {
                 row! { oid: oid, rulename: "_RETURN", ev_class: oid, ev_type: "1", is_instead: true }
             })
         },
-        "pg_tables" => |own| {
-            own.each(&[Table], |_, Listing { name, .. }| {
-                row! { schemaname: &*name.schema, tablename: &*name.name, tableowner: &*own.user }
+        "pg_tables" => |catalog| {
+            catalog.rows_per_listing(&[Table], |_, Listing { name, .. }| {
+                row! { schemaname: &*name.schema, tablename: &*name.name, tableowner: &*catalog.user }
             })
         },
-        "pg_views" => |own| {
-            own.each(&[View], |_, view| {
+        "pg_views" => |catalog| {
+            catalog.rows_per_listing(&[View], |_, view| {
                 row! {
                     schemaname: &*view.name.schema,
                     viewname: &*view.name.name,
-                    viewowner: view.owner.as_deref().unwrap_or(&own.user),
+                    viewowner: view.owner.as_deref().unwrap_or(&catalog.user),
                     definition: view.definition.as_deref(),
                 }
             })
         },
-        "pg_matviews" => |own| {
-            own.each(&[MaterializedView], |_, view| {
+        "pg_matviews" => |catalog| {
+            catalog.rows_per_listing(&[MaterializedView], |_, view| {
                 row! {
                     schemaname: &*view.name.schema,
                     matviewname: &*view.name.name,
-                    matviewowner: view.owner.as_deref().unwrap_or(&own.user),
+                    matviewowner: view.owner.as_deref().unwrap_or(&catalog.user),
                     ispopulated: true,
                     definition: view.definition.as_deref(),
                 }
             })
         },
-        VIEW_STATUS => |own| own.each(&[View, MaterializedView], |_, view| view_status(view)),
-        "views" => |own| {
-            own.each(&[View], |_, view| {
+        VIEW_STATUS => {
+            |catalog| catalog.rows_per_listing(&[View, MaterializedView], |_, view| view_status(view))
+        }
+        "views" => |catalog| {
+            catalog.rows_per_listing(&[View], |_, view| {
                 row! {
                     table_catalog: DATABASE,
                     table_schema: &*view.name.schema,
@@ -200,8 +214,8 @@ pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
             })
         },
         // PostgreSQL leaves out materialized views, but tools that look only here should find them.
-        "tables" => |own| {
-            own.each(&[Table, View, MaterializedView], |_, table| {
+        "tables" => |catalog| {
+            catalog.rows_per_listing(&[Table, View, MaterializedView], |_, table| {
                 row! {
                     table_catalog: DATABASE,
                     table_schema: &*table.name.schema,
@@ -212,18 +226,19 @@ pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
                 }
             })
         },
-        "pg_attribute" => |own| own.attributes().map(|one| one.pg_attribute()).collect(),
-        "columns" => |own| own.attributes().map(|one| one.information_schema()).collect(),
-        "pg_namespace" => |own| {
-            own.schemas
+        "pg_attribute" => |catalog| catalog.attributes().map(|attribute| attribute.pg_attribute()).collect(),
+        "columns" => |catalog| catalog.attributes().map(|attribute| attribute.information_schema()).collect(),
+        "pg_namespace" => |catalog| {
+            catalog
+                .schemas
                 .iter()
                 .map(|(oid, name)| row! { oid: *oid, nspname: &**name, nspowner: OWNER_OID })
                 .collect()
         },
-        "schemata" => |own| {
+        "schemata" => |catalog| {
             let row =
-                |name: &str| row! { catalog_name: DATABASE, schema_name: name, schema_owner: &*own.user };
-            own.schemas.values().map(|name| row(name)).collect()
+                |name: &str| row! { catalog_name: DATABASE, schema_name: name, schema_owner: &*catalog.user };
+            catalog.schemas.values().map(|name| row(name)).collect()
         },
         "pg_database" => |_| {
             vec![row! {
@@ -231,15 +246,15 @@ pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
                 datctype: "C", datallowconn: true, datconnlimit: -1, dattablespace: DEFAULT_TABLESPACE_OID,
             }]
         },
-        "pg_roles" => |own| {
+        "pg_roles" => |catalog| {
             vec![
-                row! { oid: OWNER_OID, rolname: &*own.user, rolinherit: true, rolcanlogin: true, rolconnlimit: -1 },
+                row! { oid: OWNER_OID, rolname: &*catalog.user, rolinherit: true, rolcanlogin: true, rolconnlimit: -1 },
             ]
         },
-        "pg_user" => |own| vec![row! { usesysid: OWNER_OID, usename: &*own.user }],
-        "pg_settings" => {
-            |own| own.settings.iter().map(|(name, value)| row! { name: &**name, setting: &**value }).collect()
-        }
+        "pg_user" => |catalog| vec![row! { usesysid: OWNER_OID, usename: &*catalog.user }],
+        "pg_settings" => |catalog| {
+            catalog.settings.iter().map(|(name, value)| row! { name: &**name, setting: &**value }).collect()
+        },
         _ => return super::keys::rows_of(table),
     })
 }

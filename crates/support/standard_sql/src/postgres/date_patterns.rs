@@ -25,7 +25,8 @@ const MONTHS: [&str; 12] = [
 ];
 const DAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
-/// Each with its width, and before those that it starts with. Some are here only to be refused.
+/// The keywords of a pattern, each with its width. A keyword comes before the shorter ones that it starts with. Some
+/// are listed only so that they are refused.
 #[rustfmt::skip]
 const FIELDS: [(&str, usize); 51] = [
     ("Y,YYY", 0), ("YYYY", 4), ("YYY", 3), ("YY", 2), ("Y", 1), ("IYYY", 4), ("IYY", 0), ("IY", 0), ("IDDD", 0), ("IW", 2),
@@ -36,14 +37,15 @@ const FIELDS: [(&str, usize); 51] = [
     ("SP", 0),
 ];
 
+/// A keyword of a pattern, with its modifiers.
 struct Field<'a> {
     name: &'static str,
-    /// Its case is that of the result.
+    /// The keyword as the pattern spells it. A word in the result gets the same letter case.
     written: &'a str,
     width: usize,
-    /// False with FM.
+    /// Whether the value is padded to `width`. The prefix FM turns that off.
     is_padded: bool,
-    /// `TH`, `th` or nothing.
+    /// The suffix for an ordinal number: `TH`, `th` or nothing.
     ordinal: &'a str,
 }
 
@@ -57,7 +59,7 @@ impl Field<'_> {
         Error::unsupported(format!("\"{}\" in this pattern", self.written))
     }
 
-    /// The words that it can stand for.
+    /// Returns the words that the field can stand for, or none if the field is a number.
     fn words(&self) -> Vec<&'static str> {
         let words: &[&str] = match self.name {
             "MONTH" | "MON" => &MONTHS,
@@ -68,12 +70,13 @@ impl Field<'_> {
         words.iter().map(|word| word.get(..self.width).unwrap_or(word)).collect()
     }
 
-    /// A word is chosen by its number, from 1.
+    /// Writes the field's value. For a field of words, `number` chooses the word and counts from 1.
     fn write(&self, number: i64) -> String {
         let width = if self.is_padded || matches!(self.name, "MS" | "US") { self.width } else { 0 };
         if let Some(word) = self.words().get((number - 1) as usize) {
             return format!("{:width$}", in_case_of(self.written, word));
         }
+
         let suffix = match (number.abs() % 100, number.abs() % 10) {
             _ if self.ordinal.is_empty() => "",
             (11..=13, _) => "th",
@@ -91,6 +94,7 @@ impl Field<'_> {
     }
 }
 
+/// Returns a word in lower case, capitalized or in upper case, as `model` is.
 fn in_case_of(model: &str, word: &str) -> String {
     if model.starts_with(char::is_lowercase) {
         word.to_lowercase()
@@ -101,7 +105,8 @@ fn in_case_of(model: &str, word: &str) -> String {
     }
 }
 
-/// Takes a keyword in upper or lower case. Those for names can also be capitalized.
+/// Removes a keyword from the start of `rest`, and returns it as written. A keyword is in upper or lower case, and
+/// those for months and days can also be capitalized.
 fn take<'a>(rest: &mut &'a str, keyword: &str) -> Option<&'a str> {
     let (written, after) =
         rest.split_at_checked(keyword.len()).filter(|(written, _)| written.eq_ignore_ascii_case(keyword))?;
@@ -115,6 +120,7 @@ fn take<'a>(rest: &mut &'a str, keyword: &str) -> Option<&'a str> {
     Some(written)
 }
 
+/// Splits a pattern into fields and literal text.
 fn parts(mut rest: &str) -> Vec<Part<'_>> {
     let mut parts = Vec::new();
     while !rest.is_empty() {
@@ -138,6 +144,7 @@ fn parts(mut rest: &str) -> Vec<Part<'_>> {
     parts
 }
 
+/// Returns the value of a field of the time of day, or `None` for any other field.
 fn clock_field(name: &str, micros: i64) -> Option<i64> {
     let seconds = micros / 1_000_000;
     Some(match name {
@@ -154,6 +161,7 @@ fn clock_field(name: &str, micros: i64) -> Option<i64> {
     })
 }
 
+/// Returns the value of a field of the date, or `None` for any other field.
 fn date_field(field: &Field<'_>, date: NaiveDate) -> Option<i64> {
     const JULIAN_DAY_OF_YEAR_ONE: i32 = 1_721_425;
     Some(i64::from(match field.name {
@@ -183,12 +191,14 @@ fn write(pattern: &str, text_of: impl Fn(&Field<'_>) -> Option<String>) -> Resul
     parts(pattern).into_iter().map(text).collect()
 }
 
+/// Computes `to_char` of a time. With a `zone`, `time` is an instant in UTC, and is shown in that zone.
 pub(super) fn format(time: NaiveDateTime, zone: Option<&TimeZone>, pattern: &str) -> Result<String> {
     let instant = micros(time);
     let offset = zone.map_or(0, |zone| zone.offset_seconds(instant));
     let time = time
         .checked_add_signed(TimeDelta::seconds(offset.into()))
         .ok_or_else(|| Error::out_of_range("timestamp"))?;
+
     write(pattern, |field| {
         Some(match field.name {
             "TZ" => {
@@ -217,7 +227,8 @@ pub(super) fn format_interval([months, days, micros]: [i64; 3], pattern: &str) -
     })
 }
 
-/// Reads a field, and returns its number. `is_delimited` is false if another number follows at once.
+/// Removes the value of a field from the start of `rest`, and returns it as a number. `is_delimited` is false if
+/// another number follows at once, so that only the field's width tells where the value ends.
 fn read(field: &Field<'_>, rest: &mut &str, is_delimited: bool) -> Option<i64> {
     let words = field.words();
     if !words.is_empty() {
@@ -227,6 +238,7 @@ fn read(field: &Field<'_>, rest: &mut &str, is_delimited: bool) -> Option<i64> {
         *rest = &rest[words[index].len()..];
         return Some(index as i64 + 1);
     }
+
     let length =
         rest.bytes().take(if is_delimited { 9 } else { field.width }).take_while(u8::is_ascii_digit).count();
     let number: i64 = rest[..length].parse().ok()?;
@@ -238,8 +250,10 @@ fn read(field: &Field<'_>, rest: &mut &str, is_delimited: bool) -> Option<i64> {
     })
 }
 
+/// Combines the values of fields to microseconds since the epoch. Returns `None` if they form no valid time.
 fn assemble(found: &BTreeMap<&str, i64>) -> Option<i64> {
     let get = |names: &[&str]| names.iter().find_map(|name| found.get(name)).map(|number| *number as u32);
+
     let year = get(&["YYYY", "YY", "IYYY"]).unwrap_or(0) as i32;
     let date = if let Some(week) = get(&["IW"]) {
         let weekday = u8::try_from(get(&["ID"]).unwrap_or(1).checked_sub(1)?).ok()?;
@@ -249,19 +263,23 @@ fn assemble(found: &BTreeMap<&str, i64>) -> Option<i64> {
     } else {
         NaiveDate::from_ymd_opt(year, get(&["MM", "MON", "MONTH"]).unwrap_or(1), get(&["DD"]).unwrap_or(1))?
     };
+
     let hour = match (get(&["HH24", "HH", "HH12"]), get(&["AM", "PM"])) {
         (None, _) => 0,
         (Some(hour), None) if found.contains_key("HH24") => hour,
         (Some(hour @ 1..=12), half) => hour % 12 + if half == Some(2) { 12 } else { 0 },
         _ => return None,
     };
+
     let [minute, second, millis, fraction] = ["MI", "SS", "MS", "US"].map(|name| get(&[name]).unwrap_or(0));
     date.and_hms_micro_opt(hour, minute, second, millis * 1000 + fraction).map(micros)
 }
 
-/// Returns microseconds since the epoch. The text may end early, and any separator matches any other.
+/// Reads a time by a pattern, and returns microseconds since the epoch. The text may end early, and any separator
+/// matches any other.
 pub(super) fn parse(text: &str, pattern: &str) -> Result<i64> {
     const READABLE: &str = "YYYY YY IYYY Q MM MON MONTH IW ID DDD DD D DY DAY HH24 HH12 HH AM PM MI SS MS US";
+
     let mut rest = text;
     let mut found = BTreeMap::new();
     let mut parts = parts(pattern).into_iter().peekable();
@@ -287,6 +305,7 @@ pub(super) fn parse(text: &str, pattern: &str) -> Result<i64> {
             }
         }
     }
+
     let time = assemble(&found).filter(|_| !found.is_empty());
     time.ok_or_else(|| Error::new("22008", format!("date/time field value out of range: \"{text:.100}\"")))
 }

@@ -15,7 +15,8 @@ pub(super) fn micros(time: NaiveDateTime) -> i64 {
     time.and_utc().timestamp_micros()
 }
 
-/// Months and days are those of the local calendar.
+/// Adds an interval of months, days and microseconds to an instant. Months and days are those of the local calendar in
+/// `zone`.
 pub(crate) fn add_interval(mut instant: i64, [months, days, time]: [i64; 3], zone: &TimeZone) -> Option<i64> {
     if months != 0 {
         let local = DateTime::from_timestamp_micros(zone.local(instant))?;
@@ -30,7 +31,8 @@ pub(crate) fn add_interval(mut instant: i64, [months, days, time]: [i64; 3], zon
     instant.checked_add(time)
 }
 
-/// Rewrites a date such as `1/18/1995` or `January 18, 1995` at the start of a text.
+/// Rewrites a date such as `1/18/1995` or `January 18, 1995` at the start of a text to ISO 8601. Returns `None` if the
+/// text starts with no date in such a spelling.
 pub(crate) fn with_iso_date(text: &str) -> Option<String> {
     const SPELLINGS: [&str; 9] = [
         "%Y/%m/%d",
@@ -43,11 +45,14 @@ pub(crate) fn with_iso_date(text: &str) -> Option<String> {
         "%Y-%B-%d",
         "%Y%m%d",
     ];
+
+    // Most text is in ISO 8601 already, and need not be tried with each spelling.
     if matches!(text.as_bytes(), [b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', _, b'-', b'0'..=b'9', ..])
         || text.len() < 8
     {
         return None;
     }
+
     let mut dates =
         SPELLINGS.iter().filter_map(|spelling| NaiveDate::parse_and_remainder(text, spelling).ok());
     let (date, time) =
@@ -56,6 +61,7 @@ pub(crate) fn with_iso_date(text: &str) -> Option<String> {
 }
 
 impl Arguments<'_> {
+    /// Returns an argument that is a timestamp, a time, a date, or text in one of those forms.
     pub(super) fn time(&self, index: usize) -> Result<NaiveDateTime> {
         let micros = match (&self.types[index], &self.values[index]) {
             (Type::Timestamp(..) | Type::Time(_), Value::Bigint(micros)) => *micros,
@@ -73,7 +79,7 @@ impl Arguments<'_> {
             .naive_utc())
     }
 
-    /// The zone that a rule has added to the call, or UTC.
+    /// Returns the zone that the rule for local times has added to the call as the argument `index`, or else UTC.
     pub(super) fn zone(&self, index: usize) -> Result<TimeZone> {
         match self.text(index)? {
             "" => Ok(TimeZone::default()),
@@ -86,13 +92,16 @@ impl Arguments<'_> {
     }
 }
 
-/// Subtracts field by field. A borrowed month has the days of the earlier time's month.
+/// Computes `age(a, b)` by subtracting field by field. A borrowed month has as many days as the month of the earlier
+/// time.
 fn age(call: &Arguments<'_>) -> Result<Value> {
     let (a, b) = (call.time(0)?, call.time(1)?);
     let (later, earlier, sign) = if a >= b { (a, b, 1) } else { (b, a, -1) };
+
     let mut months = (later.year() - earlier.year()) * 12 + later.month() as i32 - earlier.month() as i32;
     let mut days = later.day() as i32 - earlier.day() as i32;
     let mut time = micros(later).rem_euclid(DAY_MICROS) - micros(earlier).rem_euclid(DAY_MICROS);
+
     if time < 0 {
         time += DAY_MICROS;
         days -= 1;
@@ -104,16 +113,19 @@ fn age(call: &Arguments<'_>) -> Result<Value> {
     Ok(crate::values::interval(sign * months, sign * days, i64::from(sign) * time))
 }
 
-/// Materialize's: it counts the starts of years, quarters and months between two times, and of the shorter units those that have passed.
+/// Computes Materialize's `datediff`. For years, quarters and months, it counts how many of them start between two
+/// times. For shorter units, it counts how many have passed in full.
 fn datediff(call: &Arguments<'_>) -> Result<Value> {
     let unit = call.text(0)?.to_lowercase();
     let start = call.time(1)?;
     let end = call.time(2)?;
+
     let starts_of = |months: i32| {
         let number = |time: NaiveDateTime| (time.year() * 12 + time.month0() as i32).div_euclid(months);
         i64::from(number(end) - number(start))
     };
     let elapsed = end - start;
+
     Ok(Value::Bigint(match unit.strip_suffix('s').unwrap_or(&unit) {
         "year" => starts_of(12),
         "quarter" => starts_of(3),
@@ -129,7 +141,7 @@ fn datediff(call: &Arguments<'_>) -> Result<Value> {
     }))
 }
 
-/// The years of a unit that DataFusion lacks, and the year in which one of them starts.
+/// For a unit that DataFusion lacks, returns its length in years, and a year in which such a period starts.
 pub(crate) fn long_unit(name: &str) -> Option<(i32, i32)> {
     match name.to_lowercase().trim_matches('\'') {
         "decade" | "decades" => Some((10, 0)),
@@ -139,6 +151,7 @@ pub(crate) fn long_unit(name: &str) -> Option<(i32, i32)> {
     }
 }
 
+/// Computes `date_part` for a [`long_unit`].
 fn long_part(call: &Arguments<'_>) -> Result<Value> {
     let (years, first) = long_unit(call.text(0)?).ok_or_else(|| call.mismatch())?;
     let number = match call.interval(1) {
@@ -148,6 +161,7 @@ fn long_part(call: &Arguments<'_>) -> Result<Value> {
     Ok(Value::Double(number.into()))
 }
 
+/// Computes `date_trunc` for a [`long_unit`].
 fn long_trunc(call: &Arguments<'_>) -> Result<Value> {
     let (years, first) = long_unit(call.text(0)?).ok_or_else(|| call.mismatch())?;
     let start = NaiveDate::from_yo_opt((call.time(1)?.year() - first).div_euclid(years) * years + first, 1);
@@ -158,7 +172,8 @@ fn parse(call: &Arguments<'_>) -> Result<i64> {
     date_patterns::parse(&formats::data::cast::display(&call.values[0]), call.text(1)?)
 }
 
-/// PostgreSQL makes a date a timestamp with a time zone.
+/// Returns the type of a timestamp that is computed from a value of the type `kind`. As in PostgreSQL, a date gives a
+/// timestamp with a time zone.
 pub(super) fn timestamp_like(kind: &DataType) -> DataType {
     if matches!(kind, DataType::Timestamp(_, None)) { TIMESTAMP } else { in_zone(UTC) }
 }

@@ -65,7 +65,7 @@ fn node(text: &str) -> Node<'_> {
     }
 }
 
-/// The result of `->>`.
+/// Returns a JSON value as `->>` does: a string without its quotes, and JSON's null as SQL's.
 fn unquoted(text: &str) -> Value {
     match text {
         "null" => Value::Null,
@@ -73,11 +73,13 @@ fn unquoted(text: &str) -> Value {
     }
 }
 
-/// Writes it as `jsonb` does. For comparisons, numbers also lose their trailing zeros.
+/// Writes JSON as `jsonb` does, with keys sorted by length and then by bytes. With `trims_numbers`, which is for
+/// comparisons, numbers also lose their trailing zeros.
 fn normalized(text: &str, trims_numbers: bool, depth: usize) -> Result<String> {
     if depth > DEPTH_MAX {
         return Err(Error::new("54001", format!("jsonb can be nested {DEPTH_MAX} deep")));
     }
+
     let inner = |part| normalized(part, trims_numbers, depth + 1);
     Ok(match node(text) {
         Node::Array(items) => {
@@ -101,7 +103,8 @@ fn normalized(text: &str, trims_numbers: bool, depth: usize) -> Result<String> {
     })
 }
 
-/// A struct has a null for a field that its record lacks, so nulls are left out.
+/// Writes a value as JSON. A struct has a null for each field that its record lacks, so the null fields of a struct
+/// are left out.
 pub(super) fn of_value(kind: &Type, value: &Value) -> String {
     let member = |name: &str, kind, value| format!("{}: {}", quoted(name), of_value(kind, value));
     match (kind, value) {
@@ -113,15 +116,9 @@ pub(super) fn of_value(kind: &Type, value: &Value) -> String {
             )
         }
         (Type::Map(_, kind), Value::Map(entries)) => {
-            format!(
-                "{{{}}}",
-                Vec::from_iter(entries.iter().map(|(key, item)| member(
-                    &formats::data::cast::display(key),
-                    kind,
-                    item
-                )))
-                .join(", ")
-            )
+            let members =
+                entries.iter().map(|(key, item)| member(&formats::data::cast::display(key), kind, item));
+            format!("{{{}}}", Vec::from_iter(members).join(", "))
         }
         (Type::Array(kind), Value::Array(items)) => {
             format!("[{}]", Vec::from_iter(items.iter().map(|item| of_value(kind, item))).join(", "))
@@ -135,7 +132,8 @@ pub(super) fn of_value(kind: &Type, value: &Value) -> String {
     }
 }
 
-/// The name that a struct has for a key. Its names have lost the letter case of the records.
+/// Returns the field of a struct that a JSON key means. The names of fields have lost the letter case that they had in
+/// the records, so another case matches too.
 fn field_name<'a>(names: impl Iterator<Item = &'a String> + Clone, key: &str) -> Option<&'a String> {
     names
         .clone()
@@ -143,7 +141,8 @@ fn field_name<'a>(names: impl Iterator<Item = &'a String> + Clone, key: &str) ->
         .or_else(|| names.clone().find(|name| name.eq_ignore_ascii_case(key)))
 }
 
-/// Returns the name of a key in a value of this type, and the type of what it leads to. Text has the type `Null` here.
+/// Follows a key into a value of the type `kind`. Returns the name that the key has there, and the type of the part.
+/// The part of a JSON document or of text has no known type, and gets `Null`.
 fn step<'a>(kind: &'a Type, key: &'a str) -> (&'a str, &'a Type) {
     match kind {
         Type::Array(item) | Type::Map(_, item) => (key, item),
@@ -159,6 +158,7 @@ fn step<'a>(kind: &'a Type, key: &'a str) -> (&'a str, &'a Type) {
 }
 
 impl Arguments<'_> {
+    /// Returns an argument as valid JSON text.
     fn json(&self, index: usize) -> Result<Cow<'_, str>> {
         match (&self.types[index], &self.values[index]) {
             (kind, Value::Struct(parts)) if kind.is_document() => {
@@ -177,11 +177,13 @@ impl Arguments<'_> {
         }
     }
 
-    /// In a path, unlike after `->`, text can be an index.
+    /// Follows keys into the first argument. In a path, unlike after `->`, a key that is text can also be the index of
+    /// an array.
     fn extract(&self, keys: &[Value], is_path: bool) -> Result<Value> {
         let whole = self.json(0)?;
         let mut text = &*whole;
         let mut kind = &self.types[0];
+
         for key in keys {
             let name;
             (name, kind) = step(kind, key.as_str().unwrap_or_default());
@@ -210,7 +212,8 @@ impl Arguments<'_> {
     }
 }
 
-/// Both must be normalized.
+/// Whether `whole`, which has the type `kind`, contains `part` in the sense of `@>`. Both texts must be
+/// [`normalized`].
 fn contains(whole: &str, kind: &Type, part: &str) -> bool {
     match (node(whole), node(part)) {
         (Node::Object(members), Node::Object(wanted)) => wanted.iter().all(|(key, part)| {
@@ -224,15 +227,19 @@ fn contains(whole: &str, kind: &Type, part: &str) -> bool {
     }
 }
 
+/// Computes `@>`.
 fn containment(call: &Arguments<'_>) -> Result<Value> {
     let whole = normalized(&call.json(0)?, true, 0)?;
     let mut part = normalized(&call.json(1)?, true, 0)?;
+
+    // At the top level only, an array also contains a bare scalar.
     if whole.starts_with('[') && matches!(node(&part), Node::Scalar) {
         part = format!("[{part}]");
     }
     Ok(Value::Boolean(contains(&whole, &call.types[0], &part)))
 }
 
+/// Computes the operator `?`.
 fn exists(call: &Arguments<'_>) -> Result<Value> {
     let text = call.json(0)?;
     let (name, _) = step(&call.types[0], call.text(1)?);
@@ -263,13 +270,15 @@ fn keys(call: &Arguments<'_>) -> Result<Value> {
     Ok(Value::Array(members.into_iter().map(|(name, _)| Value::text(name)).collect()))
 }
 
-/// It is null for anything but an array, as ksqlDB's function of this name has always been.
+/// Computes `json_array_length`. The result is null for anything but an array, as that of ksqlDB's function with this
+/// name has always been.
 fn array_length(call: &Arguments<'_>) -> Result<Value> {
     let text = call.json(0)?;
     Ok(if let Node::Array(items) = node(&text) { Value::Integer(items.len() as i32) } else { Value::Null })
 }
 
-/// Whether it is `json` in the catalog, and keeps its type so that its keys still match in any letter case.
+/// Whether a type is a struct, a map or an array of those, which the catalog calls `json`. A cast to JSON leaves such
+/// a value in its type, so that its keys still match in any letter case.
 fn is_structured(kind: &DataType) -> bool {
     match kind {
         DataType::List(item) => is_structured(item.data_type()),
@@ -330,7 +339,8 @@ pub(super) fn definitions() -> Vec<Definition> {
     ]
 }
 
-/// One of those whose result is no larger than its arguments, or nearly so.
+/// Returns a function of this module, for a rule to insert. The size limit is fixed, so this is only for functions
+/// whose result is not much larger than their arguments.
 pub(super) fn function(name: &str) -> &'static ScalarUDF {
     static ALL: LazyLock<BTreeMap<&str, Arc<ScalarUDF>>> = LazyLock::new(|| {
         definitions()
@@ -345,12 +355,13 @@ pub(crate) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
     function(name).call(arguments)
 }
 
-/// The order of its text is not that of `jsonb`.
+/// Returns the error for sorting JSON documents. The order of their text is not that of `jsonb`.
 pub(crate) fn unordered() -> Error {
     Error::new("0A000", "JSON values have no order here: use ->> and a cast")
 }
 
-/// A part of a struct or an array that is known from its type.
+/// Returns direct access to a field of a struct or an element of an array, if the type and a constant key identify
+/// that part.
 fn typed_part(whole: &Expr, kind: &DataType, key: &Expr) -> Option<Expr> {
     match (kind, key.as_literal()?) {
         (DataType::Struct(fields), key) if !is_document(kind) => Some(get_field(
@@ -364,6 +375,13 @@ fn typed_part(whole: &Expr, kind: &DataType, key: &Expr) -> Option<Expr> {
     }
 }
 
+/// Whether an operand is a quoted JSON array or string.
+fn is_json_literal(operand: &Expr) -> bool {
+    let text = operand.as_literal().and_then(|literal| literal.try_as_str()?);
+    text.is_some_and(|text| text.starts_with(['[', '"']))
+}
+
+/// Plans the JSON operators as calls of this module's functions.
 #[derive(Debug)]
 pub(crate) struct JsonOperators;
 
@@ -379,25 +397,29 @@ impl ExprPlanner for JsonOperators {
             let [left, right] = [raw.left, raw.right].map(|side| call("pg_json_canonical", vec![side]));
             return Ok(PlannerResult::Original(RawBinaryExpr { op: raw.op, left, right }));
         }
+
         if !matches!(raw.op, Arrow | LongArrow | HashArrow | HashLongArrow | Question | AtArrow | ArrowAt) {
             return Ok(PlannerResult::Original(raw));
         }
         if raw.op == ArrowAt {
             raw = RawBinaryExpr { op: AtArrow, left: raw.right, right: raw.left };
         }
+
         let RawBinaryExpr { op, left, right } = raw;
         let kind = left.get_type(schema)?;
         let part = typed_part(&left, &kind, &right);
         let part_type =
             part.as_ref().map(|part| part.get_type(schema)).transpose()?.unwrap_or(DataType::Null);
         let is_text = matches!(op, LongArrow | HashLongArrow);
+
         let planned = match (op, part) {
             (Arrow, Some(part)) if is_structured(&part_type) => part,
             (LongArrow, Some(part)) if part_type.is_string() => return Ok(PlannerResult::Planned(part)),
             (Arrow | LongArrow, _) => call("pg_json_get", vec![left, right]),
             (HashArrow | HashLongArrow, _) => call("pg_json_extract_path", vec![left, right]),
             (Question, _) => call("pg_json_exists", vec![left, right]),
-            // No array contains a null.
+            // For SQL arrays, DataFusion's operator is used. In PostgreSQL no array contains a null, so the nulls of
+            // the left array are removed.
             (op, _) if matches!(right.get_type(schema)?, DataType::List(_) | DataType::Null) => {
                 let left = datafusion::functions_nested::expr_fn::array_compact(left);
                 return Ok(PlannerResult::Original(RawBinaryExpr { op, left, right }));
@@ -405,10 +427,7 @@ impl ExprPlanner for JsonOperators {
             _ if matches!(kind, DataType::List(_))
                 && !is_structured(&kind)
                 && !is_document(&right.get_type(schema)?)
-                && !right
-                    .as_literal()
-                    .and_then(|text| text.try_as_str()?)
-                    .is_some_and(|text| text.starts_with(['[', '"'])) =>
+                && !is_json_literal(&right) =>
             {
                 return Err(
                     Error::new("42883", "write the other array of @> or <@ as ARRAY[…], or cast it").into()

@@ -7,15 +7,16 @@ use super::{Arguments, Definition, strict};
 use crate::error::{Error, Result};
 use crate::views::Type;
 
-/// Takes the names and the values of a row's columns.
+/// The function that builds an object from the names and the values of a row's columns.
 pub(crate) const ROW: &str = "pg_json_row";
-/// Takes an array of structs of a key and a value.
+/// The function that builds an object from an array of structs, each with a key and a value.
 pub(crate) const OBJECT_AGG: &str = "pg_json_object_agg";
 
-/// Enough for a row with the most columns.
+/// The most arguments of a builder, which is enough for the names and values of a row with the most columns.
 const ARGUMENTS_MAX: usize = 4000;
 
-/// The function that stands for one of PostgreSQL's. That of an aggregate takes an array.
+/// Returns the function of this module that stands for one of PostgreSQL's. For an aggregate, that function takes the
+/// array of the group's values.
 pub(crate) fn internal_name(name: &str) -> Option<&'static str> {
     Some(match name {
         "to_json" | "to_jsonb" | "row_to_json" | "array_to_json" => "pg_to_json",
@@ -27,7 +28,7 @@ pub(crate) fn internal_name(name: &str) -> Option<&'static str> {
     })
 }
 
-/// Without trailing zeros in its fraction, and with an offset in place of `Z`.
+/// Writes a time as a JSON string, without trailing zeros in its fraction, and with an offset in place of `Z`.
 fn time_text(kind: &Type, value: &Value) -> String {
     let text = of_value(kind, value);
     let text = text.trim_matches('"');
@@ -36,6 +37,7 @@ fn time_text(kind: &Type, value: &Value) -> String {
     format!("\"{local}{offset}\"")
 }
 
+/// Writes a value as PostgreSQL's `to_json` does.
 fn encoded(kind: &Type, value: &Value) -> Result<String> {
     Ok(match (kind, value) {
         (_, Value::Null) => "null".to_owned(),

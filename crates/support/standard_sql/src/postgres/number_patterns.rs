@@ -8,9 +8,9 @@ const DIGITS_MAX: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Part {
-    /// `9`, which is blank for a leading zero.
+    /// The digit `9`, which is blank for a leading zero.
     Digit,
-    /// `0`.
+    /// The digit `0`, which also shows a leading zero.
     Zero,
     Point,
     Separator,
@@ -20,9 +20,9 @@ enum Part {
 #[derive(Default)]
 struct Pattern {
     parts: Vec<Part>,
-    /// FM.
+    /// Whether the pattern has FM, which removes blanks and trailing zeros.
     is_trimmed: bool,
-    /// S before the digits.
+    /// Whether the pattern has S before its digits, which shows the sign of a positive number too.
     shows_plus: bool,
 }
 
@@ -73,17 +73,22 @@ pub(crate) fn scale(pattern: &str) -> Result<usize> {
     Ok(Pattern::parse(pattern)?.scale())
 }
 
+/// Computes `to_char` of a number.
 pub(super) fn format(number: &Decimal, pattern: &str) -> Result<String> {
     let pattern = Pattern::parse(pattern)?;
     let places = Vec::from_iter(pattern.parts.iter().copied().filter(Part::is_digit));
     let scale = pattern.scale();
     let whole = places.len() - scale;
+
+    // Each place of the pattern gets one digit. A number that is too large shows `#` in all places.
     let number = number.rescaled(scale as u32, Rounding::HalfUp);
     let mut digits =
         format!("{:0>width$}", number.unscaled.magnitude().to_string(), width = places.len()).into_bytes();
     if digits.len() > places.len() {
         digits = vec![b'#'; places.len()];
     }
+
+    // Only the places from `start` to `end` are written. The others are blank.
     let is_shown = |place: &usize| digits[*place] != b'0' || places[*place] == Part::Zero;
     let end = if pattern.is_trimmed {
         (whole..places.len()).rfind(is_shown).map_or(whole, |last| last + 1)
@@ -93,6 +98,8 @@ pub(super) fn format(number: &Decimal, pattern: &str) -> Result<String> {
     // A zero before the point is shown only if no digit follows.
     let start =
         (0..whole).find(is_shown).unwrap_or(if end == whole { whole.saturating_sub(1) } else { whole });
+
+    // The sign is written directly before the first digit or the point.
     let blank = if pattern.is_trimmed { "" } else { " " };
     let plus = if pattern.shows_plus { "+" } else { blank };
     let mut sign = Some(if number.is_negative() { "-" } else { plus });
@@ -114,13 +121,15 @@ pub(super) fn format(number: &Decimal, pattern: &str) -> Result<String> {
     Ok(out)
 }
 
-/// Returns the number as plain text. Each digit of the pattern takes one character, whatever that is.
+/// Computes `to_number`, and returns the number as plain text. Each digit of the pattern takes one character of the
+/// text, whatever that is.
 pub(super) fn parse(text: &str, pattern: &str) -> Result<String> {
     let pattern = Pattern::parse(pattern)?;
     let mut letters = text.chars().peekable();
     let mut number = String::new();
     let mut is_negative = false;
     let mut places_left = pattern.scale();
+
     for part in &pattern.parts {
         match part {
             Part::Separator => {
@@ -145,6 +154,7 @@ pub(super) fn parse(text: &str, pattern: &str) -> Result<String> {
             }
         }
     }
+
     if number.trim_matches('.').is_empty() {
         return Err(Error::new("22P02", format!("invalid input syntax for type numeric: \"{text:.100}\"")));
     }

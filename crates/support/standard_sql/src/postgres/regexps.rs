@@ -13,13 +13,15 @@ use crate::error::{Error, Result};
 /// Compiles the second argument with the flags in the third.
 fn compile(call: &Arguments<'_>) -> Result<Rc<Regex>> {
     thread_local! {
-        /// Most calls have the pattern of the call before.
+        /// The expression that this thread compiled last. Most calls have the same pattern as the call before.
         static LAST: RefCell<Option<Rc<Regex>>> = const { RefCell::new(None) };
     }
+
     let flags = call.text(2)?.replace('g', "");
     if !matches!(&*flags, "" | "i") {
         return Err(Error::unsupported(format!("the flag \"{flags}\" of a regular expression")));
     }
+
     let pattern = format!("(?s{flags}){}", call.text(1)?);
     LAST.with_borrow_mut(|last| match last {
         Some(known) if known.as_str() == pattern => Ok(known.clone()),
@@ -30,7 +32,7 @@ fn compile(call: &Arguments<'_>) -> Result<Rc<Regex>> {
     })
 }
 
-/// The groups, or else the whole match.
+/// Returns the groups of a match, or the whole match if the pattern has no group.
 fn groups<'a>(found: &'a Captures<'_>) -> impl Iterator<Item = Value> + 'a {
     (usize::from(found.len() > 1)..found.len())
         .map(|index| found.get(index).map_or(Value::Null, |group| Value::text(group.as_str())))
@@ -77,6 +79,7 @@ fn like_escape(call: &Arguments<'_>) -> Result<Value> {
     if escape.chars().count() > 1 {
         return Err(invalid());
     }
+
     let mut pattern = String::new();
     let mut letters = call.text(0)?.chars();
     while let Some(letter) = letters.next() {

@@ -16,7 +16,7 @@ fn returns(kinds: &[DataType]) -> DataType {
         [first, last, step, ..] if crate::times::is_interval(step) => {
             timestamp_like(if matches!(first, DataType::Timestamp(..)) { first } else { last })
         }
-        // EXTRACT is a double here, and a number in PostgreSQL.
+        // The bounds can come from EXTRACT, which gives a double here and a numeric in PostgreSQL.
         _ if kinds.iter().any(DataType::is_floating) => DataType::Float64,
         _ if kinds.iter().any(DataType::is_decimal) => {
             DataType::Decimal128(38, kinds.iter().map(scale).max().unwrap_or(0))
@@ -26,6 +26,7 @@ fn returns(kinds: &[DataType]) -> DataType {
     })
 }
 
+/// Returns the array of the items from `first` to `last`, in the direction in which `next` leads.
 fn collect<T: Ord>(
     call: &Arguments<'_>,
     first: T,
@@ -37,6 +38,7 @@ fn collect<T: Ord>(
     if direction.is_eq() {
         return Err(Error::new("22023", "step size cannot equal zero"));
     }
+
     let mut items = Vec::new();
     for item in std::iter::successors(Some(first), next).take_while(|item| item.cmp(&last) != direction) {
         items.push(value(item));
@@ -58,12 +60,14 @@ fn series(call: &Arguments<'_>) -> Result<Value> {
             Value::Bigint,
         );
     }
+
     if call.types.len() > 3 || !call.types.iter().all(|kind| kind.arrow().is_numeric()) {
         return Err(call.mismatch());
     }
     let number = |index: usize| {
         call.values.get(index).unwrap_or(&Value::Integer(1)).as_decimal().ok_or_else(|| call.mismatch())
     };
+
     let step = number(2)?;
     let is_integer = matches!(**item, Type::Int32 | Type::Int64);
     let value =
@@ -71,13 +75,13 @@ fn series(call: &Arguments<'_>) -> Result<Value> {
     collect(call, number(0)?, number(1)?, |number| Some(number.plus(&step)), value)
 }
 
-/// The numbers of WITH ORDINALITY.
+/// Returns the position of each element of an array, for WITH ORDINALITY.
 fn positions(call: &Arguments<'_>) -> Result<Value> {
     let count = call.values[0].as_array().ok_or_else(|| call.mismatch())?.len();
     Ok(Value::Array((1..=count as i64).map(Value::Bigint).collect()))
 }
 
-/// The elements of an array as `x`, with their positions as `n`.
+/// Returns each element of an array as a struct of the element `x` and its position `n`.
 fn numbered(call: &Arguments<'_>) -> Result<Value> {
     let items = call.values[0].as_array().ok_or_else(|| call.mismatch())?;
     Ok(Value::Array(
