@@ -27,7 +27,7 @@ use crate::views::Type;
 
 /// The least number of decimal places of a quotient.
 const QUOTIENT_SCALE: i8 = 20;
-/// Those of a double or text that is cast to NUMERIC without a precision.
+/// The decimal places of a double or text that is cast to NUMERIC without a precision.
 pub(crate) const NUMERIC_SCALE: i8 = 15;
 
 /// A product with more decimal places is rounded, so that 36 digits remain for its whole part.
@@ -38,18 +38,20 @@ pub(crate) const WIDEN: &str = "widen";
 /// Converts an exact argument of AVG to a decimal whose average has one more digit than a quotient. DataFusion adds four
 /// digits, and truncates.
 pub(crate) const AVERAGED: &str = "averaged";
-/// Rounds that digit.
+/// Rounds away the extra digit that [`AVERAGED`] has given an average.
 pub(crate) const ROUNDED_AVERAGE: &str = "rounded_average";
 /// Converts an integer to a decimal, so that the quotient of its `round` has a fraction.
 pub(crate) const DIVISIBLE: &str = "divisible";
-/// Gives the result of `round` no more whole digits than a quotient has. DataFusion finds no type that has both 75 of them and the
-/// places of another argument.
+/// Limits the whole digits of the result of `round` to those of a quotient. Otherwise DataFusion would find no common
+/// type for 75 whole digits and the decimal places of another operand.
 pub(crate) const ROUNDED: &str = "pg_rounded";
 /// The cast to NUMERIC without a precision.
 pub(crate) const NUMERIC: &str = "to_numeric";
 /// Converts an argument of `generate_series` to the types that DataFusion's accepts.
 pub(crate) const SERIES_BOUND: &str = "series_bound";
 
+/// Returns the functions that the syntax rewrites put around arguments and results. Each is a cast whose target
+/// depends on the argument's type.
 pub(crate) fn conversions() -> [ScalarUDF; 6] {
     let conversion = |name, target: fn(&DataType) -> DataType| {
         columnar(
@@ -59,9 +61,11 @@ pub(crate) fn conversions() -> [ScalarUDF; 6] {
             |call| call.args[0].cast_to(call.return_type(), None),
         )
     };
+
     [
         conversion(WIDEN, |kind| match *kind {
-            // A sum has ten more digits. With all that its type can have, a sum of partial sums has the same type.
+            // DataFusion gives a sum ten more digits than its argument. The argument gets so many digits that the sum
+            // has the most that its type allows, and so a sum of partial sums has the same type.
             DataType::Int64 | DataType::UInt64 => DataType::Decimal128(28, 0),
             DataType::Decimal128(..=28, scale) => DataType::Decimal128(28, scale),
             DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => {
@@ -95,11 +99,13 @@ pub(crate) fn conversions() -> [ScalarUDF; 6] {
     ]
 }
 
+/// Returns the decimal places of a decimal type, and 0 for any other type.
 pub(crate) fn scale(kind: &DataType) -> i8 {
     if let DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) = kind { *scale } else { 0 }
 }
 
-/// Floats as text with their significant digits. Arrow's cast to a decimal multiplies, and so invents more.
+/// Converts floats to text with only their significant digits. Arrow's cast to a decimal multiplies the float, which
+/// invents more digits.
 fn significant_digits(numbers: &ArrayRef) -> Result<ArrayRef> {
     let places = if *numbers.data_type() == DataType::Float32 { 5 } else { 14 };
     let text = |number: f64| format!("{number:.places$e}").parse().unwrap_or(number).to_string();
@@ -109,31 +115,33 @@ fn significant_digits(numbers: &ArrayRef) -> Result<ArrayRef> {
     ))
 }
 
+/// Returns the function for a cast to NUMERIC without a precision.
 pub(crate) fn to_numeric() -> ScalarUDF {
     let returns = |kinds: &[DataType]| match &kinds[0] {
         kind if kind.is_decimal() => kind.clone(),
         kind if kind.is_integer() => DataType::Decimal128(20, 0),
         _ => DataType::Decimal128(38, NUMERIC_SCALE),
     };
+
     columnar(NUMERIC, 1, returns, |call| {
         let numbers = call.args[0].to_array(call.number_rows)?;
+
+        // The cast would silently round text that has more places than the result type.
         let fractions =
             numbers.as_string_opt::<i32>().into_iter().flatten().filter_map(|text| text?.split_once('.'));
-        if fractions.map(|(_, digits)| digits.trim_end_matches(['0', ' ']).len()).max()
-            > Some(NUMERIC_SCALE as usize)
-        {
-            return Err(Error::new(
-                "22003",
-                format!("text with more than {NUMERIC_SCALE} decimal places needs NUMERIC(p, s)"),
-            )
-            .into());
+        let most_places = fractions.map(|(_, digits)| digits.trim_end_matches(['0', ' ']).len()).max();
+        if most_places > Some(NUMERIC_SCALE as usize) {
+            let message = format!("text with more than {NUMERIC_SCALE} decimal places needs NUMERIC(p, s)");
+            return Err(Error::new("22003", message).into());
         }
+
         let numbers = if numbers.data_type().is_floating() { significant_digits(&numbers)? } else { numbers };
         Ok(values::cast(&numbers, call.return_type())?.into())
     })
 }
 
-/// Divides any numbers. DataFusion's quotient of decimals keeps only four more digits, and that of doubles accepts zero.
+/// Returns a division for any numbers. DataFusion's own keeps only four more digits in a quotient of decimals, and
+/// lets a double be divided by zero.
 fn divide() -> ScalarUDF {
     let returns = |kinds: &[DataType]| match kinds {
         _ if kinds.iter().any(DataType::is_floating) => DataType::Float64,
@@ -143,22 +151,26 @@ fn divide() -> ScalarUDF {
         [DataType::Int16 | DataType::Int32, DataType::Int16 | DataType::Int32] => DataType::Int32,
         _ => DataType::Int64,
     };
+
     columnar("divide", 2, returns, |call| {
         let kind = call.return_type();
-        let divisor = if kind.is_decimal() {
+        let divisor_type = if kind.is_decimal() {
             &DataType::Decimal256(76, scale(&call.args[1].data_type()))
         } else {
             kind
         };
         let operand = |index: usize, kind| call.args[index].cast_to(kind, None)?.to_array(call.number_rows);
-        let (a, b) = (operand(0, kind)?, operand(1, divisor)?);
+        let dividends = operand(0, kind)?;
+        let divisors = operand(1, divisor_type)?;
+
         if !kind.is_floating() {
-            return Ok(values::cast(&numeric::div(&a, &b)?, kind)?.into());
+            return Ok(values::cast(&numeric::div(&dividends, &divisors)?, kind)?.into());
         }
+
         let divide = |a: f64, b: f64| if b == 0.0 { Err(ArrowError::DivideByZero) } else { Ok(a / b) };
         let quotients = arity::try_binary::<_, _, _, Float64Type>(
-            a.as_primitive::<Float64Type>(),
-            b.as_primitive::<Float64Type>(),
+            dividends.as_primitive::<Float64Type>(),
+            divisors.as_primitive::<Float64Type>(),
             divide,
         )?;
         Ok(ColumnarValue::Array(Arc::new(quotients)))
@@ -175,6 +187,7 @@ fn on_decimals(
         let kind = Type::of(call.return_type())?;
         let places = scale(call.return_type()).unsigned_abs().into();
         let operands = ColumnarValue::values_to_arrays(&call.args)?;
+
         let mut results = Vec::new();
         for row in values::rows(&operands, operands[0].len(), Times::Stored)? {
             let Some((a, b)) = row[0].as_decimal().zip(row[1].as_decimal()) else {
@@ -204,7 +217,8 @@ fn divide_rounded() -> ScalarUDF {
     )
 }
 
-/// It is no cast, because an operand such as CASE gets its final scale only after its operator is planned.
+/// Returns a function that converts a decimal to one with 76 digits. A cast would not do, because an operand such as
+/// CASE gets its final scale only after its operator is planned.
 fn wide_decimal() -> ScalarUDF {
     let returns = |kinds: &[DataType]| match &kinds[0] {
         kind if kind.is_decimal() => DataType::Decimal256(76, scale(kind)),
@@ -213,7 +227,8 @@ fn wide_decimal() -> ScalarUDF {
     columnar("wide_decimal", 1, returns, |call| call.args[0].cast_to(call.return_type(), None))
 }
 
-/// DataFusion finds no common type for decimals of both sizes, if the smaller one has more places.
+/// Gives all exact operands 76 digits, if one of them has that size. DataFusion finds no common type for a 128-bit and
+/// a 256-bit decimal if the smaller one has more places.
 pub(crate) fn widen_decimals<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, kinds: &[DataType]) {
     if !kinds.iter().any(|kind| matches!(kind, DataType::Decimal256(..))) {
         return;
@@ -269,13 +284,14 @@ pub(crate) fn fix_places(places: &mut Expr) -> Result<()> {
     Ok(())
 }
 
-/// Rewrites all expressions of a plan from the inside out.
+/// Applies `rewrite` to all expressions of a plan and its subqueries, from the inside out. Each column keeps its name.
 pub(crate) fn rewrite_expressions(
     plan: LogicalPlan,
     rewrite: &dyn Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,
 ) -> Result<LogicalPlan> {
     plan.transform_up_with_subqueries(|plan| {
-        let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
+        let schema = merge_schema(&plan.inputs());
+        let names = NamePreserver::new(&plan);
         plan.map_expressions(|expression| {
             let name = names.save(&expression);
             Ok(expression.transform_up(|part| rewrite(part, &schema))?.update_data(|new| name.restore(new)))
@@ -287,19 +303,19 @@ pub(crate) fn rewrite_expressions(
 
 type Kernel = fn(&dyn Datum, &dyn Datum) -> Result<ArrayRef, ArrowError>;
 
-/// The name of a function, and what computes it.
-type Checked = (&'static str, Kernel);
+/// The name of a function, and the kernel that computes it and fails on overflow.
+type CheckedOperation = (&'static str, Kernel);
 
-const ADD: Checked = ("add", numeric::add);
-const SUBTRACT: Checked = ("subtract", numeric::sub);
-const MULTIPLY: Checked = ("multiply", numeric::mul);
-const MULTIPLY_DOUBLES: Checked = ("multiply_doubles", multiply_doubles);
+const ADD: CheckedOperation = ("add", numeric::add);
+const SUBTRACT: CheckedOperation = ("subtract", numeric::sub);
+const MULTIPLY: CheckedOperation = ("multiply", numeric::mul);
+const MULTIPLY_DOUBLES: CheckedOperation = ("multiply_doubles", multiply_doubles);
 
-fn checked_function((name, kernel): Checked) -> ScalarUDF {
+fn checked_function((name, kernel): CheckedOperation) -> ScalarUDF {
     columnar(name, 2, |kinds| kinds[0].clone(), move |call| apply(&call.args[0], &call.args[1], kernel))
 }
 
-fn checked(operation: Checked, operands: [Expr; 2]) -> Expr {
+fn checked(operation: CheckedOperation, operands: [Expr; 2]) -> Expr {
     checked_function(operation).call(operands.into())
 }
 
@@ -312,7 +328,7 @@ fn to_significant_digits() -> ScalarUDF {
     )
 }
 
-/// Those that only rules call.
+/// Returns the functions that the rules of this module insert into plans. A statement cannot call them by name.
 pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
     let mut all = vec![
         divide(),
@@ -329,10 +345,13 @@ pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
 /// Multiplies doubles, and fails if finite ones overflow.
 fn multiply_doubles(a: &dyn Datum, b: &dyn Datum) -> Result<ArrayRef, ArrowError> {
     let products = numeric::mul(a, b)?;
+
     let is_finite = |operand: &dyn Datum, row| {
         let (numbers, is_scalar) = operand.get();
         numbers.as_primitive::<Float64Type>().value(if is_scalar { 0 } else { row }).is_finite()
     };
+
+    // An infinite product is no overflow if an operand was infinite already.
     let mut rows = products.as_primitive::<Float64Type>().values().iter().enumerate();
     if rows.any(|(row, product)| {
         product.is_infinite() && products.is_valid(row) && is_finite(a, row) && is_finite(b, row)
@@ -355,13 +374,16 @@ fn round_ties_even() -> ScalarUDF {
     )
 }
 
-/// Runs after type coercion, so both operands of an operator have one type.
+/// The rule that makes arithmetic fail on overflow, and makes casts of numbers round as PostgreSQL's do. The rule runs
+/// after type coercion, so both operands of an operator have one type.
 #[derive(Debug)]
 pub(crate) struct CheckedArithmetic;
 
+/// Replaces one operator or cast by its checked form, if it needs one.
 pub(crate) fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let is_integer = |operand: &Expr| operand.get_type(schema).is_ok_and(|kind| kind.is_integer());
     let is_double = |operand: &Expr| operand.get_type(schema).is_ok_and(|kind| kind == DataType::Float64);
+
     Ok(Transformed::yes(match expression {
         Expr::BinaryExpr(BinaryExpr {
             left,
@@ -385,22 +407,23 @@ pub(crate) fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed
         Expr::Negative(operand) if is_integer(&operand) => {
             checked(SUBTRACT, [lit(ScalarValue::new_zero(&operand.get_type(schema)?)?), *operand])
         }
-        Expr::Cast(mut own)
-            if own.field.data_type().is_decimal() && own.expr.get_type(schema)?.is_floating() =>
+        Expr::Cast(mut conversion)
+            if conversion.field.data_type().is_decimal()
+                && conversion.expr.get_type(schema)?.is_floating() =>
         {
-            *own.expr = to_significant_digits().call(vec![*own.expr]);
-            Expr::Cast(own)
+            *conversion.expr = to_significant_digits().call(vec![*conversion.expr]);
+            Expr::Cast(conversion)
         }
-        // A cast to an integer rounds.
-        Expr::Cast(mut own) if own.field.data_type().is_integer() => {
-            *own.expr = match own.expr.get_type(schema)? {
+        // PostgreSQL rounds in a cast to an integer, where Arrow would truncate.
+        Expr::Cast(mut conversion) if conversion.field.data_type().is_integer() => {
+            *conversion.expr = match conversion.expr.get_type(schema)? {
                 kind if kind.is_floating() => {
-                    round_ties_even().call(vec![cast(*own.expr, DataType::Float64)])
+                    round_ties_even().call(vec![cast(*conversion.expr, DataType::Float64)])
                 }
-                kind if kind.is_decimal() => cast(*own.expr, DataType::Decimal128(38, 0)),
-                _ => *own.expr,
+                kind if kind.is_decimal() => cast(*conversion.expr, DataType::Decimal128(38, 0)),
+                _ => *conversion.expr,
             };
-            Expr::Cast(own)
+            Expr::Cast(conversion)
         }
         other => return Ok(Transformed::no(other)),
     }))

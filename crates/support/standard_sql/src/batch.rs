@@ -23,17 +23,21 @@ pub fn exact_timestamp(micros: i64) -> Value {
     Value::Struct([Value::Bigint(micros)].into())
 }
 
+/// Reads a value that [`exact_timestamp`] has built.
 pub(crate) fn exact_micros(timestamp: &Value) -> Option<i64> {
     if let Value::Struct(parts) = timestamp { parts.first()?.as_i64() } else { None }
 }
 
+/// The values of one column so far. Common scalar types go straight into an Arrow builder.
 enum Buffer {
     Int32(Int32Builder),
-    /// With the factor from the value to the array's unit.
+    /// Also holds the factor from the unit of a pushed value to the unit of the array.
     Int64(Int64Builder, i64),
     Double(Float64Builder),
+    /// Also holds the precision and the scale.
     Decimal(Decimal128Builder, u32, u32),
     Text(StringBuilder),
+    /// The values of any other type, which are converted when the batch is finished.
     Values(Vec<Value>),
 }
 
@@ -71,11 +75,11 @@ impl ColumnBuilder {
     #[inline]
     pub fn push_integer(&mut self, number: i64) {
         match &mut self.buffer {
-            Buffer::Int32(own) if let Ok(number) = number.try_into() => own.append_value(number),
-            Buffer::Int64(own, factor) if let Some(number) = number.checked_mul(*factor) => {
-                own.append_value(number)
+            Buffer::Int32(builder) if let Ok(number) = number.try_into() => builder.append_value(number),
+            Buffer::Int64(builder, factor) if let Some(number) = number.checked_mul(*factor) => {
+                builder.append_value(number)
             }
-            Buffer::Decimal(own, ..) => own.append_value(number.into()),
+            Buffer::Decimal(builder, ..) => builder.append_value(number.into()),
             _ => self.has_failed = true,
         }
     }
@@ -85,7 +89,7 @@ impl ColumnBuilder {
     pub fn push_double(&mut self, number: f64) {
         match &mut self.buffer {
             // Arrow orders the many forms of NaN by their bits.
-            Buffer::Double(own) => own.append_value(if number.is_nan() { f64::NAN } else { number }),
+            Buffer::Double(builder) => builder.append_value(if number.is_nan() { f64::NAN } else { number }),
             _ => self.has_failed = true,
         }
     }
@@ -94,7 +98,7 @@ impl ColumnBuilder {
     #[inline]
     pub fn push_text(&mut self, text: &str) {
         match &mut self.buffer {
-            Buffer::Text(own) => own.append_value(text),
+            Buffer::Text(builder) => builder.append_value(text),
             _ => self.has_failed = true,
         }
     }
@@ -103,54 +107,60 @@ impl ColumnBuilder {
     #[inline]
     pub fn push(&mut self, value: &Value) {
         match (&mut self.buffer, value) {
-            (Buffer::Values(own), _) => own.push(value.clone()),
-            (Buffer::Int32(own), Value::Null) => own.append_null(),
-            (Buffer::Int64(own, _), Value::Null) => own.append_null(),
-            (Buffer::Double(own), Value::Null) => own.append_null(),
-            (Buffer::Decimal(own, ..), Value::Null) => own.append_null(),
-            (Buffer::Text(own), Value::Null) => own.append_null(),
-            (Buffer::Text(own), Value::String(text)) => own.append_value(text),
+            (Buffer::Values(builder), _) => builder.push(value.clone()),
+            (Buffer::Int32(builder), Value::Null) => builder.append_null(),
+            (Buffer::Int64(builder, _), Value::Null) => builder.append_null(),
+            (Buffer::Double(builder), Value::Null) => builder.append_null(),
+            (Buffer::Decimal(builder, ..), Value::Null) => builder.append_null(),
+            (Buffer::Text(builder), Value::Null) => builder.append_null(),
+            (Buffer::Text(builder), Value::String(text)) => builder.append_value(text),
             (Buffer::Double(_), _) if let Some(number) = value.as_f64() => self.push_double(number),
-            (Buffer::Decimal(own, precision, scale), _)
+            (Buffer::Decimal(builder, precision, scale), _)
                 if let Some(number) =
                     value.as_decimal().and_then(|number| number.fitted(*precision, *scale))
                     && let Ok(unscaled) = i128::try_from(&number.unscaled) =>
             {
-                own.append_value(unscaled)
+                builder.append_value(unscaled)
             }
             (Buffer::Int32(_) | Buffer::Int64(..), _) if let Some(number) = value.as_i64() => {
                 self.push_integer(number)
             }
-            (Buffer::Int64(own, _), _) if let Some(micros) = exact_micros(value) => own.append_value(micros),
+            (Buffer::Int64(builder, _), _) if let Some(micros) = exact_micros(value) => {
+                builder.append_value(micros)
+            }
             _ => self.has_failed = true,
         }
     }
 
-    /// Leaves room for as many `rows` again.
+    /// Takes the values as an array of the type `kind`, and reserves room for `rows` values of the next batch.
     fn finish(&mut self, kind: &datatypes::DataType, rows: usize) -> Result<ArrayRef> {
         if self.has_failed {
             return Err(Error::out_of_range(&self.kind.to_string()));
         }
+
         let mut built: ArrayRef = match std::mem::replace(&mut self.buffer, Buffer::new(&self.kind, rows)) {
-            Buffer::Int32(mut own) => Arc::new(own.finish()),
-            Buffer::Int64(mut own, _) => Arc::new(own.finish()),
-            Buffer::Double(mut own) => Arc::new(own.finish()),
-            Buffer::Decimal(mut own, ..) => Arc::new(own.finish()),
-            Buffer::Text(mut own) => Arc::new(own.finish()),
+            Buffer::Int32(mut builder) => Arc::new(builder.finish()),
+            Buffer::Int64(mut builder, _) => Arc::new(builder.finish()),
+            Buffer::Double(mut builder) => Arc::new(builder.finish()),
+            Buffer::Decimal(mut builder, ..) => Arc::new(builder.finish()),
+            Buffer::Text(mut builder) => Arc::new(builder.finish()),
             Buffer::Values(values) => from_values(&values, &self.kind)?,
         };
+
         // Spare capacity counts against the memory limit.
         datafusion::arrow::array::Array::shrink_to_fit(&mut built);
         cast(&built, kind)
     }
 }
 
+/// Builds an array of values that have the type `kind`.
 pub(crate) fn array<'a>(values: impl IntoIterator<Item = &'a Value>, kind: &SqlType) -> Result<ArrayRef> {
     let mut builder = ColumnBuilder::new(kind, 0);
     values.into_iter().for_each(|value| builder.push(value));
     builder.finish(&arrow_type(kind), 0)
 }
 
+/// Builds an array of a type for which [`Buffer`] has no Arrow builder.
 fn from_values(values: &[Value], kind: &SqlType) -> Result<ArrayRef> {
     let nulls = || Some(values.iter().map(|value| !value.is_null()).collect::<NullBuffer>());
     Ok(match kind {
@@ -175,8 +185,8 @@ fn from_values(values: &[Value], kind: &SqlType) -> Result<ArrayRef> {
                 array(maps.clone().flatten().map(|entry| &entry.0), key)?,
                 array(maps.clone().flatten().map(|entry| &entry.1), value)?,
             ];
-            let (fields, offsets) =
-                (map_fields(key, value), OffsetBuffer::from_lengths(maps.map(<[_]>::len)));
+            let fields = map_fields(key, value);
+            let offsets = OffsetBuffer::from_lengths(maps.map(<[_]>::len));
             let entries = StructArray::try_new(fields.clone(), pair, None)?;
             Arc::new(MapArray::try_new(map_entries(fields), offsets, entries, nulls(), false)?)
         }
@@ -207,7 +217,7 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// Batches of larger records have fewer rows.
+    /// The record size up to which a batch gets its full number of rows. Batches of larger records have fewer rows.
     const ROW_BYTES: usize = 256;
 
     pub(crate) fn new(fields: &[Field], rows_max: usize) -> Self {
@@ -223,7 +233,7 @@ impl BatchBuilder {
         &mut self.columns
     }
 
-    /// Whether it is time to call [`Self::finish`].
+    /// Whether the batch is large enough, so that the caller should call [`Self::finish`].
     #[inline]
     pub fn is_full(&self) -> bool {
         self.is_filled_by(self.rows, self.bytes)
@@ -242,6 +252,7 @@ impl BatchBuilder {
     pub fn finish(&mut self) -> Result<Batch> {
         let rows = std::mem::take(&mut self.rows);
         self.bytes = 0;
+
         let finish = |(column, field): (&mut ColumnBuilder, &datatypes::FieldRef)| {
             column
                 .finish(field.data_type(), rows)

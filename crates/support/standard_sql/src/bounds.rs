@@ -13,16 +13,18 @@ use crate::views::TypedColumn;
 
 const UNBOUNDED: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
-/// The conditions on a scan. They only save work: the query applies them again.
+/// The conditions on a scan. A table may use them to read less. The query applies the conditions again, so a table may
+/// return more rows.
 pub struct Bounds<'a>(pub(crate) &'a [Expr]);
 
 impl Bounds<'_> {
-    /// A range with every matching value of an integer column, or with the milliseconds of a timestamp column.
+    /// Returns a range that holds every matching value of an integer column. For a timestamp column, the range is in
+    /// milliseconds.
     pub fn range(&self, column: &str) -> RangeInclusive<i64> {
         self.0.iter().map(|condition| range(column, condition)).fold(UNBOUNDED, intersection)
     }
 
-    /// The only values of a column that can match, each once, if the conditions list them.
+    /// Returns the only values of a column that can match, each once, if the conditions list them.
     pub fn values(&self, column: &str) -> Option<Vec<Value>> {
         let mut found =
             self.0.iter().filter_map(|condition| listed(column, condition)).min_by_key(Vec::len)?;
@@ -32,19 +34,23 @@ impl Bounds<'_> {
         Some(found)
     }
 
-    /// Like [`Self::values`], in the exact form that a view has for this column. It includes a null that IS NULL asks for.
+    /// Like [`Self::values`], but in the exact form that a view has for this column. The result includes null if IS
+    /// NULL asks for it.
     pub fn typed_values(&self, column: &TypedColumn) -> Option<Vec<Value>> {
         let kind = column.kind.arrow();
         let lists = self.0.iter().filter_map(|condition| literals(&column.name, &kind, condition));
+
         let mut found = Vec::new();
         for literal in lists.min_by_key(Vec::len)? {
             // A value that the column cannot hold matches no row.
             let Ok(converted) = cast(&literal.to_array().ok()?, &kind) else { continue };
             found.extend(values(&converted, Times::Stored).ok()?);
         }
+
         found.sort();
         found.dedup();
-        // Both zeros are equal, but not as text.
+
+        // The doubles 0 and -0 are equal, but a view stores them as different text.
         if let Some(Value::Double(zero)) = found.iter().find(|value| matches!(value, Value::Double(0.0))) {
             found.push(Value::Double(-zero));
         }
@@ -56,6 +62,7 @@ fn intersection(a: RangeInclusive<i64>, b: RangeInclusive<i64>) -> RangeInclusiv
     *a.start().max(b.start())..=*a.end().min(b.end())
 }
 
+/// Returns the smallest range that covers both ranges.
 fn hull(a: RangeInclusive<i64>, b: RangeInclusive<i64>) -> RangeInclusive<i64> {
     *a.start().min(b.start())..=*a.end().max(b.end())
 }
@@ -64,7 +71,7 @@ fn is_column(expression: &Expr, name: &str) -> bool {
     matches!(expression, Expr::Column(column) if column.name == name)
 }
 
-/// Whether it is the column, or the same instant with at least its precision.
+/// Whether an expression is the column `name`, or a cast of `rowtime` that keeps the instant and its precision.
 fn is_same_value(expression: &Expr, name: &str) -> bool {
     use datafusion::arrow::datatypes::TimeUnit::{Microsecond, Nanosecond};
     match expression {
@@ -83,9 +90,11 @@ fn constant(expression: &Expr) -> Option<Value> {
     values(&expression.as_literal().map(ScalarValue::to_array)?.ok()?, Times::Millis).ok()?.pop()
 }
 
+/// Returns the range to which a condition limits the column `name`.
 fn range(name: &str, condition: &Expr) -> RangeInclusive<i64> {
     let compared = |operator: Option<Operator>, other: &Expr| {
-        // A timestamp was rounded down to milliseconds.
+        // `constant` rounds a timestamp down to milliseconds, so a time below the exact bound can still have the
+        // bound's millisecond.
         let (number, step) = match constant(other) {
             Some(Value::Integer(number)) => (number.into(), 1),
             Some(Value::Bigint(number)) => (number, 1),
@@ -101,6 +110,7 @@ fn range(name: &str, condition: &Expr) -> RangeInclusive<i64> {
             _ => UNBOUNDED,
         }
     };
+
     match condition {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
             Operator::And => intersection(range(name, left), range(name, right)),
@@ -116,6 +126,7 @@ fn range(name: &str, condition: &Expr) -> RangeInclusive<i64> {
     }
 }
 
+/// Returns the values to which a condition limits the column `name`, if the condition lists them.
 fn listed(name: &str, condition: &Expr) -> Option<Vec<Value>> {
     match condition {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
@@ -148,9 +159,10 @@ fn is_reversible(from: &DataType, to: &DataType) -> bool {
     }
 }
 
-/// The literals to which a condition limits a column of this type, before their cast to that type.
+/// Returns the literals to which a condition limits the column `name` of the type `kind`. The literals may still have
+/// another type.
 fn literals(name: &str, kind: &DataType, condition: &Expr) -> Option<Vec<ScalarValue>> {
-    let is_own = |value: &Expr| match value {
+    let is_the_column = |value: &Expr| match value {
         Expr::Cast(cast) => is_column(&cast.expr, name) && is_reversible(kind, cast.field.data_type()),
         _ => is_column(value, name),
     };
@@ -159,12 +171,14 @@ fn literals(name: &str, kind: &DataType, condition: &Expr) -> Option<Vec<ScalarV
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
             Operator::And => literals(name, kind, left).or_else(|| literals(name, kind, right)),
             Operator::Or => Some([literals(name, kind, left)?, literals(name, kind, right)?].concat()),
-            Operator::Eq if is_own(left) => Some(vec![literal(right)?]),
-            Operator::Eq if is_own(right) => Some(vec![literal(left)?]),
+            Operator::Eq if is_the_column(left) => Some(vec![literal(right)?]),
+            Operator::Eq if is_the_column(right) => Some(vec![literal(left)?]),
             _ => None,
         },
-        Expr::InList(list) if !list.negated && is_own(&list.expr) => list.list.iter().map(literal).collect(),
-        Expr::IsNull(value) if is_own(value) => Some(vec![ScalarValue::Null]),
+        Expr::InList(list) if !list.negated && is_the_column(&list.expr) => {
+            list.list.iter().map(literal).collect()
+        }
+        Expr::IsNull(value) if is_the_column(value) => Some(vec![ScalarValue::Null]),
         Expr::Not(value) if is_column(value, name) => Some(vec![false.into()]),
         _ => is_column(condition, name).then(|| vec![true.into()]),
     }

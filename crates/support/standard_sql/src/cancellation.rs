@@ -18,7 +18,8 @@ pub(crate) fn canceled() -> Error {
     Error::new("57014", "The query was canceled.")
 }
 
-/// For joins that return few rows: makes the conditions of an optimized plan fail once the query is canceled.
+/// Makes the join conditions of an optimized plan fail once the query is canceled. This stops a join that compares
+/// many rows but returns few.
 pub(crate) fn check_in_conditions(
     plan: LogicalPlan,
     is_canceled: impl Fn() -> bool + Send + Sync + 'static,
@@ -35,6 +36,7 @@ pub(crate) fn check_in_conditions(
             }
         },
     );
+
     plan.transform_up_with_subqueries(|mut plan| {
         if let LogicalPlan::Join(join) = &mut plan {
             join.filter = join.filter.take().map(|condition| checked.call(vec![condition]));
@@ -44,7 +46,7 @@ pub(crate) fn check_in_conditions(
     .data()
 }
 
-/// For joins that return many rows.
+/// The rule that lets the runtime take over between the batches of a join. This stops a join that returns many rows.
 #[derive(Debug)]
 pub(crate) struct YieldAfterJoins;
 

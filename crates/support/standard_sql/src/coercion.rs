@@ -1,5 +1,5 @@
-//! Chooses the common type of operands where DataFusion's would lose digits or range: it makes a double a decimal, and counts
-//! timestamps in nanoseconds. This runs before its own coercion.
+//! Chooses the common type of operands where DataFusion's choice would lose digits or range: DataFusion makes a double
+//! a decimal, and counts timestamps in nanoseconds. This rule runs before DataFusion's own coercion.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use datafusion::logical_expr::binary::binary_numeric_coercion;
 use datafusion::logical_expr::expr::{InSubquery, SetComparison, WindowFunctionParams};
 use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{
-    Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, WindowFrameBound, case, cast, lit,
+    Case, Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, WindowFrameBound, case, cast, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
@@ -26,26 +26,32 @@ use crate::time_windows;
 use crate::times::{in_zone, interval_length, is_interval, to_duration, with_seconds};
 use crate::types::{TIMESTAMP, UTC};
 
-/// Marks a value in VALUES or in the recursive term of WITH, which DataFusion casts to the type of other rows.
+/// The function that marks a value in VALUES or in the recursive term of WITH. DataFusion casts such a value to the
+/// type of the other rows, which must not round it.
 pub(crate) const UNROUNDED: &str = "unrounded";
 
 #[derive(Debug)]
 pub(crate) struct CommonTypes;
 
+/// Returns the common type of floats with exact numbers, or of timestamps with dates. For other types, returns `None`
+/// and leaves the choice to DataFusion.
 fn common_type(kinds: &[DataType]) -> Option<DataType> {
     let is_timestamp = |kind: &DataType| matches!(kind, DataType::Timestamp(..));
     let all = |fits: &dyn Fn(&DataType) -> bool| {
         kinds.iter().all(|kind| fits(kind) || kind.is_null() || kind.is_string())
     };
+
     if kinds.iter().any(DataType::is_floating)
         && kinds.iter().any(|kind| kind.is_decimal() || kind.is_integer())
         && all(&DataType::is_numeric)
     {
         return Some(DataType::Float64);
     }
+
     let has_zone = kinds.iter().any(|kind| matches!(kind, DataType::Timestamp(_, Some(_))));
-    (kinds.iter().any(is_timestamp) && all(&|kind| is_timestamp(kind) || *kind == DataType::Date32))
-        .then(|| if has_zone { in_zone(UTC) } else { TIMESTAMP })
+    let are_times =
+        kinds.iter().any(is_timestamp) && all(&|kind| is_timestamp(kind) || *kind == DataType::Date32);
+    are_times.then(|| if has_zone { in_zone(UTC) } else { TIMESTAMP })
 }
 
 /// Makes a quoted number a decimal with all its digits.
@@ -58,42 +64,62 @@ fn read_decimal(operand: &mut Expr) {
     }
 }
 
+/// Converts operands that must have one type. `is_comparison` is false if one of the operands becomes the result.
 fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
     let Ok(kinds) = operands.iter().map(|operand| operand.get_type(schema)).collect::<Result<Vec<_>>>()
     else {
         return;
     };
+
     if kinds.iter().any(json::is_document) {
         let function = if is_comparison { "pg_json_canonical" } else { "pg_json" };
-        return operands
-            .into_iter()
-            .for_each(|operand| *operand = json::call(function, vec![std::mem::take(operand)]));
+        for operand in operands {
+            *operand = json::call(function, vec![std::mem::take(operand)]);
+        }
+    } else if is_comparison && kinds.iter().any(is_interval) {
+        for operand in operands {
+            *operand = interval_length().call(vec![std::mem::take(operand)]);
+        }
+    } else if kinds.contains(&DataType::Binary) {
+        for (text, _) in operands.into_iter().zip(kinds).filter(|(_, kind)| kind.is_string()) {
+            *text = text_to_bytes(std::mem::take(text));
+        }
+    } else if kinds.contains(&DataType::Boolean) {
+        for operand in operands {
+            if matches!(operand, Expr::Literal(ScalarValue::Utf8(_), _)) {
+                *operand = cast(std::mem::take(operand), DataType::Boolean);
+            }
+        }
+    } else {
+        prepare_numbers(&mut operands, &kinds, is_comparison);
+        cast_to_common_type(operands, kinds);
     }
-    if is_comparison && kinds.iter().any(is_interval) {
-        return operands
-            .into_iter()
-            .for_each(|operand| *operand = interval_length().call(vec![std::mem::take(operand)]));
-    }
-    if kinds.contains(&DataType::Binary) {
-        let texts = operands.into_iter().zip(kinds).filter(|(_, kind)| kind.is_string());
-        return texts.for_each(|(text, _)| *text = text_to_bytes(std::mem::take(text)));
-    }
-    if kinds.contains(&DataType::Boolean) {
-        let quoted =
-            operands.into_iter().filter(|operand| matches!(operand, Expr::Literal(ScalarValue::Utf8(_), _)));
-        return quoted.for_each(|operand| *operand = cast(std::mem::take(operand), DataType::Boolean));
-    }
+}
+
+/// Reads quoted numbers beside other numbers, and gives decimals one size.
+fn prepare_numbers(operands: &mut [&mut Expr], kinds: &[DataType], is_comparison: bool) {
     if kinds.iter().any(DataType::is_decimal) {
-        operands.iter_mut().for_each(|operand| read_decimal(operand));
-        widen_decimals(operands.iter_mut().map(|operand| &mut **operand), &kinds);
+        for operand in operands.iter_mut() {
+            read_decimal(operand);
+        }
+        widen_decimals(operands.iter_mut().map(|operand| &mut **operand), kinds);
     }
-    // A quoted literal takes the type of the other results.
-    if let Some(number) =
-        kinds.iter().find(|kind| !is_comparison && (kind.is_integer() || kind.is_floating()))
+
+    // Among the results of CASE or COALESCE, a quoted number takes the type of the other results.
+    if !is_comparison
+        && let Some(number_type) = kinds.iter().find(|kind| kind.is_integer() || kind.is_floating())
     {
-        let quoted = operands.iter_mut().filter(|operand| matches!(operand, Expr::Literal(ScalarValue::Utf8(Some(text)), _) if text.parse::<f64>().is_ok()));
-        quoted.for_each(|operand| **operand = cast(std::mem::take(*operand), number.clone()));
+        for operand in operands {
+            if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = operand
+                && text.parse::<f64>().is_ok()
+            {
+                **operand = cast(std::mem::take(*operand), number_type.clone());
+            }
+        }
     }
+}
+
+fn cast_to_common_type(operands: Vec<&mut Expr>, kinds: Vec<DataType>) {
     let Some(common) = common_type(&kinds) else { return };
     for (operand, _) in operands.into_iter().zip(kinds).filter(|(_, kind)| *kind != common) {
         if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = operand {
@@ -103,25 +129,31 @@ fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
     }
 }
 
+/// Converts all operands to durations if one is an interval. Arrow compares intervals field by field, and durations by
+/// their length.
 fn compare_by_length(operands: &mut [Expr], schema: &DFSchema) {
     if operands.iter().any(|operand| matches!(operand.get_type(schema), Ok(DataType::Interval(_)))) {
         operands.iter_mut().for_each(|operand| *operand = to_duration().call(vec![std::mem::take(operand)]));
     }
 }
 
+/// Refuses a cast that PostgreSQL lacks or that would silently round, and converts JSON and bytes in PostgreSQL's way.
 fn rewrite_cast(value: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<()> {
     let Ok(from) = value.get_type(schema) else { return Ok(()) };
+
     let rounds = !to.is_floating() && (from.is_floating() || scale(&from) > scale(to))
         || matches!((&from, to), (DataType::Timestamp(..), DataType::Date32));
     if rounds && matches!(value, Expr::ScalarFunction(call) if call.name() == UNROUNDED) {
         let message = "the rows of VALUES or of a recursive query differ in precision: cast them to one type";
         return Err(Error::new("42804", message).into());
     }
+
     if from.is_temporal() && to.is_floating() || from.is_integer() && matches!(to, DataType::Timestamp(..)) {
         return Err(
             Error::new("42846", "a time is not a number: use EXTRACT(EPOCH …), or to_timestamp, to_timestamp_millis or to_timestamp_micros").into()
         );
     }
+
     if json::is_document(&from) && !to.is_nested() {
         *value = json::call("pg_json_out", vec![std::mem::take(value)]);
     } else if from.is_string() && *to == DataType::Binary {
@@ -134,17 +166,22 @@ fn rewrite_cast(value: &mut Expr, to: &DataType, schema: &DFSchema) -> Result<()
 
 /// Whether the bound of a frame over times is a number, which Arrow would take for months.
 fn lacks_unit(window: &WindowFunctionParams, schema: &DFSchema) -> bool {
-    let is_number = |bound: &WindowFrameBound| matches!(bound, WindowFrameBound::Preceding(ScalarValue::Utf8(Some(text))) | WindowFrameBound::Following(ScalarValue::Utf8(Some(text))) if text.parse::<f64>().is_ok());
+    let is_number = |bound: &WindowFrameBound| match bound {
+        WindowFrameBound::Preceding(ScalarValue::Utf8(Some(text)))
+        | WindowFrameBound::Following(ScalarValue::Utf8(Some(text))) => text.parse::<f64>().is_ok(),
+        _ => false,
+    };
     (is_number(&window.window_frame.start_bound) || is_number(&window.window_frame.end_bound))
         && window.order_by.iter().any(|key| key.expr.get_type(schema).is_ok_and(|kind| kind.is_temporal()))
 }
 
+/// Fails if one of the values is a JSON document, which has no order here.
 fn check_ordered<'a>(values: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> Result<()> {
     let is_json = |value: &Expr| value.get_type(schema).is_ok_and(|kind| json::is_document(&kind));
     if values.into_iter().any(is_json) { Err(json::unordered().into()) } else { Ok(()) }
 }
 
-/// The operands whose order an expression depends on.
+/// Returns the operands whose order an expression depends on.
 fn ordered_operands(expression: &Expr) -> Vec<&Expr> {
     use datafusion::logical_expr::Operator::{Gt, GtEq, Lt, LtEq};
     let (name, arguments, keys) = match expression {
@@ -161,115 +198,134 @@ fn ordered_operands(expression: &Expr) -> Vec<&Expr> {
     compared.chain(keys.iter().map(|key| &key.expr)).collect()
 }
 
+/// Gives the value and the rows of IN, ANY or ALL a common type, if one of them is a decimal and the other a float.
+fn unify_with_subquery(value: &mut Expr, rows: &mut Arc<LogicalPlan>, schema: &DFSchema) -> Result<()> {
+    if let ([column], Ok(kind)) = (&rows.schema().columns()[..], value.get_type(schema))
+        && let kinds = [kind, rows.schema().field(0).data_type().clone()]
+        && kinds.iter().any(DataType::is_decimal)
+        && let Some(common) = common_type(&kinds)
+    {
+        *value = std::mem::take(value).cast_to(&common, schema)?;
+        let item = cast(Expr::Column(column.clone()), common).alias("item");
+        *rows = Arc::new(LogicalPlan::Projection(Projection::try_new(vec![item], rows.clone())?));
+    }
+    Ok(())
+}
+
+/// Gives one type to the values that a CASE compares, and one to its results.
+fn unify_case(choice: &mut Case, schema: &DFSchema) {
+    if let Some(value) = &mut choice.expr {
+        let candidates = choice.when_then_expr.iter_mut().map(|(candidate, _)| &mut **candidate);
+        unify(candidates.chain([&mut **value]).collect(), true, schema);
+    }
+    let results = choice.when_then_expr.iter_mut().map(|(_, result)| &mut **result);
+    unify(results.chain(choice.else_expr.as_deref_mut()).collect(), false, schema);
+}
+
+/// Widens the value of LAG or LEAD to hold its default, which DataFusion would cast to the type of the value.
+fn widen_for_default(arguments: &mut [Expr], schema: &DFSchema) -> Result<()> {
+    if let [value, _, default] = arguments
+        && let (value_type, default_type) = (value.get_type(schema)?, default.get_type(schema)?)
+        && !value_type.is_floating()
+        && !default_type.is_integer()
+        && let Some(common) = binary_numeric_coercion(&value_type, &default_type)
+    {
+        *value = cast(std::mem::take(value), common);
+    }
+    Ok(())
+}
+
+/// Replaces each boolean argument by `t` or `f`, as PostgreSQL writes it in a concatenation.
+fn abbreviate_booleans(arguments: &mut [Expr], schema: &DFSchema) -> Result<()> {
+    for argument in arguments {
+        if argument.get_type(schema).is_ok_and(|kind| kind == DataType::Boolean) {
+            *argument =
+                case(std::mem::take(argument)).when(lit(true), lit("t")).when(lit(false), lit("f")).end()?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks and converts the operands of one expression.
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     check_ordered(ordered_operands(&expression), schema)?;
+
     match &mut expression {
-        Expr::WindowFunction(own) if lacks_unit(&own.params, schema) => {
+        Expr::WindowFunction(call) if lacks_unit(&call.params, schema) => {
             return Err(Error::new("0A000", "RANGE over dates or times needs an INTERVAL").into());
         }
-        Expr::BinaryExpr(own) if own.op.negate().is_some() => {
-            if own.left.get_type(schema).is_ok_and(|kind| kind == DataType::Date32)
-                && own.right.get_type(schema).is_ok_and(|kind| kind.is_integer())
+        // The operators that have a negation are the comparisons and the pattern matches.
+        Expr::BinaryExpr(comparison) if comparison.op.negate().is_some() => {
+            if comparison.left.get_type(schema).is_ok_and(|kind| kind == DataType::Date32)
+                && comparison.right.get_type(schema).is_ok_and(|kind| kind.is_integer())
             {
                 return Err(
                     Error::new("42883", "a date cannot be compared with a number: put it in quotes").into()
                 );
             }
-            unify(vec![&mut own.left, &mut own.right], true, schema)
+            unify(vec![&mut comparison.left, &mut comparison.right], true, schema)
         }
-        // DataFusion would subtract local times.
-        Expr::BinaryExpr(own)
-            if own.op == datafusion::logical_expr::Operator::Minus
-                && [&own.left, &own.right]
+        // If only one side has a time zone, both must become instants before they are subtracted.
+        Expr::BinaryExpr(difference)
+            if difference.op == datafusion::logical_expr::Operator::Minus
+                && [&difference.left, &difference.right]
                     .iter()
                     .any(|side| matches!(side.get_type(schema), Ok(DataType::Timestamp(_, Some(_))))) =>
         {
-            unify(vec![&mut own.left, &mut own.right], false, schema)
+            unify(vec![&mut difference.left, &mut difference.right], false, schema)
         }
-        Expr::Between(own) => unify(vec![&mut own.expr, &mut own.low, &mut own.high], true, schema),
-        Expr::InList(own) => unify(own.list.iter_mut().chain([&mut *own.expr]).collect(), true, schema),
+        Expr::Between(between) => {
+            unify(vec![&mut between.expr, &mut between.low, &mut between.high], true, schema)
+        }
+        Expr::InList(list) => unify(list.list.iter_mut().chain([&mut *list.expr]).collect(), true, schema),
         Expr::InSubquery(InSubquery { expr, subquery, .. })
         | Expr::SetComparison(SetComparison { expr, subquery, .. }) => {
-            let rows = &mut subquery.subquery;
-            if let ([column], Ok(kind)) = (&rows.schema().columns()[..], expr.get_type(schema))
-                && let kinds = [kind, rows.schema().field(0).data_type().clone()]
-                && kinds.iter().any(DataType::is_decimal)
-                && let Some(common) = common_type(&kinds)
-            {
-                **expr = std::mem::take(&mut **expr).cast_to(&common, schema)?;
-                let item = cast(Expr::Column(column.clone()), common).alias("item");
-                *rows = Arc::new(LogicalPlan::Projection(Projection::try_new(vec![item], rows.clone())?));
-            }
+            unify_with_subquery(expr, &mut subquery.subquery, schema)?
         }
-        Expr::Cast(own) => rewrite_cast(&mut own.expr, own.field.data_type(), schema)?,
-        Expr::AggregateFunction(own) if own.params.distinct || ["min", "max"].contains(&own.func.name()) => {
-            compare_by_length(&mut own.params.args, schema)
-        }
-        Expr::WindowFunction(own) if ["min", "max"].contains(&own.fun.name()) => {
-            compare_by_length(&mut own.params.args, schema)
-        }
-        Expr::ScalarFunction(own)
-            if own.name() == "character_length"
-                && matches!(&own.args[..], [value] if value.get_type(schema)? == DataType::Binary) =>
+        Expr::Cast(conversion) => rewrite_cast(&mut conversion.expr, conversion.field.data_type(), schema)?,
+        Expr::Case(choice) => unify_case(choice, schema),
+
+        Expr::AggregateFunction(call)
+            if call.params.distinct || ["min", "max"].contains(&call.func.name()) =>
         {
-            expression = byte_count(own.args.remove(0))
+            compare_by_length(&mut call.params.args, schema)
         }
-        Expr::ScalarFunction(own) if ["concat", "concat_ws", "format"].contains(&own.name()) => {
-            for truth in own
-                .args
-                .iter_mut()
-                .filter(|value| value.get_type(schema).is_ok_and(|kind| kind == DataType::Boolean))
-            {
-                *truth =
-                    case(std::mem::take(truth)).when(lit(true), lit("t")).when(lit(false), lit("f")).end()?;
-            }
+        Expr::WindowFunction(call) if ["min", "max"].contains(&call.fun.name()) => {
+            compare_by_length(&mut call.params.args, schema)
         }
-        Expr::ScalarFunction(own) if own.name() == "round" && own.args.len() == 2 => {
-            fix_places(&mut own.args[1])?
+        Expr::WindowFunction(call) if ["lag", "lead"].contains(&call.fun.name()) => {
+            widen_for_default(&mut call.params.args, schema)?
         }
-        Expr::ScalarFunction(own) if time_windows::FUNCTIONS.contains(&own.name()) => {
-            time_windows::check_call(own, schema)?
-        }
-        // A negative INTEGER has eight digits.
-        Expr::ScalarFunction(own)
-            if own.name() == "to_hex"
-                && matches!(&own.args[..], [value] if value.get_type(schema)? == DataType::Int32) =>
+
+        Expr::ScalarFunction(call)
+            if call.name() == "character_length"
+                && matches!(&call.args[..], [value] if value.get_type(schema)? == DataType::Binary) =>
         {
-            own.args[0] = cast(std::mem::take(&mut own.args[0]), DataType::Int64) & lit(i64::from(u32::MAX))
+            expression = byte_count(call.args.remove(0))
         }
-        Expr::Case(own) => {
-            if let Some(value) = &mut own.expr {
-                unify(
-                    own.when_then_expr
-                        .iter_mut()
-                        .map(|(other, _)| &mut **other)
-                        .chain([&mut **value])
-                        .collect(),
-                    true,
-                    schema,
-                );
-            }
-            let results = own.when_then_expr.iter_mut().map(|(_, result)| &mut **result);
-            unify(results.chain(own.else_expr.as_deref_mut()).collect(), false, schema)
+        Expr::ScalarFunction(call) if ["concat", "concat_ws", "format"].contains(&call.name()) => {
+            abbreviate_booleans(&mut call.args, schema)?
         }
-        Expr::ScalarFunction(own)
-            if ["coalesce", "nullif", "greatest", "least", "make_array"].contains(&own.name()) =>
+        Expr::ScalarFunction(call) if call.name() == "round" && call.args.len() == 2 => {
+            fix_places(&mut call.args[1])?
+        }
+        Expr::ScalarFunction(call) if time_windows::FUNCTIONS.contains(&call.name()) => {
+            time_windows::check_call(call, schema)?
+        }
+        // PostgreSQL writes a negative INTEGER with eight hexadecimal digits, where DataFusion would write sixteen.
+        Expr::ScalarFunction(call)
+            if call.name() == "to_hex"
+                && matches!(&call.args[..], [value] if value.get_type(schema)? == DataType::Int32) =>
         {
-            if ["nullif", "greatest", "least"].contains(&own.name()) {
-                compare_by_length(&mut own.args, schema);
-            }
-            unify(own.args.iter_mut().collect(), false, schema)
+            call.args[0] = cast(std::mem::take(&mut call.args[0]), DataType::Int64) & lit(i64::from(u32::MAX))
         }
-        // The default of LAG and LEAD would be cast to the type of the value.
-        Expr::WindowFunction(own) if ["lag", "lead"].contains(&own.fun.name()) => {
-            if let [value, _, default] = &mut own.params.args[..]
-                && let (kind, other) = (value.get_type(schema)?, default.get_type(schema)?)
-                && !kind.is_floating()
-                && !other.is_integer()
-                && let Some(common) = binary_numeric_coercion(&kind, &other)
-            {
-                *value = cast(std::mem::take(value), common);
+        Expr::ScalarFunction(call)
+            if ["coalesce", "nullif", "greatest", "least", "make_array"].contains(&call.name()) =>
+        {
+            if ["nullif", "greatest", "least"].contains(&call.name()) {
+                compare_by_length(&mut call.args, schema);
             }
+            unify(call.args.iter_mut().collect(), false, schema)
         }
         _ => return Ok(Transformed::no(expression)),
     }
@@ -301,7 +357,8 @@ fn cast_quoted_times(mut expression: Expr, schema: &DFSchema) -> Result<Transfor
     Ok(Transformed::yes(expression))
 }
 
-/// Arrow would tell `1 day` from `24 hours`.
+/// Refuses intervals among the first `count` columns, which are grouping keys. Arrow would put `1 day` and `24 hours`
+/// into different groups.
 fn check_group_keys(schema: &DFSchema, count: usize) -> Result<()> {
     if schema.fields().iter().take(count).any(|field| matches!(field.data_type(), DataType::Interval(_))) {
         return Err(Error::unsupported("grouping by an interval, instead of its EXTRACT(EPOCH …),").into());
@@ -309,13 +366,16 @@ fn check_group_keys(schema: &DFSchema, count: usize) -> Result<()> {
     Ok(())
 }
 
+/// Checks and converts the keys of one operator, and the columns of a UNION.
 fn rewrite_operator(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     match &mut plan {
-        LogicalPlan::Aggregate(own) => check_group_keys(&own.schema, own.group_expr_len()?)?,
+        LogicalPlan::Aggregate(aggregate) => {
+            check_group_keys(&aggregate.schema, aggregate.group_expr_len()?)?
+        }
         LogicalPlan::Distinct(Distinct::All(rows)) => check_group_keys(rows.schema(), usize::MAX)?,
         LogicalPlan::Union(union) => return unify_union(union.clone()),
-        LogicalPlan::Distinct(Distinct::On(own)) => {
-            check_ordered(own.sort_expr.iter().flatten().map(|key| &key.expr), own.input.schema())?
+        LogicalPlan::Distinct(Distinct::On(distinct)) => {
+            check_ordered(distinct.sort_expr.iter().flatten().map(|key| &key.expr), distinct.input.schema())?
         }
         LogicalPlan::Sort(sort) => {
             check_ordered(sort.expr.iter().map(|key| &key.expr), sort.input.schema())?;
@@ -330,15 +390,17 @@ fn rewrite_operator(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     plan.recompute_schema().map(Transformed::yes)
 }
 
-/// See [`widen_decimals`].
+/// Applies [`widen_decimals`] to each column of a UNION, across its inputs.
 fn widen_union(union: &mut Union) -> Result<()> {
     let columns = Vec::from_iter(union.inputs.iter().map(|input| input.schema().columns()));
-    let mut values =
-        Vec::from_iter(columns.iter().map(|own| Vec::from_iter(own.iter().cloned().map(Expr::Column))));
+    let mut values = Vec::from_iter(
+        columns.iter().map(|of_input| Vec::from_iter(of_input.iter().cloned().map(Expr::Column))),
+    );
     for index in 0..union.schema.fields().len() {
         let kinds = union.inputs.iter().map(|input| input.schema().field(index).data_type().clone());
-        widen_decimals(values.iter_mut().map(|own| &mut own[index]), &Vec::from_iter(kinds));
+        widen_decimals(values.iter_mut().map(|of_input| &mut of_input[index]), &Vec::from_iter(kinds));
     }
+
     for ((input, values), columns) in union.inputs.iter_mut().zip(values).zip(columns) {
         if values.iter().any(|value| value.try_as_col().is_none()) {
             let named = values.into_iter().zip(columns);
@@ -349,7 +411,7 @@ fn widen_union(union: &mut Union) -> Result<()> {
     Ok(())
 }
 
-fn unify_union(mut union: Union) -> Result<Transformed<LogicalPlan>> {
+fn check_struct_fields(union: &Union) -> Result<()> {
     for index in 0..union.schema.fields().len() {
         let names = union.inputs.iter().filter_map(|input| match input.schema().field(index).data_type() {
             DataType::Struct(fields) => Some(BTreeSet::from_iter(fields.iter().map(|field| field.name()))),
@@ -359,20 +421,34 @@ fn unify_union(mut union: Union) -> Result<Transformed<LogicalPlan>> {
             return Err(Error::new("42804", "the structs of a UNION have different fields").into());
         }
     }
-    let common = |index| {
-        let kinds =
-            Vec::from_iter(union.inputs.iter().map(|input| input.schema().field(index).data_type().clone()));
-        // A quoted literal takes the type of the other side.
-        let has_text = kinds.iter().any(DataType::is_string);
-        common_type(&kinds)
-            .or_else(|| {
-                (has_text && kinds.iter().any(DataType::is_decimal))
-                    .then_some(DataType::Decimal128(38, crate::arithmetic::NUMERIC_SCALE))
-            })
-            .or_else(|| kinds.into_iter().find(|kind| has_text && (kind.is_integer() || kind.is_floating())))
-    };
-    let kinds: Vec<_> = (0..union.schema.fields().len()).map(common).collect();
+    Ok(())
+}
+
+/// Returns the type for one column of a UNION, or `None` to leave the choice to DataFusion.
+fn union_column_type(union: &Union, index: usize) -> Option<DataType> {
+    let kinds =
+        Vec::from_iter(union.inputs.iter().map(|input| input.schema().field(index).data_type().clone()));
+    if let Some(common) = common_type(&kinds) {
+        return Some(common);
+    }
+
+    // Text beside numbers is taken for a quoted number, which gets the type of the other inputs.
+    if !kinds.iter().any(DataType::is_string) {
+        return None;
+    }
+    if kinds.iter().any(DataType::is_decimal) {
+        return Some(DataType::Decimal128(38, crate::arithmetic::NUMERIC_SCALE));
+    }
+    kinds.into_iter().find(|kind| kind.is_integer() || kind.is_floating())
+}
+
+/// Gives each column of a UNION one type in all inputs.
+fn unify_union(mut union: Union) -> Result<Transformed<LogicalPlan>> {
+    check_struct_fields(&union)?;
+    let kinds: Vec<_> =
+        (0..union.schema.fields().len()).map(|index| union_column_type(&union, index)).collect();
     widen_union(&mut union)?;
+
     for input in union.inputs.iter_mut().filter(|_| kinds.iter().any(Option::is_some)) {
         let columns = input.schema().columns().into_iter().zip(&kinds).map(|(column, kind)| match kind {
             Some(kind) => {
@@ -382,6 +458,7 @@ fn unify_union(mut union: Union) -> Result<Transformed<LogicalPlan>> {
         });
         *input = Arc::new(LogicalPlan::Projection(Projection::try_new(columns.collect(), input.clone())?));
     }
+
     TypeCoercionRewriter::coerce_union(Union::try_new_with_loose_types(union.inputs)?).map(Transformed::yes)
 }
 

@@ -10,8 +10,9 @@ use datafusion::common::float_semantics::normalize_floats;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions::expr_fn::greatest;
+use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::{
-    BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, binary_expr, lit,
+    BinaryExpr, Cast, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, binary_expr, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 
@@ -23,15 +24,17 @@ use crate::values::cast;
 #[derive(Debug)]
 pub(crate) struct Corrections;
 
+/// Returns a function of this name that returns its first argument.
 pub(crate) fn identity(name: &str) -> ScalarUDF {
     columnar(name, 1, |kinds| kinds[0].clone(), |mut call| Ok(call.args.swap_remove(0)))
 }
 
-/// The same value, which the optimizer cannot look into.
+/// Wraps a value in a call that returns it unchanged, and that the optimizer cannot look into.
 pub(crate) fn opaque(value: Expr) -> Expr {
     identity("opaque").call(vec![value])
 }
 
+/// Wraps the argument of a logarithm in a check that fails for zero and for negative numbers.
 fn positive(number: Expr) -> Expr {
     let checked = columnar(
         "positive",
@@ -50,7 +53,8 @@ fn positive(number: Expr) -> Expr {
     checked.call(vec![number])
 }
 
-/// Fails for a result that has overflowed, or whose argument is outside the function's domain.
+/// Wraps a result in a check that fails if the result has overflowed, or if its argument was outside the function's
+/// domain.
 fn finite(number: Expr) -> Expr {
     let checked = columnar(
         "finite",
@@ -67,7 +71,7 @@ fn finite(number: Expr) -> Expr {
     checked.call(vec![number])
 }
 
-/// A double or timestamp as PostgreSQL writes it.
+/// Converts a double or timestamp to the text that PostgreSQL writes for it.
 fn to_text(value: Expr) -> Expr {
     let convert = columnar(
         "to_text",
@@ -84,33 +88,36 @@ fn to_text(value: Expr) -> Expr {
                     + zone
             };
             Ok(ColumnarValue::Array(Arc::new(
-                texts.as_string::<i32>().iter().map(|own| own.map(text)).collect::<StringArray>(),
+                texts.as_string::<i32>().iter().map(|item| item.map(text)).collect::<StringArray>(),
             )))
         },
     );
     convert.call(vec![value])
 }
 
-/// The value that a condition compares with a list, and whether the condition is a plain IN or its equivalent.
+/// If a condition only compares one value with constants, returns that value, and whether the condition is a plain IN
+/// or an equivalent of that.
 fn listed(condition: &Expr) -> Option<(&Expr, bool)> {
     match condition {
-        Expr::InList(own) => Some((&own.expr, !own.negated)),
+        Expr::InList(list) => Some((&list.expr, !list.negated)),
         Expr::Not(inner) => listed(inner).map(|(value, _)| (value, false)),
         Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::Eq | Operator::NotEq), right }) => {
             let (value, other) = if left.any_column_refs() { (left, right) } else { (right, left) };
             (!other.any_column_refs() && !other.contains_outer()).then_some((value, *op == Operator::Eq))
         }
         Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::And | Operator::Or), right }) => {
-            let (b, a) = (listed(right)?, listed(left)?);
-            (a.0 == b.0).then_some((a.0, a.1 && b.1 && *op == Operator::Or))
+            let (right_value, is_right_plain) = listed(right)?;
+            let (left_value, is_left_plain) = listed(left)?;
+            (left_value == right_value)
+                .then_some((left_value, is_left_plain && is_right_plain && *op == Operator::Or))
         }
         _ => None,
     }
 }
 
 fn is_null(value: &Expr) -> bool {
-    if let Expr::Cast(own) = value {
-        is_null(&own.expr)
+    if let Expr::Cast(conversion) = value {
+        is_null(&conversion.expr)
     } else {
         value.as_literal().is_some_and(ScalarValue::is_null)
     }
@@ -122,7 +129,7 @@ fn is_random(value: &Expr) -> Result<bool> {
     })
 }
 
-/// Lists and windows compare doubles by their bits.
+/// Turns -0 into 0. IN lists and the keys of windows compare doubles by their bits, so the two would differ.
 fn unsigned_zero(number: Expr) -> Expr {
     let normalize = columnar(
         "unsigned_zero",
@@ -133,7 +140,7 @@ fn unsigned_zero(number: Expr) -> Expr {
     normalize.call(vec![number])
 }
 
-/// In PostgreSQL's patterns, a dot also matches a line break.
+/// Makes a dot in a regular expression also match a line break, as it does in PostgreSQL.
 fn dot_matches_all(pattern: &mut Expr) {
     if !matches!(pattern.as_literal().and_then(ScalarValue::try_as_str), Some(Some(text)) if !text.contains('.'))
     {
@@ -141,68 +148,72 @@ fn dot_matches_all(pattern: &mut Expr) {
     }
 }
 
+fn wrap(part: &mut Expr, with: fn(Expr) -> Expr) {
+    *part = with(std::mem::take(part));
+}
+
+fn has_type(part: &Expr, kind: DataType, schema: &DFSchema) -> bool {
+    part.get_type(schema).is_ok_and(|found| found == kind)
+}
+
+/// Corrects one expression, whose operands have been corrected.
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    let wrap = |part: &mut Expr, with: fn(Expr) -> Expr| *part = with(std::mem::take(part));
     let combines_lists = matches!(listed(&expression), Some((_, false)));
-    let has_type = |part: &Expr, kind: DataType| part.get_type(schema).is_ok_and(|own| own == kind);
     let is_double_window =
-        matches!(expression, Expr::WindowFunction(_)) && has_type(&expression, DataType::Float64);
+        matches!(expression, Expr::WindowFunction(_)) && has_type(&expression, DataType::Float64, schema);
     let is_guarding_case = matches!(expression, Expr::Case(_))
-        && has_type(&expression, DataType::Boolean)
+        && has_type(&expression, DataType::Boolean, schema)
         && crate::guards::risk(&expression, schema) > 0;
+
     match &mut expression {
-        // Without an operand it would become AND and OR, which have no order.
-        Expr::Case(own) if is_guarding_case && own.expr.is_none() => own.expr = Some(Box::new(lit(true))),
-        // Lists of one value would be intersected or subtracted as sets.
-        Expr::BinaryExpr(own) if own.op.is_logic_operator() && combines_lists => wrap(&mut own.right, opaque),
-        Expr::InList(own) => {
-            if has_type(&own.expr, DataType::Float64) {
-                own.list
-                    .iter_mut()
-                    .filter(|item| !is_null(item))
-                    .chain([&mut *own.expr])
-                    .for_each(|part| wrap(part, unsigned_zero));
+        // The optimizer could turn a CASE without an operand into AND and OR, which are evaluated in any order.
+        Expr::Case(choice) if is_guarding_case && choice.expr.is_none() => {
+            choice.expr = Some(Box::new(lit(true)))
+        }
+        // The optimizer would intersect or subtract two lists for the same value as sets, which ignores nulls.
+        Expr::BinaryExpr(binary) if binary.op.is_logic_operator() && combines_lists => {
+            wrap(&mut binary.right, opaque)
+        }
+        Expr::InList(list) => {
+            if has_type(&list.expr, DataType::Float64, schema) {
+                for part in list.list.iter_mut().filter(|item| !is_null(item)).chain([&mut *list.expr]) {
+                    wrap(part, unsigned_zero);
+                }
             }
-            if own.list.iter().any(is_null) {
+            if list.list.iter().any(is_null) {
                 wrap(&mut expression, opaque);
             }
         }
         // The operand would be evaluated once for each bound.
-        Expr::Between(own) if is_random(&own.expr)? => {
+        Expr::Between(between) if is_random(&between.expr)? => {
             return Err(Error::unsupported("a random value before BETWEEN").into());
         }
-        Expr::ScalarFunction(own) if ["floor", "ceil"].contains(&own.name()) && is_random(&own.args[0])? => {
+        Expr::ScalarFunction(call)
+            if ["floor", "ceil"].contains(&call.name()) && is_random(&call.args[0])? =>
+        {
             wrap(&mut expression, opaque)
         }
         // PostgreSQL sorts to find the distinct values, so equal sets give equal lists.
-        Expr::AggregateFunction(own)
-            if own.params.distinct
-                && own.params.order_by.is_empty()
-                && ["array_agg", "string_agg"].contains(&own.func.name()) =>
+        Expr::AggregateFunction(call)
+            if call.params.distinct
+                && call.params.order_by.is_empty()
+                && ["array_agg", "string_agg"].contains(&call.func.name()) =>
         {
-            own.params.order_by.push(own.params.args[0].clone().sort(true, false))
+            call.params.order_by.push(call.params.args[0].clone().sort(true, false))
         }
-        Expr::WindowFunction(own) => {
-            let keys =
-                own.params.order_by.iter_mut().map(|key| &mut key.expr).chain(&mut own.params.partition_by);
-            keys.filter(|key| has_type(key, DataType::Float64)).for_each(|key| wrap(key, unsigned_zero));
-            crate::sliding_frames::without_order_shortcuts(own);
-            if is_double_window {
-                crate::sliding_frames::without_subtraction(own);
-            }
-        }
-        Expr::ScalarFunction(own) if ["exp", "power", "acos", "asin"].contains(&own.name()) => {
+        Expr::WindowFunction(call) => correct_window(call, is_double_window, schema),
+        Expr::ScalarFunction(call) if ["exp", "power", "acos", "asin"].contains(&call.name()) => {
             wrap(&mut expression, finite)
         }
-        // As the key of a join, it would make nulls equal in all other keys too.
+        // As the key of a join, IS NOT DISTINCT FROM would make nulls equal in all other keys too.
         Expr::BinaryExpr(BinaryExpr {
             left,
             op: Operator::IsNotDistinctFrom | Operator::IsDistinctFrom,
             right,
         }) if left.any_column_refs() && right.any_column_refs() => wrap(&mut expression, opaque),
-        // `a # a` would become 0.
-        Expr::BinaryExpr(own) if own.op == Operator::BitwiseXor => wrap(&mut own.right, opaque),
-        // Arrow puts null elements first.
+        // The optimizer must not simplify `a # a` to 0, because `a` can be null.
+        Expr::BinaryExpr(binary) if binary.op == Operator::BitwiseXor => wrap(&mut binary.right, opaque),
+        // Arrow puts null elements first, and PostgreSQL puts them last.
         Expr::BinaryExpr(BinaryExpr {
             left,
             op: Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq,
@@ -210,74 +221,105 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
         }) if matches!(left.get_type(schema), Ok(DataType::List(_))) => {
             return Err(Error::unsupported("comparing the order of arrays").into());
         }
-        // This would become IS NOT NULL.
-        Expr::BinaryExpr(own) if own.op.to_string().contains('~') && *own.right == lit(".*") => {
-            *own.right = lit(".?")
+        // The optimizer would turn a match with `.*` into IS NOT NULL, which is never null. `.?` matches the same text.
+        Expr::BinaryExpr(binary) if binary.op.to_string().contains('~') && *binary.right == lit(".*") => {
+            *binary.right = lit(".?")
         }
         Expr::BinaryExpr(BinaryExpr {
             op:
                 Operator::RegexMatch | Operator::RegexIMatch | Operator::RegexNotMatch | Operator::RegexNotIMatch,
             right,
             ..
-        }) if has_type(right, DataType::Utf8) => dot_matches_all(right),
-        Expr::Cast(own) => match (own.expr.get_type(schema)?, own.field.data_type()) {
-            (DataType::Float32 | DataType::Float64 | DataType::Timestamp(..), to) if to.is_string() => {
-                wrap(&mut own.expr, to_text)
-            }
-            (from, DataType::Date32 | DataType::Timestamp(_, None)) if from.is_string() => {
-                wrap(&mut own.expr, crate::text_forms::without_offset)
-            }
-            (from, DataType::Interval(_)) if from.is_string() => {
-                wrap(&mut own.expr, crate::text_forms::with_units)
-            }
-            (DataType::List(item), to) if to.is_string() && !item.data_type().is_nested() => {
-                wrap(&mut own.expr, crate::text_forms::array_to_text)
-            }
-            (DataType::Interval(_) | DataType::Duration(_), to) if to.is_string() => {
-                return Err(Error::unsupported("a cast of an interval to text").into());
-            }
-            (DataType::Duration(_), DataType::Interval(_)) => {
-                wrap(&mut own.expr, |value| crate::times::to_interval().call(vec![value]))
-            }
-            // In a comparison, the cast would move to the other side.
-            (from, to) if scale(&from) > scale(to) || to.is_string() && !from.is_string() => {
-                wrap(&mut expression, opaque)
-            }
-            _ => {}
-        },
-        Expr::ScalarFunction(own) => match (own.func.name(), &mut own.args[..]) {
-            ("ln" | "log" | "log10", numbers) => numbers.iter_mut().for_each(|number| wrap(number, positive)),
-
-            // A negative index would count from the end.
-            ("array_element", [_, index]) => wrap(index, |index| greatest(vec![index, lit(0_i64)])),
-            ("array_slice", [_, first, last, ..]) => {
-                wrap(first, |index| greatest(vec![index, lit(1_i64)]));
-                wrap(last, |index| greatest(vec![index, lit(0_i64)]));
-            }
-            ("regexp_like" | "regexp_match" | "regexp_count", [_, pattern])
-            | ("regexp_replace", [_, pattern, _])
-                if has_type(pattern, DataType::Utf8) =>
-            {
-                dot_matches_all(pattern)
-            }
-            ("regexp_replace", [_, pattern, _, flags])
-                if has_type(pattern, DataType::Utf8) && ["g", "i", "gi", "ig"].map(lit).contains(flags) =>
-            {
-                dot_matches_all(pattern)
-            }
-            ("date_part", [field, value])
-                if *field == lit("epoch") && crate::times::is_interval(&value.get_type(schema)?) =>
-            {
-                expression = crate::times::interval_epoch().call(vec![std::mem::take(value)])
-            }
-            ("date_part", [_, value]) if matches!(value.get_type(schema)?, DataType::Duration(_)) => {
-                wrap(value, |value| crate::times::to_interval().call(vec![value]))
-            }
-            _ => {}
-        },
+        }) if has_type(right, DataType::Utf8, schema) => dot_matches_all(right),
+        Expr::Cast(_) => correct_cast(&mut expression, schema)?,
+        Expr::ScalarFunction(_) => correct_call(&mut expression, schema)?,
         _ => return Ok(Transformed::no(expression)),
     }
     Ok(Transformed::yes(expression))
+}
+
+fn correct_window(call: &mut WindowFunction, returns_double: bool, schema: &DFSchema) {
+    let keys = call.params.order_by.iter_mut().map(|key| &mut key.expr).chain(&mut call.params.partition_by);
+    for key in keys.filter(|key| has_type(key, DataType::Float64, schema)) {
+        wrap(key, unsigned_zero);
+    }
+
+    crate::sliding_frames::without_order_shortcuts(call);
+    if returns_double {
+        crate::sliding_frames::without_subtraction(call);
+    }
+}
+
+/// Gives a cast PostgreSQL's text forms, and hides the cast from the optimizer if it loses information.
+fn correct_cast(expression: &mut Expr, schema: &DFSchema) -> Result<()> {
+    let Expr::Cast(Cast { expr: operand, field }) = expression else { return Ok(()) };
+    match (operand.get_type(schema)?, field.data_type()) {
+        (DataType::Float32 | DataType::Float64 | DataType::Timestamp(..), to) if to.is_string() => {
+            wrap(operand, to_text)
+        }
+        (from, DataType::Date32 | DataType::Timestamp(_, None)) if from.is_string() => {
+            wrap(operand, crate::text_forms::without_offset)
+        }
+        (from, DataType::Interval(_)) if from.is_string() => wrap(operand, crate::text_forms::with_units),
+        (DataType::List(item), to) if to.is_string() && !item.data_type().is_nested() => {
+            wrap(operand, crate::text_forms::array_to_text)
+        }
+        (DataType::Interval(_) | DataType::Duration(_), to) if to.is_string() => {
+            return Err(Error::unsupported("a cast of an interval to text").into());
+        }
+        (DataType::Duration(_), DataType::Interval(_)) => {
+            wrap(operand, |value| crate::times::to_interval().call(vec![value]))
+        }
+        // In a comparison, the optimizer would move the cast to the other side, although the cast rounds or writes text.
+        (from, to) if scale(&from) > scale(to) || to.is_string() && !from.is_string() => {
+            wrap(expression, opaque)
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Checks or converts the arguments of a scalar function that PostgreSQL treats in another way.
+fn correct_call(expression: &mut Expr, schema: &DFSchema) -> Result<()> {
+    let Expr::ScalarFunction(call) = expression else { return Ok(()) };
+    match (call.func.name(), &mut call.args[..]) {
+        ("ln" | "log" | "log10", numbers) => {
+            for number in numbers {
+                wrap(number, positive);
+            }
+        }
+
+        // A negative index would count from the end.
+        ("array_element", [_, index]) => wrap(index, |index| greatest(vec![index, lit(0_i64)])),
+        ("array_slice", [_, first, last, ..]) => {
+            wrap(first, |index| greatest(vec![index, lit(1_i64)]));
+            wrap(last, |index| greatest(vec![index, lit(0_i64)]));
+        }
+
+        ("regexp_like" | "regexp_match" | "regexp_count", [_, pattern])
+        | ("regexp_replace", [_, pattern, _])
+            if has_type(pattern, DataType::Utf8, schema) =>
+        {
+            dot_matches_all(pattern)
+        }
+        ("regexp_replace", [_, pattern, _, flags])
+            if has_type(pattern, DataType::Utf8, schema)
+                && ["g", "i", "gi", "ig"].map(lit).contains(flags) =>
+        {
+            dot_matches_all(pattern)
+        }
+
+        ("date_part", [field, value])
+            if *field == lit("epoch") && crate::times::is_interval(&value.get_type(schema)?) =>
+        {
+            *expression = crate::times::interval_epoch().call(vec![std::mem::take(value)])
+        }
+        ("date_part", [_, value]) if matches!(value.get_type(schema)?, DataType::Duration(_)) => {
+            wrap(value, |value| crate::times::to_interval().call(vec![value]))
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 impl AnalyzerRule for Corrections {
@@ -290,7 +332,7 @@ impl AnalyzerRule for Corrections {
     }
 }
 
-/// Those that only this rule calls.
+/// Returns the functions that this rule inserts into plans. A statement cannot call them by name.
 pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
     [opaque, positive, finite, to_text, unsigned_zero].map(crate::functions::called_by).into()
 }

@@ -1,5 +1,6 @@
-//! Keeps DataFusion from using functional dependencies. Above a join, it takes a part of the keys of a GROUP BY for unique, and
-//! then drops the others from later groups and sorts. No table here has constraints, so little is lost.
+//! Keeps DataFusion from using functional dependencies. Above a join, DataFusion takes a part of the keys of a GROUP
+//! BY for unique, and then drops the other keys from later groups and sorts. No table here has constraints, so little
+//! is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +16,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::{Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::sql::sqlparser::ast::TableFactor;
 
+/// Removes the functional dependencies from the schema of one operator.
 fn forget(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     if let LogicalPlan::Aggregate(Aggregate { schema, .. })
     | LogicalPlan::Distinct(Distinct::On(DistinctOn { schema, .. }))
@@ -31,9 +33,12 @@ fn forget(mut plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     Ok(Transformed::no(plan))
 }
 
+/// Removes functional dependencies, both from each relation in FROM while it is planned, and as a rule of the
+/// optimizer.
 #[derive(Debug, Default)]
 pub(crate) struct ForgetDependencies {
-    /// The next relation is the one that it has passed on to the default planner.
+    /// Whether the next relation is one that this planner has just passed on. DataFusion offers that relation to this
+    /// planner again, which must then leave it to the default planner.
     is_delegating: AtomicBool,
 }
 
@@ -62,7 +67,8 @@ impl OptimizerRule for ForgetDependencies {
     }
 }
 
-/// DataFusion's rules. Each may derive dependencies again.
+/// Returns the rules of the logical optimizer. Any rule may derive dependencies again, so [`ForgetDependencies`] runs
+/// before each.
 pub(crate) fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     Optimizer::new()
         .rules

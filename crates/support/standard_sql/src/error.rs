@@ -4,7 +4,7 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::{DataFusionError, SchemaError};
 use datafusion::sql::sqlparser::parser::ParserError;
 
-/// Parts of DataFusion's messages that name its internals, each with what the user has written.
+/// Parts of DataFusion's messages that name its internals, each with a description of what the user has written.
 const UNSUPPORTED: [(&str, &str); 2] = [
     ("logical expression OuterReferenceColumn", "this use of an outer column in a subquery"),
     (
@@ -22,7 +22,7 @@ const NO_SUCH_SIGNATURE: &str = "No function matches the given name and argument
 pub struct Error {
     /// The SQLSTATE.
     pub code: &'static str,
-    /// For the user.
+    /// The message for the user.
     pub message: String,
 }
 
@@ -50,7 +50,7 @@ impl Error {
         Self::new("22003", format!("{what} out of range"))
     }
 
-    /// There is no table of this name.
+    /// Returns the error for a table that does not exist.
     pub fn undefined_table(name: &str) -> Self {
         Self::new("42P01", format!("relation \"{name}\" does not exist"))
     }
@@ -91,16 +91,17 @@ impl From<ParserError> for Error {
 impl From<DataFusionError> for Error {
     fn from(error: DataFusionError) -> Self {
         let root = error.find_root();
-        // This limit has no error type of its own.
+        // DataFusion's limit on the size of spill files has no error type of its own.
         if root.message().contains("max_temp_directory_size") {
             return Self::new(Self::INSUFFICIENT_RESOURCES, "its spill files are too large");
         }
         if let Some((_, construct)) = UNSUPPORTED.iter().find(|(sign, _)| root.message().contains(sign)) {
             return Self::unsupported(construct);
         }
+
         let code = match root {
-            DataFusionError::External(inner) if let Some(own) = inner.downcast_ref::<Self>() => {
-                return own.clone();
+            DataFusionError::External(inner) if let Some(original) = inner.downcast_ref::<Self>() => {
+                return original.clone();
             }
             DataFusionError::ArrowError(inner, _) => return Self::of_arrow(inner),
             DataFusionError::SchemaError(inner, _)
@@ -116,8 +117,10 @@ impl From<DataFusionError> for Error {
             DataFusionError::Execution(_) => "22000",
             _ => "XX000",
         };
+
         let message = root.message();
-        // What comes before it can call the mismatch an internal error.
+        // DataFusion can begin the message for a wrong argument type by calling it an internal error. That beginning
+        // is left out.
         let mismatch = message.find(NO_SUCH_SIGNATURE).filter(|_| message.starts_with("Internal error"));
         let message = &message[mismatch.unwrap_or(0)..];
         Self::new(code, &message[..message.floor_char_boundary(1000)])

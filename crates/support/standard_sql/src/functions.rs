@@ -24,13 +24,14 @@ pub(crate) const PERCENTILE: &str = "array_percentile";
 
 /// The type of a call's result, and what computes it for each row of one batch.
 pub type BoundFunction = (SqlType, Box<dyn FnMut(&[Value]) -> crate::Result<Value>>);
-/// A scalar function of the caller. It gets the types of a call's arguments.
+/// A scalar function that the caller supplies. The closure gets the types of a call's arguments, and binds the
+/// function to them.
 pub type Function = Arc<dyn Fn(&[SqlType]) -> crate::Result<BoundFunction> + Send + Sync>;
 
 type ReturnType = dyn Fn(&[DataType]) -> Result<DataType> + Send + Sync;
 type Body = dyn Fn(ScalarFunctionArgs) -> Result<ColumnarValue> + Send + Sync;
 
-/// A function of any arguments. Its name identifies it.
+/// A scalar function that closures implement. Two such functions are equal if their names are.
 struct Closure {
     name: String,
     signature: Signature,
@@ -76,10 +77,10 @@ impl ScalarUDFImpl for Closure {
     }
 }
 
-/// A function over columns, with at least so many arguments.
+/// Returns a function that computes whole columns, and takes at least `arguments_min` arguments of any types.
 pub(crate) fn columnar(
     name: &str,
-    least: usize,
+    arguments_min: usize,
     returns: impl Fn(&[DataType]) -> DataType + Send + Sync + 'static,
     body: impl Fn(ScalarFunctionArgs) -> Result<ColumnarValue> + Send + Sync + 'static,
 ) -> ScalarUDF {
@@ -87,28 +88,29 @@ pub(crate) fn columnar(
     ScalarUDF::new_from_impl(Closure {
         name: name.to_owned(),
         signature: any_arguments(Volatility::Immutable),
-        returns: Box::new(
-            move |kinds| if kinds.len() < least { Err(too_few.clone().into()) } else { Ok(returns(kinds)) },
-        ),
+        returns: Box::new(move |kinds| {
+            if kinds.len() < arguments_min { Err(too_few.clone().into()) } else { Ok(returns(kinds)) }
+        }),
         body: Box::new(body),
     })
 }
 
-/// A function that is called for each row. If one of its first `least` arguments is null, so is its result.
+/// Returns a function that is called for each row. If one of its first `arguments_min` arguments is null, so is its
+/// result.
 pub(crate) fn by_row(
     name: &str,
-    least: usize,
+    arguments_min: usize,
     kind: SqlType,
     body: impl Fn(&[Value]) -> crate::Result<Value> + Send + Sync + 'static,
 ) -> ScalarUDF {
     let returns = arrow_type(&kind);
     columnar(
         name,
-        least,
+        arguments_min,
         move |_| returns.clone(),
         move |call| {
             for_each_row(&call, &kind, |row| {
-                if row[..least].iter().any(Value::is_null) { Ok(Value::Null) } else { body(row) }
+                if row[..arguments_min].iter().any(Value::is_null) { Ok(Value::Null) } else { body(row) }
             })
         },
     )
@@ -129,7 +131,7 @@ pub(crate) fn replacing(
     }))
 }
 
-/// The function that a rule puts around an expression.
+/// Returns the function that `wrap` puts around an expression.
 pub(crate) fn called_by(wrap: fn(Expr) -> Expr) -> ScalarUDF {
     let Expr::ScalarFunction(call) = wrap(Expr::default()) else { unreachable!("it returns a call") };
     Arc::unwrap_or_clone(call.func)
@@ -144,11 +146,13 @@ fn for_each_row(
     kind: &SqlType,
     mut body: impl FnMut(&[Value]) -> crate::Result<Value>,
 ) -> Result<ColumnarValue> {
-    let columns = call.args.iter().map(|one| one.to_array(call.number_rows)).collect::<Result<Vec<_>>>()?;
+    let columns =
+        call.args.iter().map(|argument| argument.to_array(call.number_rows)).collect::<Result<Vec<_>>>()?;
     let results = rows(&columns, call.number_rows, Times::Millis)?.map(|row| body(&row));
     Ok(array(&results.collect::<crate::Result<Vec<_>>>()?, kind)?.into())
 }
 
+/// Wraps a function of the caller. The function counts as volatile, so the optimizer never computes it ahead.
 pub(crate) fn external(name: &str, function: &Function) -> ScalarUDF {
     let (for_type, for_values) = (function.clone(), function.clone());
     ScalarUDF::new_from_impl(Closure {
@@ -158,7 +162,7 @@ pub(crate) fn external(name: &str, function: &Function) -> ScalarUDF {
             Ok(arrow_type(&for_type(&Vec::from_iter(kinds.iter().map(source_type)))?.0))
         }),
         body: Box::new(move |call| {
-            let kinds: Vec<_> = call.args.iter().map(|one| source_type(&one.data_type())).collect();
+            let kinds: Vec<_> = call.args.iter().map(|argument| source_type(&argument.data_type())).collect();
             let (kind, body) = for_values(&kinds)?;
             for_each_row(&call, &kind, body)
         }),
@@ -169,9 +173,13 @@ fn quote_literal(value: &Value) -> String {
     if value.is_null() { "NULL".to_owned() } else { format!("'{}'", display(value).replace('\'', "''")) }
 }
 
+/// Computes PostgreSQL's `format(pattern, …)`.
 fn format(arguments: &[Value], bytes_max: usize) -> crate::Result<Value> {
-    let (pattern, mut rest, mut text) = (display(&arguments[0]), arguments[1..].iter(), String::new());
+    let pattern = display(&arguments[0]);
+    let mut rest = arguments[1..].iter();
     let mut next = || rest.next().ok_or_else(|| Error::new("22023", "too few arguments for format()"));
+
+    let mut text = String::new();
     let mut letters = pattern.chars();
     while let Some(letter) = letters.next() {
         match (letter == '%').then(|| letters.next()) {
@@ -190,10 +198,12 @@ fn percentile(numbers: &Float64Array, fraction: f64) -> crate::Result<Option<f64
     if !(0.0..=1.0).contains(&fraction) {
         return Err(Error::out_of_range("percentile"));
     }
+
     let mut numbers: Vec<f64> = numbers.iter().flatten().collect();
     let Some(position) = numbers.len().checked_sub(1).map(|last| last as f64 * fraction) else {
         return Ok(None);
     };
+
     let (_, &mut low, above) = numbers.select_nth_unstable_by(position as usize, f64::total_cmp);
     let high = above.iter().copied().min_by(f64::total_cmp).filter(|_| position.fract() > 0.0);
     Ok(Some(high.map_or(low, |high| low + position.fract() * (high - low))))
@@ -302,6 +312,8 @@ fn parse_ident() -> ScalarUDF {
     })
 }
 
+/// Returns the functions that every statement can call, other than DataFusion's and those of [`crate::postgres`] and
+/// the catalog.
 pub(crate) fn all(bytes_max: usize) -> Vec<ScalarUDF> {
     let mut all = vec![
         crate::times::timezone(),

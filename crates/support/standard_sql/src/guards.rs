@@ -1,7 +1,7 @@
 //! Lets a condition protect a division or a cast beside it, as in `qty > 0 AND total / qty > 1`.
 //!
-//! DataFusion reorders conditions, and computes each for a whole batch. After its optimizer, those that can fail are put last, and
-//! see only the rows that the others have left undecided.
+//! DataFusion reorders conditions, and computes each for a whole batch. So after its optimizer has run, the conditions
+//! that can fail are put last, where they see only the rows that the other conditions have left undecided.
 
 use std::sync::Arc;
 
@@ -17,9 +17,9 @@ use datafusion::logical_expr::{
 };
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 
-/// Each level of AND and OR that is guarded doubles its operands.
+/// The most levels of AND and OR that are guarded. Each guarded level copies its operands.
 const DEPTH_MAX: usize = 4;
-/// Beyond so many conditions that can fail, the others share a filter.
+/// The most conditions that can fail and get a filter of their own. Any further ones share the last filter.
 const FILTERS_MAX: usize = 8;
 
 fn has_text(kind: &DataType) -> bool {
@@ -55,7 +55,7 @@ fn can_fail(step: &Expr, schema: &DFSchema) -> bool {
     }
 }
 
-/// The number of its steps that can fail. A guard has fewer than what it protects.
+/// Returns how many steps of an expression can fail. A guard has fewer than the condition that it protects.
 pub(crate) fn risk(expression: &Expr, schema: &DFSchema) -> usize {
     let mut count = 0;
     let counted = expression.apply(|step| {
@@ -66,6 +66,7 @@ pub(crate) fn risk(expression: &Expr, schema: &DFSchema) -> usize {
     count
 }
 
+/// Rewrites each AND and OR in an expression to a CASE that evaluates the operands with the least risk first.
 fn guarded(expression: Expr, schema: &DFSchema, depth: usize) -> Result<Expr> {
     if depth == DEPTH_MAX || risk(&expression, schema) == 0 {
         return Ok(expression);
@@ -76,12 +77,14 @@ fn guarded(expression: Expr, schema: &DFSchema, depth: usize) -> Result<Expr> {
             return expression.map_children(|part| guarded(part, schema, depth).map(Transformed::yes)).data();
         }
     };
+
     let mut operands = split_binary_owned(expression, operator);
     operands.sort_by_cached_key(|operand| risk(operand, schema));
     let operands = operands
         .into_iter()
         .map(|operand| guarded(operand, schema, depth + 1))
         .collect::<Result<Vec<_>>>()?;
+
     // One operand with this value decides the result.
     let deciding = Box::new(lit(operator == Operator::Or));
     let branches = operands[..operands.len() - 1]
@@ -92,12 +95,14 @@ fn guarded(expression: Expr, schema: &DFSchema, depth: usize) -> Result<Expr> {
     Ok(Expr::Case(Case::new(Some(deciding), branches, whole.map(Box::new))))
 }
 
+/// Splits a filter into a chain of filters: first all conditions that cannot fail, and then the others by rising risk.
 fn split_filter(filter: Filter, schema: &DFSchema) -> Result<LogicalPlan> {
     let mut conditions = split_conjunction_owned(filter.predicate);
     conditions.sort_by_cached_key(|condition| risk(condition, schema));
     let mut risky =
         conditions.split_off(conditions.partition_point(|condition| risk(condition, schema) == 0));
     let last = risky.split_off(risky.len().min(FILTERS_MAX));
+
     let mut plan = Arc::unwrap_or_clone(filter.input);
     for condition in conjunction(conditions).into_iter().chain(risky).chain(conjunction(last)) {
         plan = LogicalPlan::Filter(Filter::try_new(guarded(condition, schema, 0)?, Arc::new(plan))?);
@@ -105,7 +110,7 @@ fn split_filter(filter: Filter, schema: &DFSchema) -> Result<LogicalPlan> {
     Ok(plan)
 }
 
-/// Takes an optimized plan.
+/// Guards all conditions of a plan. The plan must be optimized already, because the optimizer would undo the guards.
 pub(crate) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
     plan.transform_up_with_subqueries(|plan| {
         let schema = merge_schema(&plan.inputs());
@@ -124,7 +129,8 @@ pub(crate) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
     .data()
 }
 
-/// Skips the rule that computes repeated expressions ahead, if that could move one before its guard.
+/// Wraps the optimizer rule that computes repeated expressions ahead. The rule is skipped if it could move an
+/// expression before its guard.
 #[derive(Debug)]
 pub(crate) struct UnlessGuarded(pub(crate) Arc<dyn OptimizerRule + Send + Sync>);
 

@@ -1,6 +1,7 @@
 //! Replaces a hash join, which cannot spill, by a sort-merge join when its build side may not fit into memory.
 //!
-//! [Passes](crate::passes) are faster, but fail if too many rows share a key. They are chosen where the query can then start again.
+//! [Passes](crate::passes) are faster than a sort, but fail if too many rows share a key. So a join is left to passes
+//! only if the query could then start again, because it has returned no row yet.
 
 use std::sync::Arc;
 
@@ -20,10 +21,11 @@ const ENTRY_BYTES: usize = 32;
 
 #[derive(Debug)]
 pub(crate) struct SpillingJoins {
-    /// A hash join must be estimated to need less.
+    /// A hash join stays one only if its hash table is estimated to need fewer bytes than this.
     pub(crate) build_bytes: usize,
 }
 
+/// Estimates the size of a hash table with the rows of a plan. Returns `None` if the number of rows is unknown.
 pub(crate) fn estimated_bytes(plan: &dyn ExecutionPlan) -> Result<Option<usize>> {
     let schema = plan.schema();
     let width: usize =
@@ -32,7 +34,7 @@ pub(crate) fn estimated_bytes(plan: &dyn ExecutionPlan) -> Result<Option<usize>>
     Ok(statistics.num_rows.get_value().map(|rows| rows.saturating_mul(width + ENTRY_BYTES)))
 }
 
-/// Whether all its joins end before it returns a row.
+/// Whether all joins of a plan end before the plan returns its first row.
 fn is_blocking(plan: &Arc<dyn ExecutionPlan>) -> bool {
     let inputs = plan.children();
     plan.downcast_ref::<AggregateExec>().is_some()
@@ -50,11 +52,13 @@ impl PhysicalOptimizerRule for SpillingJoins {
             else {
                 return Ok(Transformed::no(plan));
             };
-            // DataFusion's next rule builds from the smaller side.
+
+            // A later rule of DataFusion swaps the sides, so that the hash table is built from the smaller one.
             let smaller = estimated_bytes(&*join.left)?.min(estimated_bytes(&*join.right)?);
             if smaller.unwrap_or(0) / passes < self.build_bytes {
                 return Ok(Transformed::no(plan));
             }
+
             let merge = SortMergeJoinExec::try_new(
                 join.left.clone(),
                 join.right.clone(),

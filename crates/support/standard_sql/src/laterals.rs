@@ -16,7 +16,7 @@ use crate::subqueries::{columns, filter, has_subqueries, outer_columns, project}
 #[derive(Debug)]
 pub(crate) struct Laterals;
 
-/// Whether it only computes columns and unnests them.
+/// Whether a plan reads no table, and only computes columns and unnests them.
 fn is_function(plan: &LogicalPlan) -> bool {
     match plan {
         _ if has_subqueries(plan) => false,
@@ -46,12 +46,13 @@ fn or_null_element(array: Expr, schema: &DFSchema) -> Result<Expr> {
 struct Graft {
     plan: LogicalPlan,
     is_outer: bool,
-    /// The columns that have the elements of arrays.
+    /// The columns that hold the elements of the unnested arrays.
     elements: Vec<Expr>,
 }
 
 impl Graft {
-    /// Returns what computes each column of `right`.
+    /// Puts the operators of `right` on top of the plan, from the bottom up. Returns the expression that computes each
+    /// column of `right`.
     fn add(&mut self, right: &LogicalPlan) -> Result<Vec<Expr>> {
         let Some(input) = right.inputs().pop() else { return Ok(Vec::new()) };
         let mut values = self.add(input)?;
@@ -74,6 +75,7 @@ impl Graft {
                     .collect();
             }
             LogicalPlan::Unnest(unnest) => {
+                // Each array becomes a new column beside those of the left side, so that it can be unnested there.
                 let mut all = columns(self.plan.schema());
                 let mut unnested = Vec::new();
                 for (index, _) in &unnest.list_type_columns {
@@ -85,6 +87,7 @@ impl Graft {
                     all.push(array.alias(&column.name));
                     unnested.push(column);
                 }
+
                 self.elements = unnested.iter().cloned().map(Expr::Column).collect();
                 let mut options = unnest.options.clone();
                 options.recursions.clear();
@@ -97,7 +100,8 @@ impl Graft {
     }
 }
 
-/// Returns `None` for a join that is left to the rules for subqueries.
+/// Replaces a join with a LATERAL function by operators on its left side. Returns `None` for a join that is left to
+/// the rules for subqueries.
 fn rewrite(join: &Join) -> Result<Option<LogicalPlan>> {
     let condition = join.filter.clone().filter(|condition| *condition != lit(true));
     let is_outer = join.join_type == JoinType::Left && condition.is_none();
@@ -107,12 +111,15 @@ fn rewrite(join: &Join) -> Result<Option<LogicalPlan>> {
     {
         return Ok(None);
     }
+
     let mut graft = Graft { plan: Arc::unwrap_or_clone(join.left.clone()), is_outer, elements: Vec::new() };
     let values = graft.add(&join.right)?;
-    // Any other value would not be null in a row without elements.
+    // For an empty array, an outer join must give nulls in all columns of its right side. That holds only for the
+    // elements themselves.
     if is_outer && !graft.elements.is_empty() && !values.iter().all(|value| graft.elements.contains(value)) {
         return Ok(None);
     }
+
     let named = values
         .into_iter()
         .zip(join.right.schema().columns())

@@ -8,6 +8,15 @@
 //! DataFusion's result would differ from the standard's, the statement is rewritten or refused.
 //!
 //! Queries in ksqlDB's dialect have their own planner, and use [`operators`]. No type of DataFusion or Arrow is part of the interface.
+//!
+//! Read the modules in this order:
+//! 1. `query` plans and runs one statement. `session` configures DataFusion for it, and lists all rules in the order in which they run.
+//! 2. `syntax` parses the statement, and rewrites its syntax tree.
+//! 3. `scan`, `relation` and `catalog` supply the tables. `types`, `batch` and `values` convert between Ottla's values and Arrow's.
+//! 4. `laterals`, `time_texts`, `coercion`, `subqueries`, `local_times`, `arithmetic`, `corrections` and `guards` correct the logical plan.
+//! 5. `joins`, `passes`, `windows`, `memory` and `cancellation` make the physical plan spill and stop.
+//! 6. `functions`, `postgres` and `times` hold PostgreSQL's functions.
+//! 7. [`views`] turns an optimized plan into the stored plan of a materialized view.
 
 mod arithmetic;
 mod batch;

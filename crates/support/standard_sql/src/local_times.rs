@@ -32,6 +32,7 @@ fn is_instant(kind: &DataType) -> bool {
     matches!(kind, DataType::Timestamp(_, Some(_)))
 }
 
+/// Whether the column at `index` of a plan stems from the timestamps of records.
 fn has_recorded_times(plan: &LogicalPlan, index: usize) -> bool {
     match origin(plan, index) {
         Origin::Scan(scan) => crate::scan::table_of(scan).is_some(),
@@ -40,16 +41,16 @@ fn has_recorded_times(plan: &LogicalPlan, index: usize) -> bool {
     }
 }
 
-/// Whether a timestamp without a time zone stems from a record. It then counts from the epoch, and is no local time.
+/// Whether a timestamp without a time zone stems from a record. Such a timestamp counts from the epoch in UTC, and is
+/// no local time.
 fn is_recorded(value: &Expr, inputs: &[&LogicalPlan]) -> bool {
     let schema = merge_schema(inputs);
     let walk = value.apply(|part| {
-        if !part
-            .get_type(&schema)
-            .is_ok_and(|kind| matches!(kind, DataType::Timestamp(_, None)) || kind.is_nested())
-        {
+        let can_hold_time = |kind: DataType| matches!(kind, DataType::Timestamp(_, None)) || kind.is_nested();
+        if !part.get_type(&schema).is_ok_and(can_hold_time) {
             return Ok(TreeNodeRecursion::Jump);
         }
+
         let is_found = match part {
             Expr::Column(column) => inputs.iter().any(|input| {
                 input
@@ -79,11 +80,13 @@ impl Scope<'_> {
         value.get_type(&self.schema).unwrap_or(DataType::Null)
     }
 
+    /// Returns the session's zone as a literal, and notes that the statement depends on the zone.
     fn zone_name(&self) -> Expr {
         self.rule.notes.add(Note::UsesTimeZone);
         lit(self.rule.zone.name())
     }
 
+    /// Calls one of [`functions`], which take the zone as their last argument.
     fn call(&self, function: ScalarUDF, mut arguments: Vec<Expr>) -> Expr {
         arguments.push(self.zone_name());
         function.call(arguments)
@@ -99,6 +102,7 @@ impl Scope<'_> {
         }
     }
 
+    /// Converts a local time, a date or text to an instant, in the session's zone.
     fn make_instant(&self, value: &mut Expr) {
         match self.kind(value) {
             DataType::Timestamp(_, None) if is_recorded(value, &self.inputs) => {
@@ -110,6 +114,7 @@ impl Scope<'_> {
         }
     }
 
+    /// Applies the session's zone to the operand of a cast, so that the cast itself can work in UTC.
     fn prepare_cast(&self, value: &mut Expr, to: &DataType) {
         match (self.kind(value), to) {
             _ if is_instant(to) => self.make_instant(value),
@@ -132,6 +137,7 @@ impl Scope<'_> {
         }
     }
 
+    /// Whether an interval may have days or months, whose length depends on the zone.
     fn may_have_days(&self, interval: &Expr) -> bool {
         match interval.as_literal() {
             Some(ScalarValue::IntervalMonthDayNano(Some(step))) => step.months != 0 || step.days != 0,
@@ -139,6 +145,7 @@ impl Scope<'_> {
         }
     }
 
+    /// Makes the sum or difference of an instant and an interval count days in the local calendar.
     fn rewrite_sum(&self, sum: BinaryExpr) -> Expr {
         let moves = |time: &Expr, step: &Expr| is_instant(&self.kind(time)) && self.may_have_days(step);
         let arguments = match sum.op {
@@ -150,6 +157,7 @@ impl Scope<'_> {
         self.call(functions::add(), arguments)
     }
 
+    /// Makes a function of times work in the session's zone. `result` is the type of the call.
     fn rewrite_call(&self, mut call: ScalarFunction, result: &DataType) -> Expr {
         match (call.func.name(), &mut call.args[..]) {
             ("current_date" | "current_time", _) => {
@@ -200,17 +208,21 @@ impl Scope<'_> {
             }
             _ => {}
         }
+
         let rewritten = match expression {
             Expr::BinaryExpr(sum) => self.rewrite_sum(sum),
             Expr::ScalarFunction(call) => self.rewrite_call(call, &kind),
             other => return Ok(other),
         };
+
+        // The functions have their own result types, and no expression may change its type here.
         if kind.is_temporal() { rewritten.cast_to(&kind, &self.schema) } else { Ok(rewritten) }
     }
 }
 
 impl LocalTimes {
-    /// No source can declare a `timestamptz`, so its user may expect the opposite conversion.
+    /// Notes each AT TIME ZONE that takes the timestamp of a record for a local time. No source can declare a
+    /// `timestamptz`, so the user may have meant the opposite conversion.
     fn note_shifted_records(&self, plan: &LogicalPlan) -> Result<TreeNodeRecursion> {
         plan.apply_expressions(|expression| {
             expression.apply(|part| {
@@ -233,6 +245,7 @@ impl AnalyzerRule for LocalTimes {
         if self.zone.is_utc() {
             return Ok(plan);
         }
+
         plan.transform_up_with_subqueries(|plan| {
             let scope =
                 Scope { rule: self, options, inputs: plan.inputs(), schema: merge_schema(&plan.inputs()) };
@@ -270,7 +283,8 @@ fn takes_instants(expression: &Expr, schema: &DFSchema) -> bool {
     }
 }
 
-/// Gives the quoted instants of a plain view an offset. As in PostgreSQL, they mean what they meant to its creator.
+/// Gives the quoted instants of a plain view an explicit offset. As in PostgreSQL, they then mean what they meant to
+/// the view's creator, in any reader's zone.
 pub(crate) fn pin_literals(plan: LogicalPlan, zone: &TimeZone) -> Result<LogicalPlan> {
     rewrite_expressions(plan, &|expression, schema| {
         if !takes_instants(&expression, schema) {

@@ -8,13 +8,15 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};
 
-/// Operators that can spill compete for half of it, and each has a share of another quarter. That leaves room to merge what they
-/// spill, which DataFusion's own pools do not.
+/// The memory pool of one query. The operators that can spill compete for half of the pool, and each of them is sure
+/// of a share of another quarter. That leaves room to merge what they spill, which DataFusion's own pools do not.
 #[derive(Debug)]
 pub(crate) struct Pool {
     size: usize,
+    /// Whether `size` limits all operators together. Otherwise it limits each operator.
     is_shared: bool,
     used: AtomicUsize,
+    /// The number of registered consumers that can spill.
     spillers: AtomicUsize,
 }
 
@@ -57,9 +59,12 @@ impl MemoryPool for Pool {
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, bytes: usize) -> Result<()> {
-        let (consumer, held) = (reservation.consumer(), reservation.size());
+        let consumer = reservation.consumer();
+        let held = reservation.size();
         let share = self.size / 4 / self.spillers.load(Relaxed).max(1);
         let should_spill = consumer.can_spill() && held > 0 && held + bytes > share;
+
+        // `limit` is the most that all operators together may use after this request.
         let limit = match self.is_shared {
             // Rows that wait for a later pass leave the memory to the current one.
             true if should_spill && consumer.name().starts_with("RepartitionExec") => self.size / 8,
@@ -67,6 +72,7 @@ impl MemoryPool for Pool {
             false if held == 0 || held + bytes <= self.size => usize::MAX,
             _ => self.size,
         };
+
         let grown = self
             .used
             .try_update(Relaxed, Relaxed, |used| used.checked_add(bytes).filter(|total| *total <= limit));
@@ -84,23 +90,24 @@ impl MemoryPool for Pool {
     }
 }
 
-/// Operators fill batches to a number of rows, whatever their width. A scan that finds far wider rows than the plan assumes makes
-/// the query start again, unless it has returned rows.
+/// The width of rows that a plan assumes. Operators fill batches to a number of rows, whatever their width. So a scan
+/// that finds far wider rows makes the query start again with smaller batches, unless the query has already returned
+/// rows.
 pub(crate) struct RowWidth {
     assumed: usize,
-    /// The width that a scan has found, or `None` once it is too late.
+    /// The width that a scan has found, or `None` once it is too late to start again.
     found: OnceLock<Option<usize>>,
 }
 
 impl RowWidth {
-    /// In bytes, for the first attempt.
+    /// The bytes of a row that the first attempt assumes.
     pub(crate) const DEFAULT: usize = 128;
 
     pub(crate) fn new(assumed: usize) -> Self {
         Self { assumed, found: OnceLock::new() }
     }
 
-    /// Fails if the query must start again.
+    /// Fails if the rows of a batch are so wide that the query must start again.
     pub(crate) fn check(&self, batch: &RecordBatch) -> crate::Result<()> {
         let bytes = batch.get_array_memory_size();
         let width = bytes / batch.num_rows().max(1);
@@ -110,7 +117,8 @@ impl RowWidth {
         Ok(())
     }
 
-    /// Returns the width to start again with. Otherwise no scan asks for that from now on.
+    /// Returns the width with which the query must start again. If that is `None`, no scan asks for a new start from
+    /// now on.
     pub(crate) fn settle(&self) -> Option<usize> {
         *self.found.get_or_init(|| None)
     }

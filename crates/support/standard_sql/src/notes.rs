@@ -9,6 +9,7 @@ use crate::time_zone::TimeZone;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Note {
+    /// The plan depends on the session's time zone. The user gets no message for this alone.
     UsesTimeZone,
     KeepsTimeZone,
     DaysOfFixedLength,
@@ -18,7 +19,7 @@ pub(crate) enum Note {
     KeysLeftOut,
 }
 
-/// What the user should be told. Its clones share their contents.
+/// The notices that the user should get about a statement. Clones share their contents.
 #[derive(Clone, Debug, Default)]
 pub struct Notes(Arc<Mutex<BTreeSet<Note>>>);
 
@@ -31,34 +32,34 @@ impl Notes {
         self.0.lock().contains(&note)
     }
 
-    /// The sentences for a session in this zone.
+    /// Returns the text of each notice, for a session in this zone.
     pub fn messages(&self, zone: &TimeZone) -> Vec<String> {
-        let zone = zone.name();
-        let message = |note: &Note| {
-            match note {
-            Note::UsesTimeZone => None,
-            Note::KeepsTimeZone => {
-                Some(format!("It is computed in the time zone {zone}, for all its readers."))
+        self.0.lock().iter().filter_map(|note| note.message(zone.name())).collect()
+    }
+}
+
+impl Note {
+    fn message(self, zone: &str) -> Option<String> {
+        Some(match self {
+            Self::UsesTimeZone => return None,
+            Self::KeepsTimeZone => format!("It is computed in the time zone {zone}, for all its readers."),
+            Self::DaysOfFixedLength => {
+                format!("Beside now(), its days have 24 hours, also when the clocks of {zone} change.")
             }
-            Note::DaysOfFixedLength => {
-                Some(format!("Beside now(), its days have 24 hours, also when the clocks of {zone} change."))
-            }
-            Note::RecordedTimeInUtc => Some(format!(
+            Self::RecordedTimeInUtc => format!(
                 "The timestamps of records are taken as UTC, not as {zone}. To choose, use AT TIME ZONE."
-            )),
-            Note::RecordedTimeAsLocal => Some(
+            ),
+            Self::RecordedTimeAsLocal => {
                 "AT TIME ZONE takes a TIMESTAMP column for a time in that zone. If the column holds UTC, as a captured timestamptz \
                  does, write column::timestamptz AT TIME ZONE."
-                    .to_owned(),
+                    .to_owned()
+            }
+            Self::ArrayCastInUtc => format!(
+                "An array is cast to or from timestamptz[] in UTC, not in {zone}. Use unnest, and cast its items."
             ),
-            Note::ArrayCastInUtc => {
-                Some(format!("An array is cast to or from timestamptz[] in UTC, not in {zone}. Use unnest, and cast its items."))
+            Self::KeysLeftOut => {
+                "This query of the catalog is answered as if no table had a primary key.".to_owned()
             }
-            Note::KeysLeftOut => {
-                Some("This query of the catalog is answered as if no table had a primary key.".to_owned())
-            }
-        }
-        };
-        self.0.lock().iter().filter_map(message).collect()
+        })
     }
 }

@@ -33,7 +33,7 @@ pub struct Operators {
 }
 
 impl Operators {
-    /// Their spill files may have so many bytes together.
+    /// Returns the shared state for a query whose spill files may have `spill_bytes` together.
     ///
     /// # Errors
     /// The directory is not writable.
@@ -51,7 +51,7 @@ impl Operators {
         self.spills.spilled_bytes.value()
     }
 
-    /// Each operator of the plan spills beyond `memory`.
+    /// Returns the context for one plan, in which each operator spills beyond `memory`.
     fn context(&self, memory: usize, batch_rows: usize) -> Arc<TaskContext> {
         let config = SessionConfig::new()
             .with_batch_size(batch_rows)

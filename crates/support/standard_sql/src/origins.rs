@@ -4,12 +4,13 @@ use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, TableScan};
 
 pub(crate) enum Origin<'a> {
     Scan(&'a TableScan),
-    /// The column at this position of each input.
+    /// The column is the one at this position of each input.
     Inputs(usize),
-    /// An expression over the inputs, if it has one.
+    /// The column is computed from the inputs, by this expression if one is known.
     Computed(Option<Box<Expr>>),
 }
 
+/// Returns where the column at `index` of an operator comes from, one level down.
 pub(crate) fn origin(plan: &LogicalPlan, index: usize) -> Origin<'_> {
     let computed = |value: Option<&Expr>| Origin::Computed(value.cloned().map(Box::new));
     match plan {

@@ -18,12 +18,16 @@ type Plan = Arc<dyn ExecutionPlan>;
 #[derive(Debug)]
 pub(crate) struct HideConstants;
 
-/// Passes each constant column through a function that also takes a random number, and ignores it.
+/// Passes each constant column through a function that also takes a random number and ignores it. DataFusion then no
+/// longer knows that the column is constant.
 fn hide(input: &Plan, options: &ConfigOptions) -> Result<Plan> {
     if input.equivalence_properties().constants().is_empty() {
         return Ok(input.clone());
     }
-    let (schema, options, mut columns) = (input.schema(), Arc::new(options.clone()), Vec::new());
+
+    let schema = input.schema();
+    let options = Arc::new(options.clone());
+    let mut columns = Vec::new();
     for (index, field) in schema.fields().iter().enumerate() {
         let mut column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(field.name(), index));
         if input.equivalence_properties().is_expr_constant(&column).is_some() {
@@ -60,6 +64,7 @@ impl PhysicalOptimizerRule for HideConstants {
                 _ => return Ok(Transformed::no(plan)),
             }
             .into_iter();
+
             plan.map_children(|input| match optional.next() {
                 Some(true) => hide(&input, options).map(Transformed::yes),
                 _ => Ok(Transformed::no(input)),

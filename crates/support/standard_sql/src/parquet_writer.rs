@@ -27,7 +27,8 @@ pub struct ParquetWriter {
     rows: BatchBuilder,
 }
 
-/// Computed decimals have Arrow's 76 digits, and many readers accept only 38. A longer value fails the export.
+/// Gives a computed decimal 38 digits in place of Arrow's 76, because many readers accept only 38. A longer value
+/// fails the export.
 fn narrowed(column: &Field) -> Field {
     match column.kind {
         SqlType::Decimal { precision: 76, scale: scale @ ..=24 } => {
@@ -37,8 +38,8 @@ fn narrowed(column: &Field) -> Field {
     }
 }
 
-/// Before version 60, `parquet` marks a page as all null if it has as many nulls as rows, as the list `[1, null]` does. Readers
-/// would skip it, so repeated columns get no page index.
+/// Returns the settings of the writer. Before version 60, `parquet` marks a page as all null if the page has as many
+/// nulls as rows, as the list `[1, null]` does. Readers would skip that page, so repeated columns get no page index.
 fn properties(schema: &arrow_schema::Schema) -> io::Result<WriterProperties> {
     let mut properties = WriterProperties::builder().set_compression(Compression::SNAPPY);
     for column in ArrowSchemaConverter::new().convert(schema)?.columns() {
@@ -61,7 +62,8 @@ fn to_parquet_arrow(batch: &RecordBatch) -> io::Result<arrow_array::RecordBatch>
 }
 
 impl ParquetWriter {
-    /// The type in which a column's values are passed. Times are ISO 8601 text, which can have microseconds.
+    /// Returns the type in which the caller passes a column's values. Times are passed as ISO 8601 text, which can
+    /// have microseconds.
     pub fn input_type(kind: &SqlType) -> SqlType {
         match kind {
             SqlType::Time | SqlType::Timestamp => SqlType::String,
@@ -83,12 +85,14 @@ impl ParquetWriter {
         if let Some(Field { name, .. }) = columns.iter().find(|column| !names.insert(&column.name)) {
             return Err(io::Error::other(format!("two columns are named {name}: rename one with AS")));
         }
+
         let columns = &Vec::from_iter(columns.iter().map(narrowed));
         let input =
             |column: &Field| Field { name: column.name.clone(), kind: Self::input_type(&column.kind) };
         let schema = arrow_schema(columns);
         let file_schema = to_parquet_arrow(&RecordBatch::new_empty(schema.clone()))?.schema();
         let properties = properties(&file_schema)?;
+
         Ok(Self {
             writer: ArrowWriter::try_new(out, file_schema, Some(properties))?,
             rows: BatchBuilder::new(&columns.iter().map(input).collect::<Vec<_>>(), 8192),
@@ -112,6 +116,7 @@ impl ParquetWriter {
                 columns.map(|(column, field)| cast(column, field.data_type())).collect::<Result<_, _>>()?;
             Ok(RecordBatch::try_new(self.schema.clone(), columns)?)
         });
+
         self.writer.write(&to_parquet_arrow(&batch.map_err(io::Error::other)?)?)?;
         if self.writer.memory_size() > ROW_GROUP_BYTES {
             self.writer.flush()?;

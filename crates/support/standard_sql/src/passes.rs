@@ -18,38 +18,44 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use crate::joins::estimated_bytes;
 use crate::stream_operator::{Plan, replace};
 
-/// Each pass has an unfinished batch and a file for each thread.
+/// The most passes of one operator. Each pass holds an unfinished batch and a spill file for each thread.
 pub(crate) const PASSES_MAX: usize = 32;
 
-/// Runs after the rules that place repartitions.
+/// The rule that splits joins and aggregates into passes. The rule must run after DataFusion's rules have placed the
+/// repartitions.
 #[derive(Debug)]
 pub(crate) struct SplitIntoPasses {
     pub(crate) memory: usize,
 }
 
-/// The rows of `input` in so many partitions, by the hash of these keys.
+/// Returns the rows of `input` in `count` partitions, by the hash of these keys. A repartition at the top of `input`
+/// is replaced.
 fn repartitioned(input: &Plan, keys: Vec<Arc<dyn PhysicalExpr>>, count: usize) -> Result<Plan> {
     let input = input.downcast_ref::<RepartitionExec>().map_or(input, RepartitionExec::input);
     Ok(Arc::new(RepartitionExec::try_new(input.clone(), Partitioning::Hash(keys, count))?))
 }
 
-/// The keys that divide the rows among threads. The operators above may rely on them.
+/// Returns the keys that divide the rows among threads. Passes must divide by the same keys, because the operators
+/// above may rely on them.
 fn hashed_keys(input: &Plan) -> Option<Vec<Arc<dyn PhysicalExpr>>> {
     if let Partitioning::Hash(keys, _) = input.output_partitioning() { Some(keys.clone()) } else { None }
 }
 
 impl SplitIntoPasses {
-    /// The number of partitions for all passes, if the hash table of `input` needs several.
+    /// Returns the number of partitions for all passes and threads, if the hash table of `input` needs several passes.
     fn partitions(&self, plan: &Plan, input: &Plan) -> Result<Option<usize>> {
         let bytes = estimated_bytes(&**input)?.filter(|bytes| *bytes >= self.memory / 2);
         let threads = plan.output_partitioning().partition_count();
         Ok(bytes.map(|bytes| threads * bytes.div_ceil(self.memory / 6).min(PASSES_MAX)))
     }
 
+    /// Returns a copy of a hash join or final aggregate that has a partition for each pass and thread, or `None` if
+    /// the operator stays as it is.
     fn split(&self, plan: &Plan) -> Result<Option<Plan>> {
         if plan.output_ordering().is_some() || plan.fetch().is_some() {
             return Ok(None);
         }
+
         if let Some(join) = plan.downcast_ref::<HashJoinExec>().filter(|join| !join.null_aware)
             && let Some(count) = self.partitions(plan, &join.left)?
             && let Some((left, right)) = match plan.output_partitioning().partition_count() {
@@ -66,6 +72,7 @@ impl SplitIntoPasses {
                 join.builder().with_partition_mode(PartitionMode::Partitioned).with_new_children(inputs)?;
             return join.recompute_properties().build_exec().map(Some);
         }
+
         if let Some(aggregate) = plan.downcast_ref::<AggregateExec>()
             && *aggregate.mode() == AggregateMode::FinalPartitioned
             && *aggregate.group_clustering_mode() == GroupClusteringMode::None
@@ -82,7 +89,8 @@ impl SplitIntoPasses {
         Ok(None)
     }
 
-    /// Works from the top, because the operator for passes has no estimates.
+    /// Splits the operators of a plan from the top down, because the operator that runs passes gives no estimates to
+    /// those above it.
     fn rewrite(&self, plan: Plan) -> Result<Plan> {
         let below = |plan: Plan| plan.map_children(|input| self.rewrite(input).map(Transformed::yes)).data();
         match self.split(&plan)? {
@@ -106,8 +114,9 @@ impl PhysicalOptimizerRule for SplitIntoPasses {
     }
 }
 
-/// Of n partitions, partition p runs those of `split` numbered p, p + n, p + 2n and so on, in turn. A row's partition is its hash
-/// modulo their number, so each row stays where `original` would have returned it.
+/// Returns an operator that runs the partitions of `split` as passes. Of its n partitions, partition p runs those of
+/// `split` numbered p, p + n, p + 2n and so on, one after the other. A row's partition is its hash modulo the number
+/// of partitions, so each row stays where `original` would have returned it.
 fn in_turn(original: &Plan, split: Plan) -> Plan {
     let threads = original.output_partitioning().partition_count();
     replace(original, "PassesExec", split, move |split, partition, context| {

@@ -22,12 +22,14 @@ use crate::types::{Column, oid_of, source_type};
 
 const EXPLAIN_COLUMN: &str = "QUERY PLAN";
 
-/// A planned statement. Its methods block, and must be called outside an asynchronous runtime. Dropping it waits for its readers.
+/// A planned statement. The methods block, and must be called outside an asynchronous runtime. Dropping a query waits
+/// for its readers.
 pub struct Query {
     execution: Execution,
     runtime: Option<Runtime>,
 }
 
+/// The part of a query that runs inside its runtime.
 struct Execution {
     statement: Statement,
     environment: Environment,
@@ -37,6 +39,7 @@ struct Execution {
     has_returned_rows: bool,
 }
 
+/// Rewrites and plans a statement, without optimizing the plan.
 pub(crate) fn logical_plan(
     statement: &mut Statement,
     environment: &Environment,
@@ -46,11 +49,13 @@ pub(crate) fn logical_plan(
         let tree = parser::Statement::Statement(Box::new(ast::Statement::Query(query)));
         state.statement_to_plan(tree).now_or_never().expect("all tables are in memory")
     };
+
     // The optimizer cannot look into a named cast, so only a query that needs them gets them.
     let plan = plan_of(statement.rewrite(environment)?).or_else(|error| {
         let renamed = statement.rewrite_with_named_casts(environment);
         renamed.and_then(|query| plan_of(query).ok()).ok_or(error)
     })?;
+
     if environment.tables.values().any(|table| matches!(table, crate::Relation::View(_))) {
         crate::size_limits::check_operators(&plan)?;
     }
@@ -61,18 +66,21 @@ fn optimized(statement: &mut Statement, environment: &Environment) -> Result<(Se
     let mut state = session::state(statement, environment, Goal::Speed, RowWidth::DEFAULT)?;
     state.mark_start_execution();
     let logical = logical_plan(statement, environment, &state)?;
+    // This call only checks that the definitions of columns will not grow too large in the optimizer.
     crate::size_limits::inlined_sizes(&logical)?;
     let logical = crate::guards::apply(state.optimize(&logical)?)?;
     Ok((state, logical))
 }
 
+/// Whether a statement can be planned all the way to a physical plan.
 fn is_supported(statement: &mut Statement, environment: &Environment) -> bool {
     optimized(statement, environment).is_ok_and(|(state, logical)| {
         !matches!(state.query_planner().create_physical_plan(&logical, &state).now_or_never(), Some(Err(_)))
     })
 }
 
-/// Tools ask for keys in rare syntax, which needs no plan if there are none. They work better without keys than with an error.
+/// Returns an environment in which no table has a primary key. Tools ask for keys in rare syntax that may fail to
+/// plan, but such a query needs no plan if there are no keys. The tools work better without keys than with an error.
 fn without_keys(environment: &Environment) -> Environment {
     let mut environment = environment.clone();
     environment.listings.iter_mut().for_each(|listing| listing.key_columns = 0);
@@ -93,6 +101,7 @@ impl Query {
         if statement.reads_keys(&environment) && !is_supported(&mut statement, &environment) {
             environment = without_keys(&environment);
         }
+
         let (state, logical) = optimized(&mut statement, &environment)?;
         let logical = cancellation::check_in_conditions(logical, is_canceled)?;
         let execution =
@@ -100,18 +109,21 @@ impl Query {
         Ok(Self { execution, runtime: None })
     }
 
-    /// Returns the type of each of so many parameters, if it is [unknown](crate::Parameter::Unknown) and its use implies one.
+    /// Returns the OID of the type of each of `count` parameters, if the parameter is
+    /// [unknown](crate::Parameter::Unknown) and its use implies a type.
     pub fn infer_parameters(
         statement: &mut Statement,
         environment: &Environment,
         count: usize,
     ) -> Vec<Option<u32>> {
-        // If it cannot be planned like this, any error comes with the query.
+        // If the statement cannot be planned without the values, no type is inferred. Any real error is reported when
+        // the query runs.
         let plan = session::state(statement, environment, Goal::Speed, RowWidth::DEFAULT)
             .and_then(|state| logical_plan(statement, environment, &state));
         if plan.is_err() && statement.reads_keys(environment) {
             return Self::infer_parameters(statement, &without_keys(environment), count);
         }
+
         let types = plan.ok().and_then(|plan| plan.get_parameter_types().ok()).unwrap_or_default();
         let oid = |name: String| {
             let inferred = types.get(&name).cloned().flatten().filter(|kind| !kind.is_null());
@@ -158,6 +170,7 @@ impl Query {
                     .map_err(|error| Error::new("58000", format!("cannot start threads: {error}")))?,
             ),
         };
+
         runtime.block_on(async {
             tokio::select! {
                 biased;
@@ -167,25 +180,30 @@ impl Query {
         })
     }
 
-    /// The bytes that it has spilled.
+    /// Returns the bytes that the query has spilled.
     pub fn spilled_bytes(&self) -> usize {
         fn total(plan: &Arc<dyn ExecutionPlan>) -> usize {
-            let own = plan.metrics().and_then(|metrics| metrics.spilled_bytes());
-            own.unwrap_or(0) + plan.children().into_iter().map(total).sum::<usize>()
+            let of_operator = plan.metrics().and_then(|metrics| metrics.spilled_bytes());
+            of_operator.unwrap_or(0) + plan.children().into_iter().map(total).sum::<usize>()
         }
         self.execution.running.as_ref().map_or(0, |(plan, _)| total(plan))
     }
 }
 
 impl Execution {
-    /// Estimates can be too low. A query that runs out of memory before its first row starts again with a plan that needs less.
+    /// Returns the next batch. Estimates can be too low, so a query that runs out of memory before its first row
+    /// starts again with a plan that needs less.
     async fn next_or_retry(&mut self) -> Result<Option<RecordBatch>> {
-        let (mut goal, mut row_bytes) = (Goal::Speed, RowWidth::DEFAULT);
+        let mut goal = Goal::Speed;
+        let mut row_bytes = RowWidth::DEFAULT;
         while !self.has_returned_rows {
             let outcome = self.next().await;
             if matches!(&outcome, Ok(Some(batch)) if batch.num_rows() == 0) {
                 continue;
             }
+
+            // There are two remedies: smaller batches if a scan has found wide rows, and else, once, a plan for little
+            // memory.
             let is_exhausted =
                 outcome.as_ref().is_err_and(|error| error.code == Error::INSUFFICIENT_RESOURCES);
             match self.state.config().get_extension::<RowWidth>().and_then(|width| width.settle()) {
@@ -196,12 +214,14 @@ impl Execution {
                     return outcome;
                 }
             }
+
             self.running = None;
             self.state = session::state(&self.statement, &self.environment, goal, row_bytes)?;
         }
         self.next().await
     }
 
+    /// Returns the next batch of the current attempt, and creates the physical plan at the first call.
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
         let (_, stream) = match &mut self.running {
             Some(running) => running,

@@ -20,9 +20,9 @@ use crate::time_zone::TimeZone;
 /// The name of a table or view, without quotes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Name {
-    /// Its schema.
+    /// The schema.
     pub schema: String,
-    /// Its name in that schema.
+    /// The name within the schema.
     pub name: String,
 }
 
@@ -32,18 +32,18 @@ impl Name {
         Self { schema: PUBLIC.to_owned(), name: name.to_owned() }
     }
 
-    /// Whether it is in the default schema.
+    /// Whether the name is in the default schema.
     pub fn is_public(&self) -> bool {
         self.schema == PUBLIC
     }
 
-    /// Whether it is in a schema of the catalog.
+    /// Whether the name is in `pg_catalog` or `information_schema`.
     pub fn is_system(&self) -> bool {
         [catalog::PG_CATALOG, catalog::INFORMATION_SCHEMA].contains(&&*self.schema)
     }
 }
 
-/// As a statement would write it.
+/// Writes the name as a statement would, with quotes where they are needed.
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.is_public() {
@@ -56,26 +56,26 @@ impl fmt::Display for Name {
 /// A table or a view.
 #[derive(Clone)]
 pub enum Relation {
-    /// It has rows, as a materialized view does.
+    /// A relation that has rows: a stream, table, topic or materialized view.
     Table(Arc<dyn Table>),
-    /// It is expanded in the query.
+    /// A plain view, whose query is expanded in the statement.
     View(Arc<PlainView>),
 }
 
-/// A query with names of its own, which need not mean the same outside it.
+/// A plain view. The view resolves its own table names, which need not mean the same in the statement that reads it.
 pub struct PlainView {
-    /// Its query.
+    /// The view's query.
     pub statement: Statement,
-    /// Those of [`Statement::tables`].
+    /// The relation for each of the query's [`Statement::tables`].
     pub tables: BTreeMap<Name, Relation>,
-    /// The names of its first columns. It shows no others.
+    /// The names of the query's first columns. The view shows no other columns.
     pub columns: Vec<String>,
-    /// That of its creator.
+    /// The time zone of the session that created the view.
     pub time_zone: TimeZone,
 }
 
 impl Relation {
-    /// The columns of `*`.
+    /// Returns the columns that `*` expands to.
     pub(crate) fn column_names(&self) -> Vec<String> {
         match self {
             Self::View(view) => view.columns.clone(),
@@ -88,11 +88,14 @@ impl Relation {
         }
     }
 
+    /// Returns the relation as a table of DataFusion. A plain view is planned here, in the environment `outer` but
+    /// with its own tables.
     pub(crate) fn provider(&self, outer: &Environment) -> Result<Arc<dyn TableProvider>> {
         let view = match self {
             Self::Table(table) => return Ok(Arc::new(Provider(table.clone()))),
             Self::View(view) => view,
         };
+
         // Until the outer query is analyzed, it only matters whether a zone other than UTC may apply.
         let time_zone = if outer.time_zone.is_utc() { &view.time_zone } else { &outer.time_zone }.clone();
         let environment = Environment { tables: view.tables.clone(), time_zone, ..outer.clone() };
@@ -103,6 +106,7 @@ impl Relation {
         } else {
             crate::local_times::pin_literals(plan, &view.time_zone)?
         };
+
         let columns = plan.schema().columns().into_iter().zip(&view.columns);
         let renamed = columns.map(|(column, name)| Expr::Column(column).alias(name)).collect();
         let plan = LogicalPlan::Projection(Projection::try_new(renamed, Arc::new(plan))?);

@@ -24,37 +24,41 @@ use crate::memory::RowWidth;
 use crate::types::arrow_schema;
 use crate::views::{Changes, TypedColumn};
 
-/// Fills the builder with a part of a table, and passes each full batch on until the function returns false. The rows that it
-/// leaves in the builder are the last batch. It may be called again.
+/// Reads a part of a table into the builder, and passes each full batch to the closure until the closure returns
+/// false. The rows that stay in the builder become the last batch. A reader may be called again, if the query starts
+/// again.
 pub type Reader = Arc<dyn Fn(&mut BatchBuilder, &dyn Fn(Batch) -> bool) -> crate::Result<()> + Send + Sync>;
 
 /// How a table will be read.
 pub struct Scan {
-    /// At least one. Together they return each row once.
+    /// The readers, of which there is at least one. Together they return each row once.
     pub readers: Vec<Reader>,
-    /// An estimate.
+    /// An estimate of the number of rows.
     pub rows: usize,
-    /// For EXPLAIN.
+    /// The text that EXPLAIN shows for the scan.
     pub description: String,
 }
 
 /// A topic, stream or table.
 pub trait Table: Send + Sync {
-    /// Its columns, with those of [`Statement::system_columns`](crate::Statement::system_columns).
+    /// Returns the table's columns, including those of
+    /// [`Statement::system_columns`](crate::Statement::system_columns).
     fn columns(&self) -> &[Field];
 
     /// Whether the text at this path, of a column and then its fields, was inferred to hold ISO 8601 times.
     fn has_time_texts(&self, path: &[&str]) -> bool;
 
-    /// The exact columns of a materialized view. Its readers pass on [their own batches](Batch::of_view).
+    /// Returns the exact columns, if the table is a materialized view. The readers of such a table build [their own
+    /// batches](Batch::of_view).
     fn view_columns(&self) -> Option<&[TypedColumn]> {
         None
     }
 
-    /// For the plan of a materialized view: the number by which the caller knows it, and how its rows change.
+    /// Returns, for the plan of a materialized view, the number by which the caller knows this table, and how the
+    /// table's rows change.
     fn input(&self) -> (usize, Changes);
 
-    /// Plans a scan of these columns with at most so many readers. It must not block.
+    /// Plans a scan of these columns with at most so many readers. This method must not block.
     ///
     /// # Errors
     /// The scan is not allowed.
@@ -63,7 +67,7 @@ pub trait Table: Send + Sync {
 
 pub(crate) struct Provider(pub(crate) Arc<dyn Table>);
 
-/// Returns `None` for the catalog and for functions in FROM.
+/// Returns the caller's table that a scan reads, or `None` for the catalog and for functions in FROM.
 pub(crate) fn table_of(scan: &TableScan) -> Option<Arc<dyn Table>> {
     let provider = datafusion::datasource::source_as_provider(&scan.source).ok()?;
     Some(provider.downcast_ref::<Provider>()?.0.clone())
@@ -98,9 +102,12 @@ impl TableProvider for Provider {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let all = self.0.columns();
         let used = projection.map_or_else(|| (0..all.len()).collect(), <[usize]>::to_vec);
+
+        // One reader is enough for a LIMIT that fits into one batch.
         let batch_rows = state.config().batch_size().min(limit.unwrap_or(usize::MAX)).max(1);
         let readers = if limit == Some(batch_rows) { 1 } else { state.config().target_partitions() };
         let scan = self.0.scan(&used, &Bounds(filters), readers)?;
+
         let columns: Vec<Field> = used.iter().map(|index| all[*index].clone()).collect();
         Ok(DataSourceExec::from_data_source(Source {
             schema: Arc::new(self.schema().project(&used)?),
@@ -127,10 +134,11 @@ impl fmt::Debug for Source {
 
 impl DataSource for Source {
     fn open(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let (reader, mut rows) =
-            (self.scan.readers[partition].clone(), BatchBuilder::new(&self.columns, self.batch_rows));
+        let reader = self.scan.readers[partition].clone();
+        let mut rows = BatchBuilder::new(&self.columns, self.batch_rows);
         let mut batches = RecordBatchReceiverStream::builder(self.schema.clone(), 1);
         let width = context.session_config().get_extension::<RowWidth>().expect("every session has it");
+
         // A reader holds fetched records, so it starts only when its rows are wanted.
         let start = async move {
             let sender = batches.tx();

@@ -10,8 +10,9 @@ use datafusion::catalog::{
 use datafusion::execution::object_store::ObjectStoreUrl;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder, SessionStateDefaults};
-use datafusion::optimizer::Analyzer;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
+use datafusion::optimizer::{Analyzer, AnalyzerRule};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::prelude::SessionConfig;
 
@@ -37,28 +38,28 @@ use crate::types::TypeNames;
 /// What a query may use.
 #[derive(Clone)]
 pub struct Limits {
-    /// In bytes, for all operators together.
+    /// The most bytes of memory, for all operators together.
     pub memory: usize,
     /// The most bytes that one function call may build for a batch of rows.
     pub value_bytes: usize,
     /// The most bytes in spill files.
     pub spill_bytes: u64,
-    /// Where they are.
+    /// The directory of the spill files.
     pub spill_directory: PathBuf,
     /// The most threads that run operators, and that read one table.
     pub threads: usize,
-    /// The stack size of each.
+    /// The stack size of each thread.
     pub stack_bytes: usize,
-    /// Runs on each when it starts.
+    /// A function that runs on each thread when the thread starts.
     pub on_thread_start: fn(),
 }
 
 /// All that a statement can see.
 #[derive(Clone)]
 pub struct Environment {
-    /// Those of [`Statement::tables`].
+    /// The relation for each of the statement's [`Statement::tables`].
     pub tables: BTreeMap<Name, Relation>,
-    /// Some of [`Statement::functions`]. A built-in function of the same name takes precedence.
+    /// The caller's functions among [`Statement::functions`]. A built-in function of the same name takes precedence.
     pub functions: BTreeMap<String, Function>,
     /// What the catalog lists, as far as [`Statement::catalog_use`] asks for it.
     pub listings: Vec<Listing>,
@@ -68,11 +69,11 @@ pub struct Environment {
     pub user: String,
     /// The rows of `pg_settings`.
     pub settings: BTreeMap<String, String>,
-    /// That of its session.
+    /// The time zone of the session.
     pub time_zone: TimeZone,
-    /// Filled while it is planned.
+    /// The notices for the user, which planning adds to.
     pub notes: Notes,
-    /// What it may use.
+    /// The memory, disk space and threads that the statement may use.
     pub limits: Limits,
 }
 
@@ -84,9 +85,10 @@ pub(crate) enum Goal {
     Memory,
 }
 
-/// A merge would otherwise take all free memory.
+/// The most spill files that are merged at once. Without a limit, a merge would take all free memory.
 const MERGED_FILES_MAX: usize = 16;
-/// Threads divide the memory. With less than this each, they would spill more than they gain.
+/// The least memory for one thread. Threads divide the memory, and with less than this each they would spill more than
+/// they gain.
 const THREAD_BYTES_MIN: usize = 16 << 20;
 
 impl Environment {
@@ -110,12 +112,14 @@ impl Environment {
 }
 
 impl Limits {
+    /// Returns the number of threads that run operators.
     pub(crate) fn partitions(&self) -> usize {
         self.threads.min(self.memory / THREAD_BYTES_MIN).max(1)
     }
 }
 
 fn config(limits: &Limits, goal: Goal, row_bytes: usize) -> SessionConfig {
+    // Each thread's share of the memory should hold `batches` batches.
     let (partitions, batches) = if goal == Goal::Speed { (limits.partitions(), 128) } else { (1, 2048) };
     let share = limits.memory / partitions;
     let mut config = SessionConfig::new()
@@ -127,15 +131,16 @@ fn config(limits: &Limits, goal: Goal, row_bytes: usize) -> SessionConfig {
         .with_extension(Arc::new(RowWidth::new(row_bytes)))
         .with_sort_spill_reservation_bytes(share / 64)
         .with_sort_in_place_threshold_bytes(share / 32);
+
     let options = config.options_mut();
     options.execution.time_zone = Some(crate::types::utc_setting());
-    // It fails when its two planners disagree on whether a CASE can be null.
+    // This check fails when DataFusion's logical and physical planners disagree on whether a CASE can be null.
     options.execution.skip_physical_aggregate_schema_check = true;
     options.sql_parser.parse_float_as_decimal = true;
     options.sql_parser.map_string_types_to_utf8view = false;
     // Tools rely on the order of a subquery, which PostgreSQL keeps.
     options.sql_parser.enable_subquery_sort_elimination = false;
-    // These serve scans of files.
+    // These two optimizations only serve scans of files.
     options.optimizer.enable_leaf_expression_pushdown = false;
     config.set_bool("datafusion.optimizer.enable_dynamic_filter_pushdown", false)
 }
@@ -147,6 +152,100 @@ pub(crate) fn spilling_to(directory: &Path, bytes_max: u64) -> RuntimeEnvBuilder
         .with_max_temp_directory_size(bytes_max)
 }
 
+/// Returns the rules that correct a logical plan before it is optimized, in the order in which they run.
+fn analyzer_rules(environment: &Environment) -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
+    let mut rules: Vec<Arc<dyn AnalyzerRule + Send + Sync>> = vec![
+        Arc::new(crate::laterals::Laterals),
+        Arc::new(crate::time_texts::TimeTexts { is_utc: environment.time_zone.is_utc() }),
+        Arc::new(CommonTypes),
+    ];
+
+    // DataFusion's own rules end with type coercion. That runs again for the expressions that replace subqueries.
+    rules.extend(Analyzer::new().rules);
+    rules.push(Arc::new(Subqueries));
+    rules.push(Arc::new(TypeCoercion::new()));
+
+    // The remaining rules rely on every conversion being an explicit cast.
+    rules
+        .push(Arc::new(LocalTimes { zone: environment.time_zone.clone(), notes: environment.notes.clone() }));
+    rules.push(Arc::new(CheckedArithmetic));
+    rules.push(Arc::new(Corrections));
+    rules.push(Arc::new(BoundedConcatenation(environment.limits.value_bytes)));
+    rules
+}
+
+/// Returns the rules for the physical plan, in the order in which they run.
+fn physical_rules(limits: &Limits, goal: Goal) -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+    let build_bytes = if goal == Goal::Speed { limits.memory / 2 } else { 0 };
+    let mut rules: Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> =
+        vec![Arc::new(crate::outer_joins::HideConstants), Arc::new(SpillingJoins { build_bytes })];
+
+    // The pushdown of filters only serves scans of files, and confuses the columns of a join that have the same name.
+    rules.extend(
+        PhysicalOptimizer::new().rules.into_iter().filter(|rule| !rule.name().starts_with("FilterPushdown")),
+    );
+
+    // These rules come last, because DataFusion's rules cannot look into the operators that they insert.
+    if goal == Goal::Speed {
+        rules.push(Arc::new(crate::passes::SplitIntoPasses { memory: limits.memory }));
+    }
+    rules.push(Arc::new(crate::windows::WindowsByPartition));
+    rules.push(Arc::new(crate::cancellation::YieldAfterJoins));
+    rules
+}
+
+/// Adds Ottla's functions and the caller's to those of DataFusion. The order decides which of two functions with one name is used.
+fn register_functions(
+    state: &mut SessionState,
+    environment: &Environment,
+    catalog: &Arc<Catalog>,
+) -> Result<()> {
+    let bytes_max = environment.limits.value_bytes;
+    for function in crate::functions::all(bytes_max).into_iter().chain(catalog::functions(catalog)) {
+        state.register_udf(Arc::new(function))?;
+    }
+
+    for (name, function) in &environment.functions {
+        if state.udf(name).is_err() && state.udaf(name).is_err() && state.udwf(name).is_err() {
+            state.register_udf(Arc::new(crate::functions::external(name, function)))?;
+        }
+    }
+
+    // The caller's functions take precedence over these, because a user may have defined one of them before it was built in.
+    for function in crate::postgres::functions(bytes_max) {
+        if state.udf(function.name()).is_err() {
+            state.register_udf(Arc::new(function))?;
+        }
+    }
+    Ok(())
+}
+
+/// Registers the tables that a statement names, and no others.
+fn register_tables(
+    state: &SessionState,
+    statement: &Statement,
+    environment: &Environment,
+    catalog: &Catalog,
+) -> Result<()> {
+    let mut schemas = BTreeMap::<_, MemorySchemaProvider>::new();
+    for full_name @ Name { schema, name } in &statement.relations {
+        let table: Option<Arc<dyn TableProvider>> = match environment.tables.get(full_name) {
+            Some(relation) => Some(relation.provider(environment)?),
+            None => catalog.table(schema, name)?,
+        };
+        let table = table.ok_or_else(|| Error::undefined_table(&format!("{schema}.{name}")))?;
+        schemas.entry(schema).or_default().register_table(name.clone(), table)?;
+    }
+
+    let database = MemoryCatalogProvider::new();
+    for (name, schema) in schemas {
+        database.register_schema(name, Arc::new(schema))?;
+    }
+    state.catalog_list().register_catalog(DATABASE.to_owned(), Arc::new(database));
+    Ok(())
+}
+
+/// Returns a session of DataFusion that can plan and run one statement. `row_bytes` is the width of rows that the plan assumes.
 pub(crate) fn state(
     statement: &Statement,
     environment: &Environment,
@@ -157,41 +256,16 @@ pub(crate) fn state(
     let runtime = spilling_to(&limits.spill_directory, limits.spill_bytes)
         .with_memory_pool(Arc::new(Pool::new(limits.memory)))
         .build_arc()?;
+    // Without an object store, no statement can read a file of the server.
     runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;
-    let mut analyzer = Analyzer::new().rules;
-    analyzer.insert(0, Arc::new(crate::time_texts::TimeTexts { is_utc: environment.time_zone.is_utc() }));
-    analyzer.insert(1, Arc::new(CommonTypes));
-    analyzer.insert(0, Arc::new(crate::laterals::Laterals));
-    analyzer.extend([
-        Arc::new(Subqueries) as _,
-        Arc::new(TypeCoercion::new()) as _,
-        Arc::new(LocalTimes { zone: environment.time_zone.clone(), notes: environment.notes.clone() }) as _,
-        Arc::new(CheckedArithmetic) as _,
-        Arc::new(Corrections) as _,
-        Arc::new(BoundedConcatenation(limits.value_bytes)) as _,
-    ]);
-    let mut physical = PhysicalOptimizer::new().rules;
-    // These serve scans of files, and confuse the columns of a join that have the same name.
-    physical.retain(|rule| !rule.name().starts_with("FilterPushdown"));
-    physical.insert(
-        0,
-        Arc::new(SpillingJoins { build_bytes: if goal == Goal::Speed { limits.memory / 2 } else { 0 } }),
-    );
-    if goal == Goal::Speed {
-        physical.push(Arc::new(crate::passes::SplitIntoPasses { memory: limits.memory }));
-    }
-    physical.push(Arc::new(crate::windows::WindowsByPartition));
-    physical.push(Arc::new(crate::cancellation::YieldAfterJoins));
+
+    let mut planners =
+        vec![Arc::new(TypedOperators) as _, Arc::new(crate::postgres::json::JsonOperators) as _];
+    planners.extend(SessionStateDefaults::default_expr_planners());
     let mut state = SessionStateBuilder::new()
         .with_config(config(limits, goal, row_bytes))
         .with_runtime_env(runtime)
-        .with_expr_planners(
-            [
-                vec![Arc::new(TypedOperators) as _, Arc::new(crate::postgres::json::JsonOperators) as _],
-                SessionStateDefaults::default_expr_planners(),
-            ]
-            .concat(),
-        )
+        .with_expr_planners(planners)
         .with_type_planner(Arc::new(TypeNames))
         .with_scalar_functions(size_limits::bounded(
             crate::released_functions::for_planning(),
@@ -201,40 +275,13 @@ pub(crate) fn state(
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_table_function_list(SessionStateDefaults::default_table_functions())
         .with_relation_planners(vec![Arc::new(ForgetDependencies::default())])
-        .with_analyzer_rules(analyzer)
+        .with_analyzer_rules(analyzer_rules(environment))
         .with_optimizer_rules(optimizer_rules())
-        .with_physical_optimizer_rules(
-            [Arc::new(crate::outer_joins::HideConstants) as _].into_iter().chain(physical).collect(),
-        )
+        .with_physical_optimizer_rules(physical_rules(limits, goal))
         .build();
+
     let catalog = Arc::new(Catalog::new(environment));
-    for function in crate::functions::all(limits.value_bytes).into_iter().chain(catalog::functions(&catalog))
-    {
-        state.register_udf(Arc::new(function))?;
-    }
-    for (name, function) in &environment.functions {
-        if state.udf(name).is_err() && state.udaf(name).is_err() && state.udwf(name).is_err() {
-            state.register_udf(Arc::new(crate::functions::external(name, function)))?;
-        }
-    }
-    // A user may have defined one of these before it was built in.
-    for function in crate::postgres::functions(limits.value_bytes) {
-        if state.udf(function.name()).is_err() {
-            state.register_udf(Arc::new(function))?;
-        }
-    }
-    let (database, mut schemas) = (MemoryCatalogProvider::new(), BTreeMap::<_, MemorySchemaProvider>::new());
-    for full_name @ Name { schema, name } in &statement.relations {
-        let table: Option<Arc<dyn TableProvider>> = match environment.tables.get(full_name) {
-            Some(relation) => Some(relation.provider(environment)?),
-            None => catalog.table(schema, name)?,
-        };
-        let table = table.ok_or_else(|| Error::undefined_table(&format!("{schema}.{name}")))?;
-        schemas.entry(schema).or_default().register_table(name.clone(), table)?;
-    }
-    for (name, schema) in schemas {
-        database.register_schema(name, Arc::new(schema))?;
-    }
-    state.catalog_list().register_catalog(DATABASE.to_owned(), Arc::new(database));
+    register_functions(&mut state, environment, &catalog)?;
+    register_tables(&state, statement, environment, &catalog)?;
     Ok(state)
 }

@@ -20,11 +20,13 @@ use crate::error::Error;
 use crate::functions::columnar;
 use crate::values::cast;
 
-/// These build values of any size, and PostgreSQL has no such scalar functions.
+/// DataFusion's functions that are left out. Each can build values of any size, and PostgreSQL has no such scalar
+/// function.
 const REMOVED: [&str; 6] =
     ["array_repeat", "array_resize", "range", "generate_series", "arrow_cast", "arrow_try_cast"];
 
-/// Estimates the bytes of a result from the arguments: the lengths of strings and arrays, and the values of integers.
+/// Returns the estimate for the bytes of a function's result, if the function needs a limit. The estimate gets the
+/// size of each argument: the length of a string or array, or the value of an integer.
 fn estimator(name: &str) -> Option<fn(&[usize]) -> usize> {
     Some(match name {
         "repeat" | "array_to_string" => |sizes| sizes[0].saturating_mul(sizes[1]),
@@ -52,7 +54,7 @@ pub(crate) fn check(name: &str, bytes: usize, bytes_max: usize) -> crate::Result
     ))
 }
 
-/// One size for a constant, or else one for each row.
+/// Returns the size of an argument for [`estimator`]: one size for a constant, or else one for each row.
 fn sizes(argument: &ColumnarValue) -> Result<Vec<usize>> {
     let array = argument.to_array(1)?;
     let numbers = if array.data_type().is_integer() { Ok(array) } else { length(&array) };
@@ -61,6 +63,7 @@ fn sizes(argument: &ColumnarValue) -> Result<Vec<usize>> {
     Ok(numbers.as_primitive::<Int64Type>().iter().map(|size| size.unwrap_or(0).max(0) as usize).collect())
 }
 
+/// A function that fails if the results of one batch are estimated to need more than so many bytes.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Bounded(Arc<ScalarUDF>, usize);
 
@@ -87,18 +90,22 @@ impl ScalarUDFImpl for Bounded {
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let estimate = estimator(self.name()).expect("only such functions are wrapped");
-        let (columns, mut row, mut total) =
-            (call.args.iter().map(sizes).collect::<Result<Vec<_>>>()?, Vec::new(), 0);
+        let columns = call.args.iter().map(sizes).collect::<Result<Vec<_>>>()?;
+
+        let mut row = Vec::new();
+        let mut total = 0;
         for index in 0..call.number_rows {
             row.clear();
             row.extend(columns.iter().map(|column| column[index.min(column.len() - 1)]));
             total = estimate(&row).saturating_add(total);
         }
+
         check(self.name(), total, self.1)?;
         self.0.invoke_with_args(call)
     }
 }
 
+/// Removes the functions that cannot be limited, and puts a limit on those that have an [`estimator`].
 pub(crate) fn bounded(mut functions: Vec<Arc<ScalarUDF>>, bytes_max: usize) -> Vec<Arc<ScalarUDF>> {
     functions.retain(|function| !REMOVED.contains(&function.name()));
     for function in functions.iter_mut().filter(|function| estimator(function.name()).is_some()) {
@@ -107,7 +114,7 @@ pub(crate) fn bounded(mut functions: Vec<Arc<ScalarUDF>>, bytes_max: usize) -> V
     functions
 }
 
-/// Returns its argument, unless that is too large.
+/// Returns a function that passes its argument on, and fails if the argument is too large.
 pub(crate) fn bounded_value(bytes_max: usize) -> ScalarUDF {
     columnar(
         "bounded",
@@ -124,7 +131,8 @@ pub(crate) fn bounded_value(bytes_max: usize) -> ScalarUDF {
     )
 }
 
-/// Checks the result of each concatenation and constructor, which can double a value in each of many subqueries.
+/// The rule that checks the size of each concatenation and array constructor. These can double a value in each of many
+/// nested subqueries.
 #[derive(Debug)]
 pub(crate) struct BoundedConcatenation(pub(crate) usize);
 
@@ -152,19 +160,23 @@ impl AnalyzerRule for BoundedConcatenation {
     }
 }
 
-/// Returns the size of each computed column with the definitions of its operands in their places, as the optimizer may write it.
-/// Fails for one that has doubled too often.
+/// Returns how many operators each computed column would have if the optimizer put the definitions of its operands in
+/// their places. Fails for a column that has doubled too often in that way.
 pub(crate) fn inlined_sizes(plan: &LogicalPlan) -> Result<BTreeMap<String, usize>> {
     const SIZE_MAX: usize = 100_000;
     plan.apply_subqueries(|inner| inlined_sizes(inner).map(|_| TreeNodeRecursion::Continue))?;
-    let (mut below, mut sizes) = (BTreeMap::new(), BTreeMap::new());
-    let inputs = if let LogicalPlan::Subquery(own) = plan { vec![&*own.subquery] } else { plan.inputs() };
+
+    let mut below = BTreeMap::new();
+    let inputs =
+        if let LogicalPlan::Subquery(nested) = plan { vec![&*nested.subquery] } else { plan.inputs() };
     for input in inputs {
         for (name, size) in inlined_sizes(input)? {
             below.entry(name).and_modify(|known| *known = size.max(*known)).or_insert(size);
         }
     }
+
     let LogicalPlan::Projection(projection) = plan else { return Ok(below) };
+    let mut sizes = BTreeMap::new();
     for (expression, field) in projection.expr.iter().zip(plan.schema().fields()) {
         let mut size = 0;
         expression.apply(|part| {
@@ -179,7 +191,8 @@ pub(crate) fn inlined_sizes(plan: &LogicalPlan) -> Result<BTreeMap<String, usize
     Ok(sizes)
 }
 
-/// Each use of a view is a copy of its plan, so views on views can double it many times.
+/// Fails if a plan has too many operators. Each use of a plain view is a copy of its plan, so views on views can
+/// double a plan many times.
 pub(crate) fn check_operators(plan: &LogicalPlan) -> Result<()> {
     const OPERATORS_MAX: usize = 5000;
     let mut count = 0;

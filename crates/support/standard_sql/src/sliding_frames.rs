@@ -1,5 +1,5 @@
-//! Aggregates of doubles over frames that lose rows. DataFusion subtracts such a row, which cannot undo its rounding or its NaN.
-//! Here the frame is a queue of two stacks, and states are only merged.
+//! Aggregates of doubles over window frames that lose rows. DataFusion subtracts a row that leaves the frame, which
+//! cannot undo the row's rounding or its NaN. Here the frame is a queue of two stacks, and states are only merged.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr::aggregate::{AggregateExprBuilder, AggregateFunctionExpr};
 
-/// The names of the functions that subtract start with these.
+/// The beginnings of the names of the aggregates that DataFusion computes by subtraction.
 const SUBTRACTING: [&str; 7] = ["sum", "avg", "stddev", "var", "covar", "corr", "regr_"];
 
-/// `call` returns a double.
+/// Makes a window function that returns a double merge states instead of subtracting rows.
 pub(crate) fn without_subtraction(call: &mut WindowFunction) {
     if let WindowFunctionDefinition::AggregateUDF(function) = &mut call.fun
         && !call.params.distinct
@@ -26,7 +26,8 @@ pub(crate) fn without_subtraction(call: &mut WindowFunction) {
     }
 }
 
-/// DataFusion would reverse a list to save a sort, and take a running minimum for sorted although it starts with nulls.
+/// Hides a window function's order properties. DataFusion would reverse a list to save a sort, and would take a
+/// running minimum for sorted although it starts with nulls.
 pub(crate) fn without_order_shortcuts(call: &mut WindowFunction) {
     if let WindowFunctionDefinition::AggregateUDF(function) = &mut call.fun
         && ["array_agg", "string_agg", "min", "max"].contains(&function.name())
@@ -35,7 +36,7 @@ pub(crate) fn without_order_shortcuts(call: &mut WindowFunction) {
     }
 }
 
-/// A function without the properties that the optimizer uses.
+/// An aggregate without the properties that the optimizer uses, and with a [`Frame`] in place of subtraction.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Merging(Arc<AggregateUDF>);
 
@@ -64,6 +65,7 @@ impl AggregateUDFImpl for Merging {
         if !SUBTRACTING.iter().any(|name| self.name().starts_with(name)) {
             return self.0.create_sliding_accumulator(call);
         }
+
         let function = AggregateExprBuilder::new(self.0.clone(), call.exprs.to_vec());
         let function = function.schema(Arc::new(call.schema.clone())).alias(call.name).build()?;
         Ok(Box::new(Frame {
@@ -75,13 +77,15 @@ impl AggregateUDFImpl for Merging {
     }
 }
 
+/// The rows of a sliding frame, as a queue of two stacks. Rows enter `newer`, and leave from `older`.
 #[derive(Debug)]
 struct Frame {
     function: AggregateFunctionExpr,
-    /// For each older row, the state of it and of the older rows after it. The oldest is last.
+    /// For each older row, the state of that row together with the older rows after it. The oldest row is last.
     older: Vec<Vec<ScalarValue>>,
-    /// The arguments of the other rows, and their state.
+    /// The arguments of each newer row.
     newer: Vec<Vec<ScalarValue>>,
+    /// The state of all newer rows together.
     of_newer: Box<dyn Accumulator>,
 }
 
@@ -90,6 +94,7 @@ fn arrays(row: &[ScalarValue]) -> Result<Vec<ArrayRef>> {
 }
 
 impl Frame {
+    /// Returns the state of the whole frame.
     fn merged(&mut self) -> Result<Box<dyn Accumulator>> {
         let mut all = self.function.create_accumulator()?;
         for state in self.older.last().into_iter().chain([&self.of_newer.state()?]) {
@@ -114,6 +119,7 @@ impl Accumulator for Frame {
 
     fn retract_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
         for _ in 0..columns[0].len() {
+            // When no older row is left, all newer rows become older ones.
             if self.older.is_empty() {
                 let mut suffix = self.function.create_accumulator()?;
                 for row in self.newer.drain(..).rev() {

@@ -16,7 +16,8 @@ pub(crate) type Plan = Arc<dyn ExecutionPlan>;
 pub(crate) type Batches = BoxStream<'static, Result<RecordBatch>>;
 type Run = dyn Fn(Plan, usize, Arc<TaskContext>) -> Result<Batches> + Send + Sync;
 
-/// `run` gets the input, and must return the rows that a partition of `original` would have.
+/// Returns an operator to use in place of `original`, with the same properties. `run` gets the input and a partition's
+/// number, and must return the rows that this partition of `original` would have.
 pub(crate) fn replace(
     original: &Plan,
     name: &'static str,

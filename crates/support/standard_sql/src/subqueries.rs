@@ -1,5 +1,5 @@
-//! Subqueries in expressions. DataFusion turns the common ones into joins. It refuses the others, or evaluates IN with two truth
-//! values, so those are rewritten first:
+//! Subqueries in expressions. DataFusion turns the common ones into joins. The others it refuses, or it evaluates IN
+//! with only two truth values, so those are rewritten first:
 //!
 //! - IN, ANY and ALL become EXISTS, with explicit tests for nulls.
 //! - Any other subquery is computed once for each distinct value of its outer columns, and joined: see [`dependent_join`].
@@ -25,7 +25,8 @@ use datafusion::optimizer::AnalyzerRule;
 use crate::error::Error;
 pub(crate) use dependent_join::inserted_functions;
 
-/// The rewrites copy parts of the plan, so nested subqueries multiply its size.
+/// The most operators that the rule visits. The rewrites copy parts of the plan, so nested subqueries multiply its
+/// size.
 const OPERATORS_MAX: usize = 5000;
 
 #[derive(Debug)]
@@ -69,7 +70,7 @@ pub(crate) fn has_subqueries(plan: &LogicalPlan) -> bool {
     found
 }
 
-/// The columns of enclosing queries that a plan uses, also in its own subqueries.
+/// Returns the columns of enclosing queries that a plan uses, also in its own subqueries.
 pub(crate) fn outer_columns(plan: &LogicalPlan) -> Vec<Column> {
     let inputs = plan.inputs();
     let mut found: Vec<Column> = inputs.iter().flat_map(|input| outer_columns(input)).collect();
@@ -89,16 +90,19 @@ pub(crate) fn outer_columns(plan: &LogicalPlan) -> Vec<Column> {
 fn is_simple(plan: &LogicalPlan) -> bool {
     match plan {
         _ if has_subqueries(plan) => false,
-        LogicalPlan::Projection(own) => !plan.contains_outer_reference() && is_simple(&own.input),
-        LogicalPlan::Filter(own) => {
-            outer_columns(&own.input).is_empty()
+        LogicalPlan::Projection(projection) => {
+            !plan.contains_outer_reference() && is_simple(&projection.input)
+        }
+        LogicalPlan::Filter(filter) => {
+            outer_columns(&filter.input).is_empty()
                 && !outer_columns(plan).iter().any(|column| plan.schema().has_column(column))
         }
         _ => false,
     }
 }
 
-/// Whether it aggregates the rows whose columns equal outer ones, and is null if there are none.
+/// Whether a subquery aggregates the rows whose columns equal outer columns, and gives null if there are no such rows.
+/// DataFusion turns this form into a join correctly.
 fn is_simple_aggregate(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Projection(projection) = plan else { return false };
     let LogicalPlan::Aggregate(aggregate) = &*projection.input else { return false };
@@ -111,11 +115,19 @@ fn is_simple_aggregate(plan: &LogicalPlan) -> bool {
         ),
         _ => false,
     };
-    let is_null_if_empty = |call: &Expr| matches!(call.clone().unalias(), Expr::AggregateFunction(call) if ["min", "max", "sum", "avg"].contains(&call.func.name()));
+    let is_null_if_empty = |call: &Expr| match call.clone().unalias() {
+        Expr::AggregateFunction(call) => ["min", "max", "sum", "avg"].contains(&call.func.name()),
+        _ => false,
+    };
+
     aggregate.group_expr.is_empty()
         && aggregate.aggr_expr.iter().all(is_null_if_empty)
-        && [plan, &projection.input].iter().all(|one| !one.contains_outer_reference() && !has_subqueries(one))
-        && split_conjunction(&filter.predicate).into_iter().all(|one| !one.contains_outer() || is_key(one))
+        && [plan, &projection.input]
+            .iter()
+            .all(|operator| !operator.contains_outer_reference() && !has_subqueries(operator))
+        && split_conjunction(&filter.predicate)
+            .into_iter()
+            .all(|condition| !condition.contains_outer() || is_key(condition))
         && is_simple(&aggregate.input)
 }
 
@@ -136,9 +148,33 @@ fn only_column(plan: &LogicalPlan) -> Result<Expr> {
     Ok(only.map_err(|_| Error::new("42601", "subquery must return only one column"))?)
 }
 
+/// The operator whose expressions are being rewritten.
+struct Host {
+    is_filter: bool,
+    /// The columns of all inputs.
+    schema: DFSchema,
+    inputs: Vec<LogicalPlan>,
+    /// Each input, with the subqueries that have been joined to it so far.
+    joined: Vec<LogicalPlan>,
+}
+
+impl Host {
+    fn of(plan: &LogicalPlan) -> Self {
+        let inputs: Vec<LogicalPlan> = plan.inputs().into_iter().cloned().collect();
+        Self {
+            is_filter: matches!(plan, LogicalPlan::Filter(_)),
+            schema: merge_schema(&plan.inputs()),
+            joined: inputs.clone(),
+            inputs,
+        }
+    }
+}
+
 #[derive(Default)]
 struct Rewriter {
+    /// How many operators have been visited.
     operators: usize,
+    /// How many unique names have been given out.
     names: usize,
 }
 
@@ -148,11 +184,13 @@ impl Rewriter {
         format!("__subquery_{}", self.names)
     }
 
+    /// Rewrites the subqueries in the expressions of one operator.
     fn operator(&mut self, plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         self.operators += 1;
         if self.operators.max(self.names) > OPERATORS_MAX {
             return Err(Error::too_complex(OPERATORS_MAX, "operators").into());
         }
+
         if let LogicalPlan::Join(join) = &plan
             && needs_dependent_join(join)?
         {
@@ -161,6 +199,8 @@ impl Rewriter {
         if !has_subqueries(&plan) {
             return Ok(Transformed::no(plan));
         }
+
+        // The condition of an inner join becomes a filter above it, whose subqueries can use the columns of both sides.
         let plan = match plan {
             LogicalPlan::Join(mut join) if join.join_type == JoinType::Inner && join.filter.is_some() => {
                 let condition = join.filter.take().expect("it was checked");
@@ -168,60 +208,20 @@ impl Rewriter {
             }
             other => other,
         };
-        let (output, schema, names) =
-            (columns(plan.schema()), merge_schema(&plan.inputs()), NamePreserver::new(&plan));
-        let is_filter = matches!(plan, LogicalPlan::Filter(_));
-        // The subqueries of an outer join may use the columns of one of its sides.
-        let inputs: Vec<LogicalPlan> = plan.inputs().into_iter().cloned().collect();
-        let mut joined = inputs.clone();
-        let mut rewrite = |whole: Expr| {
-            if is_filter && is_semi_join(&whole) {
-                return Ok(whole);
-            }
-            let mut join = |this: &mut Self, part: Expr| {
-                let Some(inner) = subquery_of(&part).map(|inner| inner.subquery.clone()) else {
-                    return Ok(Transformed::no(part));
-                };
-                let outer = outer_columns(&inner);
-                let is_supported = match part {
-                    Expr::Exists(_) => is_filter && is_simple(&inner) && !outer.is_empty(),
-                    _ => outer.is_empty() || is_filter && is_simple_aggregate(&inner),
-                };
-                if is_supported {
-                    return Ok(Transformed::no(part));
-                }
-                let side = inputs
-                    .iter()
-                    .position(|input| outer.iter().all(|column| input.schema().has_column(column)));
-                let side = side.ok_or_else(|| Error::unsupported("a subquery in this place"))?;
-                this.join(&inputs[side], &mut joined[side], &part, &outer).map(Transformed::yes)
-            };
-            // As a whole condition, unknown counts as false.
-            let whole = match as_any(&whole) {
-                Some((value, operator, inner, false)) if is_filter => {
-                    self.any(value.clone(), operator, inner, &schema)?.0
-                }
-                _ => whole,
-            };
-            let expanded = whole.transform_up(|part| {
-                let Some((value, operator, inner, is_negated)) = as_any(&part) else {
-                    return Ok(Transformed::no(part));
-                };
-                let (is_true, is_unknown) = self.any(value.clone(), operator, inner, &schema)?;
-                let any = when(is_true, lit(true))
-                    .when(is_unknown, lit(ScalarValue::Boolean(None)))
-                    .otherwise(lit(false))?;
-                Ok(Transformed::yes(if is_negated { !any } else { any }))
-            })?;
-            expanded.data.transform_up(|part| join(self, part)).data()
-        };
+
+        let output = columns(plan.schema());
+        let names = NamePreserver::new(&plan);
+        let mut host = Host::of(&plan);
         let plan = plan.map_expressions(|expression| {
             let name = names.save(&expression);
-            let parts = if is_filter { split_conjunction_owned(expression) } else { vec![expression] };
-            let parts = parts.into_iter().map(&mut rewrite).collect::<Result<Vec<_>>>()?;
+            let parts = if host.is_filter { split_conjunction_owned(expression) } else { vec![expression] };
+            let parts =
+                parts.into_iter().map(|part| self.expression(part, &mut host)).collect::<Result<Vec<_>>>()?;
             Ok(Transformed::yes(name.restore(conjunction(parts).expect("there is a part"))))
         })?;
-        let mut joined = joined.into_iter();
+
+        // The joined inputs have more columns, which the operator must not pass on.
+        let mut joined = host.joined.into_iter();
         let plan = plan
             .data
             .map_children(|_| Ok(Transformed::yes(joined.next().expect("there is one for each"))))?;
@@ -233,7 +233,58 @@ impl Rewriter {
         }))
     }
 
-    /// Returns whether `value operator ANY (rows)` is true, and otherwise, whether it is unknown.
+    /// Rewrites one expression of an operator. For a filter, that is one of the conditions that AND joins.
+    fn expression(&mut self, whole: Expr, host: &mut Host) -> Result<Expr> {
+        if host.is_filter && is_semi_join(&whole) {
+            return Ok(whole);
+        }
+
+        // As a whole condition, an unknown result counts as false, so the test for nulls is not needed.
+        let whole = match as_any(&whole) {
+            Some((value, operator, inner, false)) if host.is_filter => {
+                self.any(value.clone(), operator, inner, &host.schema)?.0
+            }
+            _ => whole,
+        };
+
+        // Any other IN, ANY or ALL becomes a CASE over EXISTS subqueries, with three truth values.
+        let expanded = whole.transform_up(|part| {
+            let Some((value, operator, inner, is_negated)) = as_any(&part) else {
+                return Ok(Transformed::no(part));
+            };
+            let (is_true, is_unknown) = self.any(value.clone(), operator, inner, &host.schema)?;
+            let any = when(is_true, lit(true))
+                .when(is_unknown, lit(ScalarValue::Boolean(None)))
+                .otherwise(lit(false))?;
+            Ok(Transformed::yes(if is_negated { !any } else { any }))
+        })?;
+
+        expanded.data.transform_up(|part| self.join_if_unsupported(part, host)).data()
+    }
+
+    /// Replaces an EXISTS or scalar subquery by a join with an input of its operator, unless DataFusion handles the subquery itself.
+    fn join_if_unsupported(&mut self, part: Expr, host: &mut Host) -> Result<Transformed<Expr>> {
+        let Some(inner) = subquery_of(&part).map(|inner| inner.subquery.clone()) else {
+            return Ok(Transformed::no(part));
+        };
+        let outer = outer_columns(&inner);
+        let is_supported = match part {
+            Expr::Exists(_) => host.is_filter && is_simple(&inner) && !outer.is_empty(),
+            _ => outer.is_empty() || host.is_filter && is_simple_aggregate(&inner),
+        };
+        if is_supported {
+            return Ok(Transformed::no(part));
+        }
+
+        // A subquery in the condition of an outer join may use the columns of only one side.
+        let side =
+            host.inputs.iter().position(|input| outer.iter().all(|column| input.schema().has_column(column)));
+        let side = side.ok_or_else(|| Error::unsupported("a subquery in this place"))?;
+        self.join(&host.inputs[side], &mut host.joined[side], &part, &outer).map(Transformed::yes)
+    }
+
+    /// Returns two conditions for `value operator ANY (rows)`: whether it is true, and whether it is unknown if it is
+    /// not true.
     fn any(
         &mut self,
         value: Expr,
@@ -242,8 +293,9 @@ impl Rewriter {
         schema: &DFSchema,
     ) -> Result<(Expr, Expr)> {
         let item = only_column(&rows.subquery)?.alias("item");
-        let (rows, item, own) = match &*rows.subquery {
-            // With one filter it stays simple.
+        let (rows, item, correlation) = match &*rows.subquery {
+            // The comparison is added to the subquery's own filter, so that the subquery keeps a form that DataFusion
+            // can join.
             LogicalPlan::Projection(above)
                 if let LogicalPlan::Filter(below) = &*above.input
                     && is_simple(&rows.subquery)
@@ -264,6 +316,8 @@ impl Rewriter {
                 (rows, item, None)
             }
         };
+
+        // The value moves into the subquery, where its columns are outer columns.
         let outer = value.clone().transform_up(|part| match part {
             Expr::Column(column) => Ok(Transformed::yes(Expr::OuterReferenceColumn(
                 schema.field_from_column(&column)?.clone(),
@@ -271,8 +325,9 @@ impl Rewriter {
             ))),
             other => Ok(Transformed::no(other)),
         })?;
+
         let has = |condition: Expr| {
-            filter(rows.clone(), own.iter().cloned().fold(condition, Expr::and))
+            filter(rows.clone(), correlation.iter().cloned().fold(condition, Expr::and))
                 .map(|rows| exists(Arc::new(rows)))
         };
         let is_unknown = has(item.clone().is_null())?.or(value.is_null().and(has(lit(true))?));
@@ -280,7 +335,7 @@ impl Rewriter {
     }
 }
 
-/// Whether its right side is a LATERAL subquery that DataFusion cannot turn into a join.
+/// Whether the right side of a join is a LATERAL subquery that DataFusion cannot turn into a join.
 fn needs_dependent_join(join: &datafusion::logical_expr::Join) -> Result<bool> {
     let outer = outer_columns(&join.right);
     if outer.is_empty()
@@ -289,6 +344,7 @@ fn needs_dependent_join(join: &datafusion::logical_expr::Join) -> Result<bool> {
     {
         return Ok(false);
     }
+
     let is_equality =
         |condition: &Expr| matches!(condition, Expr::BinaryExpr(BinaryExpr { op: Operator::Eq, .. }));
     Ok(join.right.exists(|plan| Ok(matches!(plan, LogicalPlan::Subquery(_))))?
@@ -303,20 +359,26 @@ fn needs_dependent_join(join: &datafusion::logical_expr::Join) -> Result<bool> {
         })?)
 }
 
-/// Whether it is an IN that DataFusion gets right as a whole condition, where unknown counts as false.
+/// Whether a whole condition of a filter is an IN that DataFusion gets right, because an unknown result counts as
+/// false there.
 fn is_semi_join(condition: &Expr) -> bool {
     matches!(condition, Expr::InSubquery(InSubquery { expr, subquery, negated: false })
         if matches!(**expr, Expr::Column(_)) && outer_columns(&subquery.subquery).is_empty())
 }
 
-/// Reads IN, ANY and ALL as an ANY that may be negated.
+/// Reads IN, ANY and ALL as an ANY that may be negated. Returns the value, the operator, the subquery, and whether the
+/// ANY is negated.
 fn as_any(expression: &Expr) -> Option<(&Expr, Operator, &Subquery, bool)> {
     match expression {
-        Expr::InSubquery(own) => Some((&own.expr, Operator::Eq, &own.subquery, own.negated)),
-        Expr::SetComparison(own) if own.quantifier == SetQuantifier::Any => {
-            Some((&own.expr, own.op, &own.subquery, false))
+        Expr::InSubquery(membership) => {
+            Some((&membership.expr, Operator::Eq, &membership.subquery, membership.negated))
         }
-        Expr::SetComparison(own) => Some((&own.expr, own.op.negate()?, &own.subquery, true)),
+        Expr::SetComparison(comparison) if comparison.quantifier == SetQuantifier::Any => {
+            Some((&comparison.expr, comparison.op, &comparison.subquery, false))
+        }
+        Expr::SetComparison(comparison) => {
+            Some((&comparison.expr, comparison.op.negate()?, &comparison.subquery, true))
+        }
         _ => None,
     }
 }

@@ -22,16 +22,21 @@ pub(crate) fn uuid() -> ScalarUDF {
         if digits.len() != 32 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return Err(invalid("uuid"));
         }
-        [20, 16, 12, 8].into_iter().for_each(|at| digits.insert(at, '-'));
+        for position in [20, 16, 12, 8] {
+            digits.insert(position, '-');
+        }
         Ok(Value::text(digits))
     })
 }
 
+/// Reads `bytea` in its hexadecimal form, or in its escape form with `\\` and three octal digits.
 fn parse_bytes(text: &str) -> Option<Vec<u8>> {
     if let Some(digits) = text.strip_prefix("\\x") {
         return hex::decode(digits).ok();
     }
-    let (mut bytes, mut rest) = (Vec::new(), text);
+
+    let mut bytes = Vec::new();
+    let mut rest = text;
     while let Some((plain, escape)) = rest.split_once('\\') {
         let (byte, length) = if escape.starts_with('\\') {
             (b'\\', 1)
@@ -67,7 +72,8 @@ pub(crate) fn byte_count(bytes: Expr) -> Expr {
     of_bytes("byte_count", SqlType::Integer, bytes, |bytes| Value::Integer(bytes.len() as i32))
 }
 
-/// DATE and TIMESTAMP ignore an offset in their text. Arrow would convert the time to UTC.
+/// Removes the offset from text that is cast to DATE or TIMESTAMP. PostgreSQL ignores the offset there, and Arrow
+/// would convert the time to UTC.
 pub(crate) fn without_offset(text: Expr) -> Expr {
     let local = |row: &[Value]| {
         let text = row[0].as_str().unwrap_or_default().trim();
@@ -79,7 +85,8 @@ pub(crate) fn without_offset(text: Expr) -> Expr {
     by_row("without_offset", 1, SqlType::String, local).call(vec![text])
 }
 
-/// Arrow would take a bare number for months.
+/// Adds units to text that is cast to an interval. Arrow would take a bare number for months, and PostgreSQL takes it
+/// for seconds.
 pub(crate) fn with_units(interval: Expr) -> Expr {
     let words = |row: &[Value]| Ok(Value::text(crate::times::interval_in_words(&display(&row[0]))));
     by_row("with_units", 1, SqlType::String, words).call(vec![interval])
@@ -99,6 +106,7 @@ pub(crate) fn array_to_text(array: Expr) -> Expr {
         }
         Some(text) => text.to_owned(),
     };
+
     let write = move |row: &[Value]| {
         let items: Vec<_> = row[0].as_array().into_iter().flat_map(|items| items.iter().map(item)).collect();
         Ok(Value::text(format!("{{{}}}", items.join(","))))
@@ -107,7 +115,7 @@ pub(crate) fn array_to_text(array: Expr) -> Expr {
         .call(vec![cast(array, DataType::new_list(DataType::Utf8, true))])
 }
 
-/// Those that only rules call.
+/// Returns the functions that rules insert into plans. A statement cannot call them by name.
 pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
     [text_to_bytes, bytes_to_text, byte_count, without_offset, with_units, array_to_text]
         .map(crate::functions::called_by)

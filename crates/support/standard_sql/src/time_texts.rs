@@ -1,5 +1,5 @@
-//! Compares, sorts and truncates the ISO 8601 times of an undeclared topic as instants. Their type is text, and stays so for
-//! everything else. This runs before type coercion.
+//! Compares, sorts and truncates the ISO 8601 times of an undeclared topic as instants. The type of these times is
+//! text, and stays text for everything else. This rule runs before type coercion.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ const WITH_SORT_PREFIX: &str = "with_sort_prefix";
 const WITHOUT_SORT_PREFIX: &str = "without_sort_prefix";
 const PREFIX_LENGTH: usize = 16;
 
-/// Returns microseconds since the epoch. A time without an offset is in UTC.
+/// Reads an ISO 8601 time as microseconds since the epoch. A time without an offset is in UTC.
 pub(crate) fn parse_instant(text: &str) -> Option<i64> {
     let utc: Tz = UTC.parse().expect("it is an offset");
     let time =
@@ -41,7 +41,7 @@ pub(crate) fn parse_instant(text: &str) -> Option<i64> {
     Some(time.ok()?.timestamp_micros())
 }
 
-/// The time in UTC. Empty text is null.
+/// Returns the function that reads text as a time in UTC. Empty text gives null.
 pub(crate) fn to_instant() -> ScalarUDF {
     let read = |text: &str| {
         parse_instant(text).ok_or_else(|| {
@@ -51,6 +51,7 @@ pub(crate) fn to_instant() -> ScalarUDF {
             )
         })
     };
+
     columnar(
         "to_instant",
         1,
@@ -68,7 +69,8 @@ pub(crate) fn to_instant() -> ScalarUDF {
     )
 }
 
-/// Starts a text with digits that sort like its instant. Text that is no time comes first.
+/// Returns the function that starts a text with hexadecimal digits that sort like its instant. Text that is no time
+/// sorts first.
 pub(crate) fn with_sort_prefix() -> ScalarUDF {
     by_row(WITH_SORT_PREFIX, 1, SqlType::String, |row| {
         let text = row[0].as_str().unwrap_or_default();
@@ -95,10 +97,13 @@ pub(crate) fn has_times(plan: &LogicalPlan, index: usize, path: &[&str]) -> bool
     }
 }
 
+/// Like [`has_times`], for an expression over the columns of `inputs`.
 fn is_time(expression: &Expr, inputs: &[&LogicalPlan], path: &[&str]) -> bool {
+    // These functions return one of their inputs unchanged.
     const CHOOSING: [&str; 6] = ["min", "max", "lag", "lead", "first_value", "last_value"];
     let first =
         |arguments: &[Expr]| arguments.first().is_some_and(|argument| is_time(argument, inputs, path));
+
     match expression {
         Expr::Column(column) => inputs.iter().any(|input| {
             input.schema().maybe_index_of_column(column).is_some_and(|index| has_times(input, index, path))
@@ -161,7 +166,7 @@ impl Scope<'_> {
         self.has_type(value, DataType::is_string) && is_time(value, &self.inputs, &[])
     }
 
-    /// Outside UTC, a later rule gives the cast the session's zone.
+    /// Converts text to a time. Outside UTC this is a cast, to which a later rule applies the session's zone.
     fn read(&self, text: &mut Expr) {
         if self.is_utc {
             return wrap(text, to_instant());
@@ -169,7 +174,8 @@ impl Scope<'_> {
         *text = datafusion::logical_expr::cast(nullif(std::mem::take(text), lit("")), in_zone(UTC));
     }
 
-    /// A comparison with other text, such as `'2025-03'`, stays one of text.
+    /// Makes a comparison one of instants, if all its operands are times. A comparison with other text, such as
+    /// `'2025-03'`, stays one of text.
     fn compare(&self, mut operands: Vec<&mut Expr>) {
         if !operands.iter().any(|operand| self.is_time(operand)) {
             return;
@@ -213,13 +219,15 @@ impl Scope<'_> {
                 }
             }
             Expr::ScalarFunction(call) => match (call.func.name(), &mut call.args[..]) {
-                // PostgreSQL takes no text here, so this applies to declared columns too.
+                // PostgreSQL accepts no text in these functions, so text of any column is read as a time, also that of
+                // a declared one.
                 ("date_trunc" | "date_part" | "date_bin", [_, time, ..])
                 | ("pg_to_char" | TUMBLE | HOP, [time, ..])
                     if self.has_type(time, DataType::is_string) && literal_text(time).is_none() =>
                 {
                     self.read(time);
-                    // The type of a result does not depend on the zone.
+                    // The result must have the same type in every zone, so the instant becomes a timestamp without a
+                    // zone.
                     if !self.is_utc && matches!(call.func.name(), "date_trunc" | "date_bin" | TUMBLE | HOP) {
                         *time = datafusion::logical_expr::cast(std::mem::take(time), TIMESTAMP);
                     }
@@ -260,6 +268,7 @@ fn remove_sort_prefixes(plan: LogicalPlan) -> Result<LogicalPlan> {
     if !calls.iter().any(returns_sort_prefix) {
         return Ok(plan);
     }
+
     let first_call = plan.schema().fields().len() - calls.len();
     let mut columns = Vec::new();
     for (index, column) in plan.schema().columns().into_iter().enumerate() {
@@ -281,9 +290,10 @@ fn rewrite_operator(plan: LogicalPlan, is_utc: bool) -> Result<Transformed<Logic
         Ok(rewritten.update_data(|new| name.restore(new)))
     });
     let mut rewritten = rewritten.data()?;
+
     match &mut rewritten {
         LogicalPlan::Sort(sort) => scope.sort(&mut sort.expr),
-        // The first keys must stay equal to those of ON.
+        // The first sort keys must stay equal to the expressions of DISTINCT ON.
         LogicalPlan::Distinct(Distinct::On(distinct)) => {
             let keys = distinct.sort_expr.iter_mut().flatten().skip(distinct.on_expr.len());
             scope.make_sortable(keys.map(|key| &mut key.expr));

@@ -15,11 +15,12 @@ use crate::times::{DAY_MICROS, in_zone};
 use crate::types::{TIMESTAMP, UTC};
 use crate::values::cast;
 
-/// Takes a time, a size and an offset, and returns the start of its window.
+/// The function that takes a time, a size and an offset, and returns the start of the time's window.
 pub(crate) const TUMBLE: &str = "pg_tumble";
-/// Takes a time, a slide, a size and an offset, and returns the starts of its windows.
+/// The function that takes a time, a slide, a size and an offset, and returns the starts of all windows that hold the
+/// time.
 pub(crate) const HOP: &str = "pg_hop";
-/// Adds an interval to a time, with days of 24 hours.
+/// The function that adds an interval to a time, with days of 24 hours.
 pub(crate) const SHIFT: &str = "pg_shift";
 pub(crate) const FUNCTIONS: [&str; 3] = [TUMBLE, HOP, SHIFT];
 
@@ -44,7 +45,8 @@ pub(crate) fn floor(time: i64, step: i64, origin: i64) -> Option<i64> {
     time.checked_sub(time.checked_sub(origin)?.rem_euclid(step))
 }
 
-/// Returns the lengths of the intervals of a call. An argument that is not constant is `None`.
+/// Checks the intervals of a call, and returns their lengths in microseconds. An item of `intervals` is `None` if that
+/// argument is not constant.
 fn lengths<'a>(
     name: &str,
     intervals: impl Iterator<Item = Option<&'a ScalarValue>>,
@@ -53,6 +55,8 @@ fn lengths<'a>(
     let lengths = lengths.ok_or_else(|| {
         invalid("TUMBLE and HOP take constant intervals without months: for months, group by date_trunc")
     })?;
+
+    // The last interval is an offset or a shift, which may be negative.
     let count = if name == HOP { 3 } else { 1 + usize::from(name == TUMBLE) };
     if lengths.len() != count || lengths[..count - 1].iter().any(|length| *length <= 0) {
         return Err(invalid("the size and the slide of a window must be positive"));
@@ -109,6 +113,7 @@ fn hop(call: &ScalarFunctionArgs, bytes_max: usize) -> Result<ColumnarValue> {
     let [slide, size, offset] = lengths[..] else { unreachable!("the lengths have been checked") };
     let windows = times.len() * (size / slide + 1) as usize;
     crate::size_limits::check("hop", windows * size_of::<i64>(), bytes_max)?;
+
     let starts = |time: i64| {
         let first = floor(time.checked_sub(size)?, slide, offset)?.checked_add(slide)?;
         Some((first..=time).step_by(slide as usize).map(Some))

@@ -26,7 +26,7 @@ fn timestamp(micros: i64) -> Timestamp {
     })
 }
 
-/// `+02`, `+05:30` or `+00:53:28`.
+/// Writes an offset from UTC as `+02`, `+05:30` or `+00:53:28`.
 pub(crate) fn show_offset(seconds: i32) -> String {
     let sign = if seconds < 0 { '-' } else { '+' };
     let length = seconds.unsigned_abs();
@@ -54,11 +54,13 @@ impl TimeZone {
         if let Ok(rules) = tz::TimeZone::get(text) {
             return Some(Self { name: rules.iana_name()?.to_owned(), rules });
         }
+
         let mut name = text.to_ascii_uppercase();
         if let Some(seconds) = seconds_east(&name) {
             name = format!("<{}>{}", show_offset(seconds), show_offset(-seconds));
         }
-        // The library needs an abbreviation, without a colon.
+
+        // The parser for POSIX zones needs an abbreviation, and one without a colon.
         let posix = match name.split_once('>') {
             Some((abbreviation, rest)) => format!("{}>{rest}", abbreviation.replace(':', "")),
             None if name.starts_with(['+', '-']) => format!("LMT{name}"),
@@ -67,17 +69,17 @@ impl TimeZone {
         Some(Self { rules: tz::TimeZone::posix(&posix).ok()?, name })
     }
 
-    /// What SHOW returns. It is parsed to the same zone.
+    /// Returns the name that SHOW gives. Parsing that name gives the same zone.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Whether its offset ever changes.
+    /// Whether the zone's offset ever changes.
     pub(crate) fn has_transitions(&self) -> bool {
         self.rules.following(Timestamp::MIN).next().is_some()
     }
 
-    /// Whether it is UTC, under any name.
+    /// Whether the zone is UTC, under any name.
     pub fn is_utc(&self) -> bool {
         self.offset_seconds(0) == 0 && !self.has_transitions()
     }
@@ -86,7 +88,7 @@ impl TimeZone {
         self.rules.to_offset(timestamp(instant)).seconds()
     }
 
-    /// What follows the local time in the text of an instant.
+    /// Returns the offset that follows the local time in the text of an instant.
     pub fn offset_text(&self, instant: i64) -> String {
         show_offset(self.offset_seconds(instant))
     }
@@ -100,7 +102,8 @@ impl TimeZone {
         instant.saturating_add(i64::from(self.offset_seconds(instant)) * SECOND_MICROS)
     }
 
-    /// A repeated time has the offset after the change, and a skipped one the offset before it.
+    /// Returns the instant of a local time. When the clocks change, a repeated time has the offset after the change,
+    /// and a skipped time has the offset before it.
     pub(crate) fn instant(&self, local: i64) -> i64 {
         let clock = Offset::UTC.to_datetime(timestamp(local));
         let (AmbiguousOffset::Unambiguous { offset }

@@ -25,7 +25,8 @@ pub(crate) const DAY_MICROS: i64 = 86_400_000_000;
 const MONTH_DAYS: i32 = 30;
 /// `to_timestamp` of a double.
 pub(crate) const FROM_EPOCH: &str = "from_epoch";
-/// Converts what is compared with Materialize's `mz_now()`, for which a number is milliseconds since the epoch.
+/// The function that converts what is compared with Materialize's `mz_now()`. A number there is milliseconds since the
+/// epoch.
 pub(crate) const AS_INSTANT: &str = "pg_as_instant";
 
 pub(crate) fn is_interval(kind: &DataType) -> bool {
@@ -36,7 +37,8 @@ pub(crate) fn in_zone(zone: &str) -> DataType {
     DataType::Timestamp(TimeUnit::Microsecond, Some(zone.into()))
 }
 
-/// The difference of two timestamps is a duration. As an interval it has whole days.
+/// Converts an array to intervals. The difference of two timestamps is a duration, whose multiples of 24 hours become
+/// days.
 pub(crate) fn intervals(
     array: &dyn datafusion::arrow::array::Array,
 ) -> crate::Result<IntervalMonthDayNanoArray> {
@@ -62,7 +64,8 @@ pub(crate) fn to_interval() -> ScalarUDF {
     )
 }
 
-/// The length by which intervals are compared. Arrow compares their fields one by one.
+/// Returns the function that gives the length by which intervals are compared, with months of 30 days. Arrow would
+/// compare their fields one by one.
 pub(crate) fn interval_length() -> ScalarUDF {
     const NANOS: DataType = DataType::Decimal128(38, 0);
     columnar(
@@ -70,28 +73,28 @@ pub(crate) fn interval_length() -> ScalarUDF {
         1,
         |_| NANOS,
         |call| {
-            let lengths = first_interval(&call)?.unary::<_, Decimal128Type>(|own| {
-                let days = i128::from(own.months) * i128::from(MONTH_DAYS) + i128::from(own.days);
-                days * i128::from(DAY_MICROS) * 1000 + i128::from(own.nanoseconds)
+            let lengths = first_interval(&call)?.unary::<_, Decimal128Type>(|interval| {
+                let days = i128::from(interval.months) * i128::from(MONTH_DAYS) + i128::from(interval.days);
+                days * i128::from(DAY_MICROS) * 1000 + i128::from(interval.nanoseconds)
             });
             Ok(ColumnarValue::Array(Arc::new(lengths.with_data_type(NANOS))))
         },
     )
 }
 
-/// The same length as a duration, which Arrow compares correctly.
+/// Returns the function that converts an interval without months to a duration, which Arrow compares by its length.
 pub(crate) fn to_duration() -> ScalarUDF {
     columnar(
         "to_duration",
         1,
         |_| DataType::Duration(TimeUnit::Microsecond),
         |call| {
-            let lengths = first_interval(&call)?.try_unary::<_, DurationMicrosecondType, _>(|own| {
-                let micros = i64::from(own.days)
+            let lengths = first_interval(&call)?.try_unary::<_, DurationMicrosecondType, _>(|interval| {
+                let micros = i64::from(interval.days)
                     .checked_mul(DAY_MICROS)
-                    .and_then(|days| days.checked_add(own.nanoseconds / 1000));
+                    .and_then(|days| days.checked_add(interval.nanoseconds / 1000));
                 micros
-                    .filter(|_| own.months == 0)
+                    .filter(|_| interval.months == 0)
                     .ok_or_else(|| Error::unsupported("choosing among intervals with months"))
             })?;
             Ok(ColumnarValue::Array(Arc::new(lengths)))
@@ -101,15 +104,16 @@ pub(crate) fn to_duration() -> ScalarUDF {
 
 /// Multiplies or divides an interval. Fractions of months become days, and those of days become time.
 fn scale_interval(name: &str, scale: fn(f64, f64) -> f64) -> ScalarUDF {
-    let scaled = move |own: IntervalMonthDayNano, factor: f64| {
-        let months = scale(own.months.into(), factor);
-        let days = scale(own.days.into(), factor) + months.fract() * f64::from(MONTH_DAYS);
+    let scaled = move |interval: IntervalMonthDayNano, factor: f64| {
+        let months = scale(interval.months.into(), factor);
+        let days = scale(interval.days.into(), factor) + months.fract() * f64::from(MONTH_DAYS);
         let micros =
-            (scale((own.nanoseconds / 1000) as f64, factor) + days.fract() * DAY_MICROS as f64).round();
+            (scale((interval.nanoseconds / 1000) as f64, factor) + days.fract() * DAY_MICROS as f64).round();
         let nanos = (micros as i64).checked_mul(1000).filter(|_| months.abs() + days.abs() < i32::MAX.into());
         let nanos = nanos.ok_or_else(|| ArrowError::ArithmeticOverflow("interval".to_owned()))?;
         Ok(IntervalMonthDayNano::new(months as i32, days as i32, nanos))
     };
+
     columnar(
         name,
         2,
@@ -134,7 +138,7 @@ fn divide_interval() -> ScalarUDF {
     scale_interval("divide_interval", |a, b| a / b)
 }
 
-/// Those that only rules call.
+/// Returns the functions that rules insert into plans. A statement cannot call them by name.
 pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
     vec![
         to_interval(),
@@ -146,37 +150,41 @@ pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
     ]
 }
 
-/// The inverse of `local`. A repeated time has the offset after the change, and a skipped one the offset before it.
+/// Returns the instants of local times, given the function `local` for the opposite direction. A repeated time has the
+/// offset after the change, and a skipped time has the offset before it.
 fn instants_of(times: &Int64Array, local: impl Fn(&Int64Array) -> Result<Int64Array>) -> Result<Int64Array> {
     let with_offset_at = |shift: i64| -> Result<Int64Array> {
         let nearby = local(&times.unary::<_, Int64Type>(|time| time.saturating_add(shift)))?;
         Ok(try_binary(times, &nearby, |time, nearby| Ok(time - (nearby - time - shift)))?)
     };
+
+    // The offsets of a day earlier and a day later are both tried. The later one is right if it leads back to the same
+    // local time.
     let (before, after) = (with_offset_at(-DAY_MICROS)?, with_offset_at(DAY_MICROS)?);
     let again = local(&after)?;
     let chosen = |row: usize, time: i64| if again.value(row) == time { &after } else { &before }.value(row);
     Ok(times.iter().enumerate().map(|(row, time)| Some(chosen(row, time?))).collect())
 }
 
-/// The seconds of an interval, whose years have 365.25 days.
+/// Returns the function that gives the seconds of an interval, whose years have 365.25 days.
 pub(crate) fn interval_epoch() -> ScalarUDF {
     columnar(
         "interval_epoch",
         1,
         |_| DataType::Float64,
         |call| {
-            let seconds = first_interval(&call)?.unary::<_, Float64Type>(|own| {
-                let days = f64::from(own.months / 12) * 365.25
-                    + f64::from(own.months % 12 * MONTH_DAYS)
-                    + f64::from(own.days);
-                days * 86_400.0 + own.nanoseconds as f64 / 1e9
+            let seconds = first_interval(&call)?.unary::<_, Float64Type>(|interval| {
+                let days = f64::from(interval.months / 12) * 365.25
+                    + f64::from(interval.months % 12 * MONTH_DAYS)
+                    + f64::from(interval.days);
+                days * 86_400.0 + interval.nanoseconds as f64 / 1e9
             });
             Ok(ColumnarValue::Array(Arc::new(seconds)))
         },
     )
 }
 
-/// Rounds to microseconds. DataFusion's function truncates.
+/// Returns the function for `to_timestamp` of seconds, which rounds to microseconds. DataFusion's function truncates.
 pub(crate) fn from_epoch() -> ScalarUDF {
     columnar(
         FROM_EPOCH,
@@ -210,30 +218,34 @@ pub(crate) fn as_instant() -> ScalarUDF {
     })
 }
 
-/// AT TIME ZONE: the instant of a local time, or the local time of an instant.
+/// Returns the function for AT TIME ZONE, which gives the instant of a local time, or the local time of an instant.
 pub(crate) fn timezone() -> ScalarUDF {
     let returns = |kinds: &[DataType]| {
         if matches!(kinds[1], DataType::Timestamp(_, None)) { in_zone(UTC) } else { TIMESTAMP }
     };
+
     columnar("timezone", 2, returns, |call| {
-        // PostgreSQL and Arrow give an offset opposite signs.
+        // Only names are accepted, because PostgreSQL and Arrow give a numeric offset opposite signs.
         let zone = match &call.args[0] {
-            ColumnarValue::Scalar(own)
-                if let Some(Some(zone)) = own.try_as_str()
+            ColumnarValue::Scalar(name)
+                if let Some(Some(zone)) = name.try_as_str()
                     && zone.starts_with(char::is_alphabetic) =>
             {
                 in_zone(if zone.eq_ignore_ascii_case("utc") { UTC } else { zone })
             }
             _ => return Err(Error::unsupported("a time zone other than a constant name").into()),
         };
+
         let times = call.args[1].to_array(call.number_rows)?;
         let local = |instants: &Int64Array| -> Result<Int64Array> {
             let arg_fields = vec![Arc::new((*call.arg_fields[1]).clone().with_data_type(zone.clone()))];
-            let own =
+            let inner_call =
                 ScalarFunctionArgs { args: vec![cast(instants, &zone)?.into()], arg_fields, ..call.clone() };
-            let times = datafusion::functions::datetime::to_local_time().inner().invoke_with_args(own)?;
+            let times =
+                datafusion::functions::datetime::to_local_time().inner().invoke_with_args(inner_call)?;
             Ok(cast(&times.to_array(call.number_rows)?, &DataType::Int64)?.as_primitive().clone())
         };
+
         let micros = cast(&cast(&times, &in_zone(UTC))?, &DataType::Int64)?;
         let micros = micros.as_primitive();
         let converted =
@@ -269,7 +281,7 @@ pub(crate) fn interval_in_words(text: &str) -> String {
 }
 
 fn read_interval(text: Expr, schema: &DFSchema) -> Result<Expr> {
-    let words = text.as_literal().and_then(|own| own.try_as_str()?).map(interval_in_words);
+    let words = text.as_literal().and_then(|literal| literal.try_as_str()?).map(interval_in_words);
     words.map_or(text, lit).cast_to(&INTERVAL, schema)
 }
 
@@ -288,7 +300,10 @@ impl ExprPlanner for TypedOperators {
             let kinds = [&raw.left, &raw.right].map(|side| side.get_type(schema).unwrap_or(DataType::Null));
             widen_decimals([&mut raw.left, &mut raw.right], &kinds);
         }
-        let is_text = |operand: &Expr| operand.as_literal().is_some_and(|own| own.data_type().is_string());
+
+        // Quoted text takes the type of an interval or a boolean on the other side.
+        let is_text =
+            |operand: &Expr| operand.as_literal().is_some_and(|literal| literal.data_type().is_string());
         if ["=", "<>", "<", "<=", ">", ">="].contains(&&*raw.op.to_string())
             && is_text(&raw.right)
             && raw.left.get_type(schema).is_ok_and(|kind| is_interval(&kind))
@@ -306,6 +321,7 @@ impl ExprPlanner for TypedOperators {
             let [left, right] = [raw.left, raw.right].map(|side| side.cast_to(&DataType::Boolean, schema));
             return Ok(PlannerResult::Original(RawBinaryExpr { op: raw.op, left: left?, right: right? }));
         }
+
         if !matches!(raw.op, Plus | Minus | Multiply | Divide) {
             return Ok(PlannerResult::Original(raw));
         }

@@ -21,21 +21,24 @@ pub(crate) fn utc_setting() -> ConfigTimeZone {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Column {
-    /// It need not be unique.
+    /// The name, which need not be unique.
     pub name: String,
     /// The nearest type that sources have.
     pub kind: SqlType,
-    /// PostgreSQL's type.
+    /// The OID of PostgreSQL's type.
     pub oid: u32,
 }
 
 /// A type of PostgreSQL.
 pub(crate) struct PgType {
     pub(crate) oid: u32,
+    /// The OID of an array of this type.
     pub(crate) array: u32,
-    /// As in `pg_type`.
+    /// The name in `pg_type`, such as `int4`.
     pub(crate) name: &'static str,
+    /// The name in SQL, such as `integer`.
     pub(crate) sql: &'static str,
+    /// The size in bytes, or -1 if the size varies.
     pub(crate) length: i32,
 }
 
@@ -68,12 +71,16 @@ pub(crate) static PG_TYPES: [PgType; 21] = [
 ];
 
 impl PgType {
-    /// Returns the type or its element type, and whether it is an array.
+    /// Returns the type that has this OID, or the element type if the OID is that of an array, and whether it is an
+    /// array.
     pub(crate) fn with_oid(oid: u32) -> Option<(&'static Self, bool)> {
-        PG_TYPES.iter().find(|one| one.oid == oid || one.array == oid).map(|one| (one, one.array == oid))
+        PG_TYPES
+            .iter()
+            .find(|pg_type| pg_type.oid == oid || pg_type.array == oid)
+            .map(|pg_type| (pg_type, pg_type.array == oid))
     }
 
-    /// Like [`Self::with_oid`]. Nested types other than arrays of scalars are `json`.
+    /// Like [`Self::with_oid`], for a type of Arrow. Nested types other than arrays of scalars are `json`.
     pub(crate) fn of(kind: &DataType) -> (&'static Self, bool) {
         let name = match kind {
             DataType::Struct(_) => "json",
@@ -100,13 +107,13 @@ impl PgType {
                 _ => "json",
             },
         };
-        (PG_TYPES.iter().find(|one| one.name == name).expect("the table has these names"), false)
+        (PG_TYPES.iter().find(|pg_type| pg_type.name == name).expect("the table has these names"), false)
     }
 }
 
 pub(crate) fn oid_of(kind: &DataType) -> u32 {
-    let (own, is_array) = PgType::of(kind);
-    if is_array { own.array } else { own.oid }
+    let (pg_type, is_array) = PgType::of(kind);
+    if is_array { pg_type.array } else { pg_type.oid }
 }
 
 pub(crate) fn arrow_fields(fields: &[source::Field]) -> Fields {
@@ -130,7 +137,7 @@ pub(crate) fn map_entries(fields: Fields) -> FieldRef {
     Arc::new(Field::new_struct("entries", fields, false))
 }
 
-/// A decimal with more digits than Arrow's have is text.
+/// Returns Arrow's type for a type of a source. A decimal with more than Arrow's 76 digits becomes text.
 pub(crate) fn arrow_type(kind: &SqlType) -> DataType {
     match kind {
         SqlType::Boolean => DataType::Boolean,
@@ -154,6 +161,7 @@ pub(crate) fn arrow_type(kind: &SqlType) -> DataType {
     }
 }
 
+/// Returns the nearest type that a source can have. A type without a counterpart becomes text.
 pub(crate) fn source_type(kind: &DataType) -> SqlType {
     use DataType::*;
     match kind {
@@ -182,7 +190,10 @@ pub(crate) fn source_type(kind: &DataType) -> SqlType {
         Struct(fields) => SqlType::Struct(
             fields
                 .iter()
-                .map(|one| source::Field { name: one.name().clone(), kind: source_type(one.data_type()) })
+                .map(|field| source::Field {
+                    name: field.name().clone(),
+                    kind: source_type(field.data_type()),
+                })
                 .collect(),
         ),
         Dictionary(_, values) => source_type(values),

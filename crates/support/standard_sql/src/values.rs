@@ -18,17 +18,17 @@ use crate::types::source_type;
 /// How times, timestamps and intervals are represented.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Times {
-    /// As in [`Batch::rows`].
+    /// Times are microseconds and intervals are structs, except inside `json`. See [`Batch::rows`].
     Exact,
-    /// In a view: like `Exact`, at every depth.
+    /// As in a materialized view: like `Exact`, but at every depth.
     Stored,
-    /// As in sources. An interval is text.
+    /// As in sources: times have milliseconds, and an interval is text.
     Millis,
     /// Inside `json`: like `Millis`, but a time with microseconds is text.
     Nested,
 }
 
-/// Fails for a value that the type cannot hold.
+/// Casts an array, and fails for a value that the type cannot hold. Arrow's default would give null.
 pub(crate) fn cast(array: &dyn Array, kind: &DataType) -> Result<ArrayRef> {
     Ok(cast_with_options(array, kind, &CastOptions { safe: false, ..CastOptions::default() })?)
 }
@@ -48,15 +48,17 @@ pub(crate) fn interval(months: i32, days: i32, micros: i64) -> Value {
     Value::Struct([Value::Integer(months), Value::Integer(days), Value::Bigint(micros)].into())
 }
 
+/// Converts an array to values.
 pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
     let is_exact = matches!(times, Times::Exact | Times::Stored);
     let nested = if times == Times::Exact { Times::Nested } else { times };
     let is_text = |micros: i64| times == Times::Nested && micros % 1000 != 0;
     let text =
         |micros: i64| format!("{}{:03}", show_timestamp(micros.div_euclid(1000)), micros.rem_euclid(1000));
-    let each = |value: &dyn Fn(usize) -> Result<Value>| {
+    let map_rows = |value: &dyn Fn(usize) -> Result<Value>| {
         (0..array.len()).map(|row| if array.is_null(row) { Ok(Value::Null) } else { value(row) }).collect()
     };
+
     match (array.data_type(), source_type(array.data_type())) {
         (DataType::Dictionary(_, kind), _) => values(&cast(array, kind)?, times),
         (DataType::LargeList(item) | DataType::FixedSizeList(item, _), _) => {
@@ -64,25 +66,26 @@ pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
         }
         (DataType::List(item), _) => {
             let times = if item.data_type().is_nested() { nested } else { times };
-            each(&|row| Ok(Value::Array(values(&array.as_list::<i32>().value(row), times)?.into())))
+            map_rows(&|row| Ok(Value::Array(values(&array.as_list::<i32>().value(row), times)?.into())))
         }
-        (DataType::Map(..), _) => each(&|row| {
+        (DataType::Map(..), _) => map_rows(&|row| {
             let entries = array.as_map().value(row);
             let [keys, items] = [0, 1].map(|index| values(entries.column(index), nested));
             Ok(Value::Map(keys?.into_iter().zip(items?).collect()))
         }),
+        // A JSON document is a struct around its text. Only a view keeps that struct.
         (DataType::Struct(_), SqlType::String) if times != Times::Stored => {
             let texts = values(array.as_struct().column(0), times)?;
-            each(&|row| Ok(texts[row].clone()))
+            map_rows(&|row| Ok(texts[row].clone()))
         }
         (DataType::Struct(_), _) => {
             let columns = array.as_struct().columns().iter().map(|column| values(column, nested));
             let columns = columns.collect::<Result<Vec<_>>>()?;
-            each(&|row| Ok(Value::Struct(columns.iter().map(|column| column[row].clone()).collect())))
+            map_rows(&|row| Ok(Value::Struct(columns.iter().map(|column| column[row].clone()).collect())))
         }
         (DataType::Interval(_) | DataType::Duration(_), _) if is_exact => {
-            Ok(collect(&crate::times::intervals(array)?, |own| {
-                interval(own.months, own.days, own.nanoseconds / 1000)
+            Ok(collect(&crate::times::intervals(array)?, |parts| {
+                interval(parts.months, parts.days, parts.nanoseconds / 1000)
             }))
         }
         (DataType::Decimal128(_, scale @ 0..), _) => {
@@ -92,7 +95,7 @@ pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
         }
         (_, SqlType::Decimal { .. }) => {
             let texts = cast(array, &DataType::Utf8)?;
-            each(&|row| {
+            map_rows(&|row| {
                 texts
                     .as_string::<i32>()
                     .value(row)
@@ -142,8 +145,8 @@ pub(crate) fn rows(
 }
 
 impl Batch {
-    /// Returns its rows. Except inside `json`, a time or timestamp is a `Bigint` of microseconds, and an interval is a `Struct`
-    /// of months, days and microseconds.
+    /// Returns the rows of the batch. Except inside `json`, a time or timestamp is a `Bigint` of microseconds, and an
+    /// interval is a `Struct` of months, days and microseconds.
     ///
     /// # Errors
     /// A value that is out of range.

@@ -62,13 +62,14 @@ impl PhysicalOptimizerRule for WindowsByPartition {
     }
 }
 
+/// Reads sorted rows, and computes the window functions for the partitions that have ended.
 struct Partitions {
-    /// Sorted by `keys`.
+    /// The rows, sorted by `keys`.
     input: Fuse<SendableRecordBatchStream>,
     keys: Vec<PhysicalSortExpr>,
     functions: Vec<Arc<dyn WindowExpr>>,
     schema: SchemaRef,
-    /// The rows of the last partition so far. No batch is empty.
+    /// The rows so far of the partition that has not ended. No batch is empty.
     held: Vec<RecordBatch>,
     memory: MemoryReservation,
     batch_rows: usize,
@@ -81,15 +82,18 @@ impl Partitions {
         evaluate_partition_ranges(rows.num_rows(), &keys)
     }
 
-    /// Where the last partition starts that starts in this batch.
+    /// Returns the row at which the last partition of a batch starts, or `None` if no partition starts in the batch.
     fn last_start(&self, batch: &RecordBatch) -> Result<Option<usize>> {
+        // A row of the open partition goes in front, so that a start at the batch's first row is found too.
         let before = self.held.last().unwrap_or(batch).slice(0, 1);
         let ranges = self.ranges(&concat_batches(&batch.schema(), [&before, batch])?)?;
         Ok(ranges.last().and_then(|range| range.start.checked_sub(1)))
     }
 
+    /// Reads until at least one partition has ended, and returns the results for all that have.
     async fn next(mut self) -> Result<Option<(Batches, Self)>> {
         self.memory.free();
+
         let mut later = Vec::new();
         while later.is_empty()
             && let Some(batch) = self.input.try_next().await?
@@ -98,15 +102,18 @@ impl Partitions {
             if count == 0 {
                 continue;
             }
-            // The batch can be a slice of far larger arrays.
+
+            // Only the batch's own rows are counted, because the batch can be a slice of far larger arrays.
             for column in batch.columns() {
                 self.memory.try_grow(column.to_data().get_slice_memory_size()?)?;
             }
             self.memory.try_grow(count * self.functions.len() * size_of::<i64>())?;
+
             let start = self.last_start(&batch)?;
             later.extend(start.map(|start| batch.slice(start, count - start)));
             self.held.push(batch.slice(0, start.unwrap_or(count)));
         }
+
         let whole = std::mem::replace(&mut self.held, later);
         let Some(first) = whole.first() else { return Ok(None) };
         let rows = concat_batches(&first.schema(), &whole)?;
@@ -114,15 +121,20 @@ impl Partitions {
         Ok(Some((self.evaluate(&rows)?, self)))
     }
 
+    /// Appends the results of all functions to whole partitions, and returns the rows in batches of the usual size.
     fn evaluate(&self, rows: &RecordBatch) -> Result<Batches> {
-        let (ranges, mut columns) = (self.ranges(rows)?, rows.columns().to_vec());
+        let ranges = self.ranges(rows)?;
+        let mut columns = rows.columns().to_vec();
         for function in &self.functions {
             let parts = ranges.iter().map(|range| function.evaluate(&rows.slice(range.start, range.len())));
             let parts = parts.collect::<Result<Vec<_>>>()?;
             columns.push(concat(&Vec::from_iter(parts.iter().map(|part| &**part)))?);
         }
-        let (all, size) = (RecordBatch::try_new(self.schema.clone(), columns)?, self.batch_rows);
-        // A slice would count with the size of the whole partition in the next operator.
+
+        let all = RecordBatch::try_new(self.schema.clone(), columns)?;
+        let size = self.batch_rows;
+        // The batches are copies, because a slice would count with the size of the whole partition in the next
+        // operator.
         let copies = (0..all.num_rows()).step_by(size).map(move |start| {
             let positions =
                 UInt64Array::from_iter_values(start as u64..all.num_rows().min(start + size) as u64);

@@ -1,4 +1,5 @@
-//! The functions that depend on a time zone. Its name is their last argument, so a stored plan keeps it.
+//! The functions that depend on a time zone. The zone's name is the last argument of each, so a stored plan keeps the
+//! zone.
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ use crate::values::cast;
 
 type Body = fn(&ScalarFunctionArgs, &TimeZone) -> Result<ArrayRef>;
 
+/// Returns a function whose body gets the zone from the last argument, and whose result is cast to `returns`.
 fn zoned(name: &str, returns: DataType, body: Body) -> ScalarUDF {
     columnar(
         name,
@@ -38,6 +40,7 @@ fn constant_text(argument: &ColumnarValue) -> Option<&str> {
     if let ColumnarValue::Scalar(value) = argument { value.try_as_str()? } else { None }
 }
 
+/// Returns times of any unit as microseconds since the epoch.
 fn micros(times: &ColumnarValue, rows: usize) -> Result<Int64Array> {
     let times = times.to_array(rows)?;
     let zone = if let DataType::Timestamp(_, zone) = times.data_type() { zone.clone() } else { None };
@@ -49,15 +52,17 @@ fn map_times(call: &ScalarFunctionArgs, map: impl Fn(i64) -> i64) -> Result<Arra
     Ok(Arc::new(micros(&call.args[0], call.number_rows)?.unary::<_, Int64Type>(map)))
 }
 
+/// Returns the function that converts an instant to its local time.
 pub(super) fn local() -> ScalarUDF {
     zoned("zone_local", TIMESTAMP, |call, zone| map_times(call, |instant| zone.local(instant)))
 }
 
+/// Returns the function that converts a local time to its instant.
 pub(super) fn instant() -> ScalarUDF {
     zoned("zone_instant", in_zone(UTC), |call, zone| map_times(call, |local| zone.instant(local)))
 }
 
-/// A time without an offset is local.
+/// Reads text as an instant. A time without an offset is a local time in `zone`.
 pub(super) fn parse(text: &str, zone: &TimeZone) -> Option<i64> {
     let iso = with_iso_date(text.trim());
     let text = iso.as_deref().unwrap_or(text.trim());
@@ -70,6 +75,7 @@ fn texts(call: &ScalarFunctionArgs) -> Result<StringArray> {
     Ok(cast(&call.args[0].to_array(call.number_rows)?, &DataType::Utf8)?.as_string().clone())
 }
 
+/// Returns the function that casts text to an instant.
 pub(super) fn read() -> ScalarUDF {
     zoned("zone_read", in_zone(UTC), |call, zone| {
         let read = |text: &str| {
@@ -86,12 +92,14 @@ pub(super) fn read() -> ScalarUDF {
     })
 }
 
+/// Like [`read`], but invalid text gives null.
 pub(super) fn try_read() -> ScalarUDF {
     zoned("zone_try_read", in_zone(UTC), |call, zone| {
         Ok(Arc::new(texts(call)?.iter().map(|text| parse(text?, zone)).collect::<Int64Array>()))
     })
 }
 
+/// Writes an instant as PostgreSQL does: the local time in `zone`, and its offset.
 pub(super) fn show(instant: i64, zone: &TimeZone) -> crate::Result<String> {
     let local = DateTime::from_timestamp_micros(zone.local(instant))
         .ok_or_else(|| Error::out_of_range("timestamp"))?;
@@ -99,6 +107,7 @@ pub(super) fn show(instant: i64, zone: &TimeZone) -> crate::Result<String> {
     Ok(format!("{}{}", text.trim_end_matches('0').trim_end_matches('.'), zone.offset_text(instant)))
 }
 
+/// Returns the function that casts an instant to text.
 pub(super) fn write() -> ScalarUDF {
     zoned("zone_write", DataType::Utf8, |call, zone| {
         let instants = micros(&call.args[0], call.number_rows)?;
@@ -107,7 +116,7 @@ pub(super) fn write() -> ScalarUDF {
     })
 }
 
-/// Takes an instant and an interval.
+/// Returns the function that adds an interval to an instant.
 pub(super) fn add() -> ScalarUDF {
     zoned("zone_add", in_zone(UTC), |call, zone| {
         let instants = micros(&call.args[0], call.number_rows)?;
@@ -120,11 +129,13 @@ pub(super) fn add() -> ScalarUDF {
     })
 }
 
-/// Takes a unit and an instant. Below a day it keeps the offset, so that a repeated hour stays two.
+/// Returns the function for `date_trunc` of a unit and an instant. A unit below a day keeps the instant's offset, so
+/// that an hour that repeats when the clocks change stays two hours.
 pub(super) fn truncate() -> ScalarUDF {
     zoned("zone_trunc", in_zone(UTC), |call, zone| {
         let instants = micros(&call.args[1], call.number_rows)?;
         let locals = instants.unary::<_, Int64Type>(|instant| zone.local(instant));
+
         let field = Arc::new(Field::new("", TIMESTAMP, true));
         let starts =
             datafusion::functions::datetime::date_trunc().inner().invoke_with_args(ScalarFunctionArgs {
@@ -133,6 +144,7 @@ pub(super) fn truncate() -> ScalarUDF {
                 return_field: field,
                 ..call.clone()
             })?;
+
         let unit = constant_text(&call.args[0]).unwrap_or_default().to_lowercase();
         let keeps_offset = ["hour", "minute", "second"].iter().any(|short| unit.contains(short));
         let start = |instant: i64, start: i64| {

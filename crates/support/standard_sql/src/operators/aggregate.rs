@@ -1,5 +1,5 @@
-//! A hash aggregate of the caller's function. When its memory is full, the states go to a stable sort. DataFusion's own spilling
-//! would merge them in any order, on which functions such as LATEST_BY_OFFSET depend.
+//! A hash aggregate of the caller's function. When its memory is full, the states go to a stable sort. DataFusion's
+//! own spilling would merge the states in any order, and functions such as LATEST_BY_OFFSET depend on that order.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -31,7 +31,7 @@ pub trait AggregateFunction: Send + Sync {
     /// Adds a value to a state, which starts empty. Returns by how many bytes the state has grown.
     ///
     /// # Errors
-    /// Any, which fails the query.
+    /// Any error, which then fails the query.
     fn add(&self, state: &mut Box<[Value]>, value: &[u8]) -> crate::Result<isize>;
 
     /// Appends a state to `out`.
@@ -56,16 +56,16 @@ struct Running {
 }
 
 impl Aggregate {
-    /// It spills beyond `memory`.
+    /// Returns an aggregate that spills beyond `memory`.
     pub fn new(operators: &Operators, function: Arc<dyn AggregateFunction>, memory: usize) -> Self {
-        let (operators, states) = (operators.clone(), Sort::new(operators, memory / 3 * 2));
+        let part_memory = memory / 3 * 2;
         Self {
-            operators,
+            operators: operators.clone(),
             function,
-            memory: memory / 3 * 2,
+            memory: part_memory,
             pending: Pending::default(),
             running: None,
-            states,
+            states: Sort::new(operators, part_memory),
         }
     }
 
@@ -87,10 +87,13 @@ impl Aggregate {
         if self.pending.rows() == 0 {
             return Ok(());
         }
+
         let mut running = self.running.take().map_or_else(|| self.start(), Ok)?;
         running.input.send(Ok(self.pending.take())).expect("the plan has not ended");
+        // One poll makes the plan consume the batch. The plan then waits for more input.
         let early = running.output.next().now_or_never().flatten().transpose()?;
         assert!(early.is_none(), "a hash aggregate returns rows only after its input");
+
         if running.context.memory_pool().reserved() > self.memory {
             return self.save(running);
         }
@@ -108,15 +111,17 @@ impl Aggregate {
         Ok(self.states)
     }
 
+    /// Starts a plan that groups the entries which are sent to it.
     fn start(&self) -> crate::Result<Running> {
         let (input, mut batches) = mpsc::unbounded_channel();
         let entries = source(stream::poll_fn(move |context| batches.poll_recv(context)).boxed())?;
+
         let adapter = AggregateUDF::new_from_impl(Adapter(
             self.function.clone(),
             Signature::any(1, Volatility::Volatile),
         ));
-        let (schema, groups) =
-            (entries.schema(), PhysicalGroupBy::new_single(vec![(column(KEY), "key".to_owned())]));
+        let schema = entries.schema();
+        let groups = PhysicalGroupBy::new_single(vec![(column(KEY), "key".to_owned())]);
         let call = AggregateExprBuilder::new(Arc::new(adapter), vec![column(VALUE)])
             .schema(schema.clone())
             .alias("value")
@@ -129,10 +134,13 @@ impl Aggregate {
             entries,
             schema,
         )?;
+
+        // The plan gets no memory limit, because it must not spill by itself. `flush` watches its size instead.
         let context = self.operators.context(usize::MAX, 8192);
         Ok(Running { input, output: plan.execute(0, context.clone())?.boxed(), context })
     }
 
+    /// Ends the input of a plan, and moves all of its states into the sort.
     fn save(&mut self, Running { input, output, .. }: Running) -> crate::Result<()> {
         drop(input);
         let mut output = Output::new(&self.operators, output)?;
@@ -143,7 +151,7 @@ impl Aggregate {
     }
 }
 
-/// The caller's function as one of DataFusion.
+/// Presents the caller's function to DataFusion as an aggregate function.
 struct Adapter(Arc<dyn AggregateFunction>, Signature);
 
 impl fmt::Debug for Adapter {
@@ -192,6 +200,7 @@ impl AggregateUDFImpl for Adapter {
     }
 }
 
+/// The state of each group, by the number that DataFusion gives the group.
 struct States {
     function: Arc<dyn AggregateFunction>,
     all: Vec<Box<[Value]>>,
@@ -219,7 +228,8 @@ impl GroupsAccumulator for States {
     }
 
     fn evaluate(&mut self, groups: EmitTo) -> Result<ArrayRef> {
-        let (mut saved, mut bytes) = (LargeBinaryBuilder::new(), Vec::new());
+        let mut saved = LargeBinaryBuilder::new();
+        let mut bytes = Vec::new();
         for state in groups.take_needed(&mut self.all) {
             bytes.clear();
             self.function.save(&state, &mut bytes);

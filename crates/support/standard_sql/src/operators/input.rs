@@ -26,9 +26,9 @@ pub(super) const POSITION: usize = 2;
 
 /// What an entry costs besides its bytes: two offsets, its position, and its place in a hash table.
 const ENTRY_OVERHEAD: usize = 48;
-/// With less, an operator could not merge its spill files.
+/// The least memory of an operator. With less, the operator could not merge its spill files.
 const OPERATOR_BYTES_MIN: usize = 1 << 20;
-/// A file is deleted once it has been read.
+/// The size at which a new spill file begins. Each file is deleted once it has been read.
 const FILE_BYTES: usize = 128 << 20;
 
 static NUMBERED: LazyLock<SchemaRef> = LazyLock::new(|| {
@@ -57,6 +57,7 @@ pub(super) struct Sizes {
     pub(super) rows: usize,
     pub(super) bytes: usize,
     pub(super) widest: usize,
+    /// The sum of the squares of all sizes.
     squares: f64,
 }
 
@@ -75,7 +76,9 @@ impl Sizes {
         memory.max(OPERATOR_BYTES_MIN).max(16 * self.widest)
     }
 
-    /// DataFusion counts the rows of a batch. With so many, even one of the widest entries takes an eighth of the memory at most.
+    /// Returns the number of rows for a batch, because DataFusion limits batches by rows and not by bytes. Even a
+    /// batch of the widest entries then takes at most an eighth of the memory. `may_repeat` is true for a join, whose
+    /// batch can hold one entry many times.
     pub(super) fn batch_rows(self, memory: usize, may_repeat: bool) -> usize {
         let room = self.working_memory(memory) / 8;
         // Any n distinct entries have at most sqrt(n * squares) bytes.
@@ -94,7 +97,7 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// Returns the size of the entry.
+    /// Appends an entry, and returns its size.
     pub(super) fn push(&mut self, key: &[u8], value: &[u8]) -> usize {
         let bytes = key.len() + value.len() + ENTRY_OVERHEAD;
         self.keys.append_value(key);
@@ -117,7 +120,7 @@ impl Pending {
     }
 }
 
-/// Entries in memory, or on disk once they exceed it.
+/// Entries that stay in memory until they exceed `memory`, and then go to spill files.
 pub(super) struct Input {
     pub(super) operators: Operators,
     pub(super) sizes: Sizes,
@@ -137,6 +140,7 @@ impl Input {
         let bytes = self.pending.push(key, value);
         self.sizes =
             self.sizes.plus(Sizes { rows: 1, bytes, widest: bytes, squares: (bytes as f64).powi(2) });
+
         if self.is_in_memory() && self.sizes.bytes > self.memory {
             let Operators { environment, spills, .. } = self.operators.clone();
             let files = SpillManager::new(Arc::new(environment), spills, ENTRIES.clone());
@@ -144,6 +148,7 @@ impl Input {
         } else if self.pending.bytes < batch_bytes(self.memory) {
             return Ok(());
         }
+
         self.batches.push(self.pending.take());
         if let Some((files, _)) = &self.spilled {
             self.batches.drain(..).try_for_each(|batch| files.push_batch(&batch))?;
@@ -155,25 +160,26 @@ impl Input {
         self.spilled.is_none()
     }
 
-    /// Leaves it empty.
+    /// Takes all entries, and leaves this input empty.
     pub(super) fn take(&mut self) -> Self {
         let empty = Self::new(&self.operators, self.memory);
         std::mem::replace(self, empty)
     }
 
-    /// The entries that are not on disk.
+    /// Returns the entries that are not on disk, and keeps them.
     pub(super) fn in_memory(&mut self) -> Batches {
         self.batches.extend((self.pending.rows() > 0).then(|| self.pending.take()));
         stream::iter(self.batches.clone()).map(Ok).boxed()
     }
 
+    /// Returns all entries in the order of their arrival: first those on disk, and then the rest.
     pub(super) fn into_batches(mut self) -> Batches {
         let last = self.in_memory();
         stream::iter(self.spilled.map(|(_, reader)| reader)).flatten().chain(last).boxed()
     }
 }
 
-/// A plan that returns the entries with their positions. It runs once.
+/// Returns a plan that yields the entries with their positions. The plan can run only once.
 pub(super) fn source(batches: Batches) -> Result<Arc<dyn ExecutionPlan>> {
     let partitions = vec![Arc::new(Source(Mutex::new(Some(batches)))) as _];
     Ok(Arc::new(StreamingTableExec::try_new(

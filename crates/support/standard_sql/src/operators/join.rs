@@ -32,10 +32,10 @@ const LEFT: usize = 0;
 const RIGHT: usize = 1;
 /// In a joined row, the value of the plan's second input.
 const SECOND_VALUE: usize = POSITION + 1 + VALUE;
-/// A smaller portion is not worth a plan.
+/// The least size of a portion of the left side. A smaller portion is not worth a plan.
 const PORTION_BYTES_MIN: usize = 128 << 10;
 
-/// Takes all entries of the right side, and then those of the left.
+/// A join that takes all entries of the right side, and then those of the left.
 pub struct Join {
     operators: Operators,
     sides: [Input; 2],
@@ -62,7 +62,7 @@ impl Join {
     /// Adds an entry of the right side.
     ///
     /// # Errors
-    /// It cannot spill.
+    /// The entries cannot be spilled.
     pub fn push_right(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         self.sides[RIGHT].push(key, value)
     }
@@ -70,7 +70,7 @@ impl Join {
     /// Adds an entry of the left side, and may return results.
     ///
     /// # Errors
-    /// It cannot spill, or the condition or the sink has failed.
+    /// The entries cannot be spilled, or the condition or the sink has failed.
     pub fn push_left<E: From<Error>>(
         &mut self,
         key: &[u8],
@@ -79,6 +79,7 @@ impl Join {
     ) -> Result<(), E> {
         let [left, right] = &mut self.sides;
         left.push(key, value)?;
+
         // Each portion builds the hash table again, so its size follows that of the table.
         let portion = (right.sizes.bytes / 2).max(PORTION_BYTES_MIN).min(self.memory / 4);
         if right.is_in_memory() && left.sizes.bytes >= portion { self.hash(RIGHT, sink) } else { Ok(()) }
@@ -96,6 +97,8 @@ impl Join {
             }
             return Ok(());
         };
+
+        // The unmatched rows of the hashed side are known only now, after all portions of the other side.
         self.hash(hashed, sink)?;
         if self.preserves[hashed] {
             let mut entries = Output::new(&self.operators, self.sides[hashed].in_memory())?;
@@ -108,6 +111,7 @@ impl Join {
         Ok(())
     }
 
+    /// Joins the entries that the other side has so far with a hash table of the side `hashed`.
     fn hash<E: From<Error>>(&mut self, hashed: usize, sink: JoinSink<'_, E>) -> Result<(), E> {
         self.matched.resize(self.sides[hashed].sizes.rows, false);
         let mut output = self.hash_plan(hashed)?;
@@ -120,7 +124,8 @@ impl Join {
         Ok(())
     }
 
-    /// Consumes the other side. Its columns are the hashed value, the other one, and the position of the first.
+    /// Starts a hash join, which consumes the entries of the side that is not hashed. The result's columns are the
+    /// hashed side's value, the other side's value, and the position of the hashed entry.
     fn hash_plan(&mut self, hashed: usize) -> Result<Output> {
         let batch_rows = self.sides[LEFT].sizes.plus(self.sides[RIGHT].sizes).batch_rows(self.memory, true);
         let plan = HashJoinExec::try_new(
@@ -137,8 +142,10 @@ impl Join {
         Output::new(&self.operators, plan.execute(0, self.operators.context(usize::MAX, batch_rows))?.boxed())
     }
 
+    /// Starts a sort-merge join, which consumes both sides.
     fn merge_plan(&mut self) -> Result<Output> {
-        let (sizes, memory) = (self.sides[LEFT].sizes.plus(self.sides[RIGHT].sizes), self.memory / 2);
+        let sizes = self.sides[LEFT].sizes.plus(self.sides[RIGHT].sizes);
+        let memory = self.memory / 2;
         let plan = SortMergeJoinExec::try_new(
             sorted(self.sides[LEFT].take().into_batches())?,
             sorted(self.sides[RIGHT].take().into_batches())?,
@@ -157,7 +164,7 @@ impl Join {
         Output::new(&self.operators, plan.execute(0, context)?.boxed())
     }
 
-    /// The condition, for a plan whose first input is the side `first`.
+    /// Returns the caller's condition as the filter of a plan whose first input is the side `first`.
     fn filter(&self, first: usize) -> Result<Option<JoinFilter>> {
         let Some(condition) = self.condition.clone() else { return Ok(None) };
         let holds = columnar(
@@ -173,6 +180,7 @@ impl Join {
                 Ok(ColumnarValue::Array(Arc::new(truths.collect::<Result<BooleanArray>>()?)))
             },
         );
+
         let names = ["first", "second"];
         let schema = Schema::new(names.map(|name| Field::new(name, DataType::LargeBinary, true)).to_vec());
         let arguments = (0..2).map(|index| Arc::new(Column::new(names[index], index)) as _).collect();
@@ -187,6 +195,7 @@ fn by_side<T>(first: usize, [a, b]: [T; 2]) -> [T; 2] {
     if first == LEFT { [a, b] } else { [b, a] }
 }
 
+/// Passes each row of a batch to the sink. `columns` are those of the left and of the right value.
 fn emit<E>(batch: &RecordBatch, columns: [usize; 2], sink: JoinSink<'_, E>) -> Result<(), E> {
     let [left, right] = columns.map(|index| batch.column(index).as_binary::<i64>());
     left.iter().zip(right).try_for_each(|pair| sink(pair.into()))

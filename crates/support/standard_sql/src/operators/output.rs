@@ -18,7 +18,9 @@ use crate::stream_operator::Batches;
 pub struct Output {
     batches: Batches,
     is_canceled: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// The keys and the values of the current batch.
     entries: [LargeBinaryArray; 2],
+    /// The row of the current batch that is returned next.
     next: usize,
     runtime: Runtime,
 }
@@ -51,8 +53,8 @@ impl Output {
     pub fn next_entry(&mut self) -> Result<Option<(&[u8], &[u8])>> {
         while self.next == self.entries[KEY].len() {
             let Some(batch) = self.next_batch()? else { return Ok(None) };
-            (self.entries, self.next) =
-                ([KEY, VALUE].map(|index| batch.column(index).as_binary().clone()), 0);
+            self.entries = [KEY, VALUE].map(|index| batch.column(index).as_binary().clone());
+            self.next = 0;
         }
         self.next += 1;
         Ok(Some((self.entries[KEY].value(self.next - 1), self.entries[VALUE].value(self.next - 1))))

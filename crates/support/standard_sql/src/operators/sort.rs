@@ -11,7 +11,7 @@ use super::{Operators, Output};
 use crate::error::Result;
 use crate::stream_operator::Batches;
 
-/// Fewer entries are not worth a sort that drops some.
+/// With fewer entries than this, a sort that drops those beyond `top` is not worth its time.
 const PRUNED_ROWS_MIN: usize = 1000;
 
 /// The entries that one thread has for a sort.
@@ -23,23 +23,24 @@ pub struct Sort {
     cutoff: Option<Vec<u8>>,
 }
 
+/// Returns a plan that sorts entries by their keys, and equal keys by their positions.
 pub(super) fn sorted(batches: Batches) -> Result<Arc<dyn ExecutionPlan>> {
     Ok(Arc::new(SortExec::new(ascending([KEY, POSITION]), source(batches)?)))
 }
 
 impl Sort {
-    /// It spills beyond `memory`.
+    /// Returns a sort that spills beyond `memory`.
     pub fn new(operators: &Operators, memory: usize) -> Self {
-        // Sorting copies the entries.
+        // Sorting copies the entries, so they may fill only half of the memory.
         Self { input: Input::new(operators, memory / 2), memory, top: usize::MAX, cutoff: None }
     }
 
-    /// Lets it drop all but the first `top` entries. DataFusion's own operator for that cannot spill.
+    /// Lets the sort drop all but the first `top` entries. DataFusion's own operator for that cannot spill.
     pub fn top(self, top: usize) -> Self {
         Self { top, ..self }
     }
 
-    /// Whether an entry with this key could be among them.
+    /// Whether an entry with this key could be among the first `top`.
     pub fn wants(&self, key: &[u8]) -> bool {
         self.cutoff.as_ref().is_none_or(|cutoff| key < &cutoff[..])
     }
@@ -47,12 +48,14 @@ impl Sort {
     /// Adds an entry.
     ///
     /// # Errors
-    /// It cannot spill.
+    /// The entries cannot be spilled.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         self.input.push(key, value)?;
         if self.input.sizes.rows <= self.top.saturating_mul(2).max(PRUNED_ROWS_MIN) {
             return Ok(());
         }
+
+        // Sort the entries so far, keep the first `top`, and remember the first key that was dropped.
         let mut sorted = Self::finish(vec![Self { input: self.input.take(), cutoff: None, ..*self }])?;
         while let Some((key, value)) = sorted.next_entry()? {
             if self.input.sizes.rows == self.top {

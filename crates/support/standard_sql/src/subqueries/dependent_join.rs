@@ -1,7 +1,8 @@
 //! Turns a correlated subquery into a join.
 //!
-//! The domain is the distinct values of the outer columns. It is joined in below the operators of the subquery that use them, and
-//! each operator above then works per value of the domain. The result has one row per value, and is joined with the outer rows.
+//! The domain is the set of distinct values of the outer columns. The domain is joined in below the operators of the
+//! subquery that use those columns, and each operator above then works per value of the domain. The result has one row
+//! per value, and is joined with the outer rows.
 
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ use super::{Rewriter, columns, filter, only_column, outer_columns, project, subq
 use crate::error::Error;
 use crate::functions::columnar;
 
-/// Returns its second argument. The first is the number of the subquery's rows.
+/// Returns a function of a subquery's row count and its result. The function returns the result, and fails for more
+/// than `rows_max` rows.
 fn checked_result(name: &str, rows_max: i64) -> ScalarUDF {
     columnar(
         name,
@@ -30,7 +32,8 @@ fn checked_result(name: &str, rows_max: i64) -> ScalarUDF {
         |kinds| kinds[1].clone(),
         move |mut call| {
             let counts = call.args[0].to_array(call.number_rows)?;
-            // The domain comes from a second evaluation of the outer rows.
+            // Every value of the domain has a count. A null means that the outer rows, which are evaluated a second
+            // time for the domain, differed between the two evaluations.
             if counts.null_count() > 0 {
                 return Err(Error::new(
                     "40001",
@@ -58,7 +61,7 @@ fn checked_value() -> ScalarUDF {
     checked_result("subquery_value", 1)
 }
 
-/// Those that only this rule calls.
+/// Returns the functions that this rule inserts into plans. A statement cannot call them by name.
 pub(crate) fn inserted_functions() -> Vec<ScalarUDF> {
     vec![checked_exists(), checked_value()]
 }
@@ -74,11 +77,12 @@ fn left_join(left: LogicalPlan, right: LogicalPlan, keys: (Vec<Column>, Vec<Colu
         .build()
 }
 
+/// The distinct values of the outer columns that a subquery uses.
 struct Domain<'a> {
     plan: LogicalPlan,
     outer: &'a [Column],
-    /// Its name for each outer column.
-    own: Vec<Column>,
+    /// The domain's own column for each outer column.
+    columns: Vec<Column>,
 }
 
 impl Rewriter {
@@ -91,8 +95,10 @@ impl Rewriter {
         outer: &[Column],
     ) -> Result<Expr> {
         let mut inner = (*subquery_of(part).expect("it is a subquery").subquery).clone();
-        let (rows, value) = (self.unique_name(), self.unique_name());
+        let rows = self.unique_name();
+        let value = self.unique_name();
         let mut calls = vec![count(lit(1)).alias(&rows)];
+
         let result = if let Expr::Exists(exists) = part {
             let test = |count: Expr| if exists.negated { count.eq(lit(0_i64)) } else { count.gt(lit(0_i64)) };
             if outer.is_empty() {
@@ -108,31 +114,37 @@ impl Rewriter {
             calls.push(first_value(only_column(&inner)?, Vec::new()).alias(&value));
             checked_value().call(vec![ident(rows), ident(value)])
         };
+
         let domain = self.domain(input, outer)?;
         let results = self.push_down(&domain, aggregate(inner, Vec::new(), calls)?)?;
-        *joined = left_join(std::mem::take(joined), results, (outer.to_vec(), domain.own))?;
+        *joined = left_join(std::mem::take(joined), results, (outer.to_vec(), domain.columns))?;
         Ok(result)
     }
 
     fn domain<'a>(&mut self, input: &LogicalPlan, outer: &'a [Column]) -> Result<Domain<'a>> {
-        let own: Vec<Column> = outer.iter().map(|_| Column::from_name(self.unique_name())).collect();
+        let names: Vec<Column> = outer.iter().map(|_| Column::from_name(self.unique_name())).collect();
         let distinct =
             aggregate(input.clone(), outer.iter().cloned().map(Expr::Column).collect(), Vec::new())?;
-        Ok(Domain { plan: project(distinct, renamed(outer, &own))?, outer, own })
+        Ok(Domain { plan: project(distinct, renamed(outer, &names))?, outer, columns: names })
     }
 
+    /// Replaces a join with a correlated LATERAL subquery by a join on the subquery's domain.
     pub(super) fn lateral_join(&mut self, join: &datafusion::logical_expr::Join) -> Result<LogicalPlan> {
         let outer = outer_columns(&join.right);
         let domain = self.domain(&join.left, &outer)?;
         let right = self.push_down(&domain, (*join.right).clone())?;
-        // As a key of this join, an equality in ON would match nulls.
+
+        // The join matches nulls in its keys. ON is hidden from the optimizer, so that an equality in it does not
+        // become such a key.
         let condition =
             join.filter.clone().filter(|condition| *condition != lit(true)).map(crate::corrections::opaque);
-        // So would one in WHERE, if this were an inner join.
+
+        // An equality in WHERE would become a key of an inner join too. So this is always a left join, and a marker
+        // column shows which rows matched.
         let marker = self.unique_name();
         let marked = [columns(right.schema()), vec![lit(true).alias(&marker)]].concat();
         let left = LogicalPlanBuilder::from((*join.left).clone());
-        let keys = (outer.clone(), domain.own);
+        let keys = (outer.clone(), domain.columns);
         let mut joined = left
             .join_detailed(
                 project(right, marked)?,
@@ -145,7 +157,9 @@ impl Rewriter {
         if join.join_type == JoinType::Inner {
             joined = filter(joined, crate::corrections::opaque(ident(marker)))?;
         }
-        // Its columns are hidden too: a condition that rejects their nulls would make the join an inner one again.
+
+        // The right side's columns are hidden too, because a condition that rejects their nulls would make the join an
+        // inner one again.
         let hidden = |column: Column| {
             crate::corrections::opaque(Expr::Column(column.clone()))
                 .alias_qualified(column.relation, column.name)
@@ -159,59 +173,71 @@ impl Rewriter {
         )
     }
 
-    /// Returns a plan without outer columns, which has the columns of `plan` and then those of the domain.
+    /// Joins the domain into a subquery. Returns a plan without outer columns, which has the columns of `plan` and
+    /// then those of the domain.
     fn push_down(&mut self, domain: &Domain<'_>, plan: LogicalPlan) -> Result<LogicalPlan> {
         if outer_columns(&plan).is_empty() {
             return LogicalPlanBuilder::from(plan).cross_join(domain.plan.clone())?.build();
         }
-        // Such an aggregate belongs to the outer query.
-        if matches!(&plan, LogicalPlan::Aggregate(own) if own.aggr_expr.iter().any(|call| call.contains_outer() && !call.any_column_refs()))
+
+        // An aggregate of only outer columns belongs to the outer query.
+        if let LogicalPlan::Aggregate(grouping) = &plan
+            && grouping.aggr_expr.iter().any(|call| call.contains_outer() && !call.any_column_refs())
         {
             return Err(Error::unsupported("an aggregate of only outer columns in a subquery").into());
         }
+
         let output = domain.after(columns(plan.schema()));
         let mut below = |input| self.push_down(domain, Arc::unwrap_or_clone(input));
         let pushed = match domain.substitute(plan)? {
-            LogicalPlan::Filter(own) => return filter(below(own.input)?, own.predicate),
-            LogicalPlan::Projection(own) => return project(below(own.input)?, domain.after(own.expr)),
-            LogicalPlan::Sort(own) if own.fetch.is_none() => return below(own.input),
+            LogicalPlan::Filter(selection) => return filter(below(selection.input)?, selection.predicate),
+            LogicalPlan::Projection(projection) => {
+                return project(below(projection.input)?, domain.after(projection.expr));
+            }
+            LogicalPlan::Sort(sort) if sort.fetch.is_none() => return below(sort.input),
             LogicalPlan::Distinct(Distinct::All(input)) => {
                 LogicalPlan::Distinct(Distinct::All(Arc::new(below(input)?)))
             }
-            LogicalPlan::SubqueryAlias(own) => {
+            LogicalPlan::SubqueryAlias(alias) => {
                 let qualified: Vec<_> =
-                    domain.own.iter().map(|column| column.with_relation(own.alias.clone())).collect();
-                let aliased = LogicalPlanBuilder::from(below(own.input)?).alias(own.alias)?.build()?;
-                return project(aliased, [columns(&own.schema), renamed(&qualified, &domain.own)].concat());
+                    domain.columns.iter().map(|column| column.with_relation(alias.alias.clone())).collect();
+                let aliased = LogicalPlanBuilder::from(below(alias.input)?).alias(alias.alias)?.build()?;
+                return project(
+                    aliased,
+                    [columns(&alias.schema), renamed(&qualified, &domain.columns)].concat(),
+                );
             }
-            LogicalPlan::Aggregate(own) if own.group_expr.is_empty() => {
-                return self.global_aggregate(domain, own);
+            LogicalPlan::Aggregate(grouping) if grouping.group_expr.is_empty() => {
+                return self.global_aggregate(domain, grouping);
             }
-            LogicalPlan::Aggregate(own) if !matches!(own.group_expr[0], Expr::GroupingSet(_)) => {
-                aggregate(below(own.input)?, domain.after(own.group_expr), own.aggr_expr)?
+            LogicalPlan::Aggregate(grouping) if !matches!(grouping.group_expr[0], Expr::GroupingSet(_)) => {
+                aggregate(below(grouping.input)?, domain.after(grouping.group_expr), grouping.aggr_expr)?
             }
-            LogicalPlan::Subquery(own) => return below(own.subquery),
-            LogicalPlan::Unnest(own) => LogicalPlanBuilder::from(below(own.input)?)
-                .unnest_columns_with_options(own.exec_columns, own.options)?
+            LogicalPlan::Subquery(nested) => return below(nested.subquery),
+            LogicalPlan::Unnest(unnest) => LogicalPlanBuilder::from(below(unnest.input)?)
+                .unnest_columns_with_options(unnest.exec_columns, unnest.options)?
                 .build()?,
-            LogicalPlan::Limit(own) => self.limit(domain, own)?,
-            LogicalPlan::Join(mut own)
-                if matches!(own.join_type, JoinType::Inner | JoinType::Left)
-                    && outer_columns(&own.right).is_empty() =>
+            LogicalPlan::Limit(limit) => self.limit(domain, limit)?,
+            LogicalPlan::Join(mut join)
+                if matches!(join.join_type, JoinType::Inner | JoinType::Left)
+                    && outer_columns(&join.right).is_empty() =>
             {
-                own.left = Arc::new(below(own.left)?);
-                LogicalPlan::Join(own).recompute_schema()?
+                join.left = Arc::new(below(join.left)?);
+                LogicalPlan::Join(join).recompute_schema()?
             }
-            LogicalPlan::Join(mut own)
-                if matches!(own.join_type, JoinType::Inner | JoinType::Right)
-                    && outer_columns(&own.left).is_empty() =>
+            LogicalPlan::Join(mut join)
+                if matches!(join.join_type, JoinType::Inner | JoinType::Right)
+                    && outer_columns(&join.left).is_empty() =>
             {
-                own.right = Arc::new(below(own.right)?);
-                LogicalPlan::Join(own).recompute_schema()?
+                join.right = Arc::new(below(join.right)?);
+                LogicalPlan::Join(join).recompute_schema()?
             }
-            LogicalPlan::Union(own) => {
-                let inputs =
-                    own.inputs.into_iter().map(|input| below(input).map(Arc::new)).collect::<Result<_>>()?;
+            LogicalPlan::Union(union) => {
+                let inputs = union
+                    .inputs
+                    .into_iter()
+                    .map(|input| below(input).map(Arc::new))
+                    .collect::<Result<_>>()?;
                 return datafusion::logical_expr::Union::try_new_with_loose_types(inputs)
                     .map(LogicalPlan::Union);
             }
@@ -224,8 +250,9 @@ impl Rewriter {
         project(pushed, output)
     }
 
-    /// An aggregate without GROUP BY also has a row for the values of the domain that match nothing.
-    fn global_aggregate(&mut self, domain: &Domain<'_>, own: Aggregate) -> Result<LogicalPlan> {
+    /// Pushes the domain into an aggregate without GROUP BY. Such an aggregate also has a row for each value of the
+    /// domain that matches nothing, in which a count is 0.
+    fn global_aggregate(&mut self, domain: &Domain<'_>, global: Aggregate) -> Result<LogicalPlan> {
         let result = |(call, column): (&Expr, Column)| match call.clone().unalias_nested().data {
             Expr::AggregateFunction(call)
                 if ["count", "regr_count", "approx_distinct"].contains(&call.func.name()) =>
@@ -234,37 +261,45 @@ impl Rewriter {
             }
             _ => Expr::Column(column),
         };
-        let output = domain.after(own.aggr_expr.iter().zip(own.schema.columns()).map(result).collect());
-        let input = self.push_down(domain, Arc::unwrap_or_clone(own.input))?;
-        let grouped = aggregate(input, domain.after(Vec::new()), own.aggr_expr)?;
-        let keys: Vec<Column> = domain.own.iter().map(|_| Column::from_name(self.unique_name())).collect();
-        let grouped = project(grouped, [columns(&own.schema), renamed(&domain.own, &keys)].concat())?;
-        project(left_join(domain.plan.clone(), grouped, (domain.own.clone(), keys))?, output)
+        let output = domain.after(global.aggr_expr.iter().zip(global.schema.columns()).map(result).collect());
+
+        let input = self.push_down(domain, Arc::unwrap_or_clone(global.input))?;
+        let grouped = aggregate(input, domain.after(Vec::new()), global.aggr_expr)?;
+
+        let keys: Vec<Column> =
+            domain.columns.iter().map(|_| Column::from_name(self.unique_name())).collect();
+        let grouped = project(grouped, [columns(&global.schema), renamed(&domain.columns, &keys)].concat())?;
+        project(left_join(domain.plan.clone(), grouped, (domain.columns.clone(), keys))?, output)
     }
 
-    fn limit(&mut self, domain: &Domain<'_>, own: Limit) -> Result<LogicalPlan> {
-        if let LogicalPlan::Projection(above) = &*own.input {
-            let limit = LogicalPlan::Limit(Limit { input: above.input.clone(), ..own.clone() });
-            return self.push_down(domain, project(limit, above.expr.clone())?);
+    /// Pushes the domain into a LIMIT, which becomes a condition on the row's number within each value of the domain.
+    fn limit(&mut self, domain: &Domain<'_>, limit: Limit) -> Result<LogicalPlan> {
+        // A projection moves above the limit, so that the sort below it is found.
+        if let LogicalPlan::Projection(above) = &*limit.input {
+            let lowered = LogicalPlan::Limit(Limit { input: above.input.clone(), ..limit.clone() });
+            return self.push_down(domain, project(lowered, above.expr.clone())?);
         }
-        let order = match domain.substitute((*own.input).clone())? {
+
+        let order = match domain.substitute((*limit.input).clone())? {
             LogicalPlan::Sort(sort) => sort.expr,
-            _ => vec![Expr::Column(domain.own[0].clone()).sort(true, false)],
+            _ => vec![Expr::Column(domain.columns[0].clone()).sort(true, false)],
         };
         let name = self.unique_name();
         let number =
             row_number().partition_by(domain.after(Vec::new())).order_by(order).build()?.alias(&name);
-        let input = self.push_down(domain, Arc::unwrap_or_clone(own.input))?;
+        let input = self.push_down(domain, Arc::unwrap_or_clone(limit.input))?;
+
         let or = |bound: Option<Box<Expr>>, default: i64| {
-            coalesce(bound.map(|own| *own).into_iter().chain([lit(default)]).collect())
+            coalesce(bound.map(|bound| *bound).into_iter().chain([lit(default)]).collect())
         };
         let position =
             datafusion::logical_expr::cast(ident(name), datafusion::arrow::datatypes::DataType::Int64);
-        // A view finds its limit only beside the bare number.
-        let position = if own.skip.is_some() { position - or(own.skip, 0) } else { position };
+        // A materialized view finds the limit only in a comparison with the bare row number, so nothing is subtracted
+        // without OFFSET.
+        let position = if limit.skip.is_some() { position - or(limit.skip, 0) } else { position };
         filter(
             LogicalPlanBuilder::from(input).window([number])?.build()?,
-            position.between(lit(1_i64), or(own.fetch, i64::MAX)),
+            position.between(lit(1_i64), or(limit.fetch, i64::MAX)),
         )
     }
 }
@@ -274,20 +309,25 @@ fn renamed(old: &[Column], new: &[Column]) -> Vec<Expr> {
 }
 
 impl Domain<'_> {
+    /// Returns the expressions, followed by the columns of the domain.
     fn after(&self, mut expressions: Vec<Expr>) -> Vec<Expr> {
-        expressions.extend(self.own.iter().cloned().map(Expr::Column));
+        expressions.extend(self.columns.iter().cloned().map(Expr::Column));
         expressions
     }
 
     /// Makes one operator and its subqueries use the domain's columns.
     fn substitute(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
-        replace(plan, &self.outer.iter().zip(&self.own).collect::<Vec<_>>(), false)
+        replace(plan, &self.outer.iter().zip(&self.columns).collect::<Vec<_>>(), false)
     }
 }
 
+/// Replaces the outer columns of one operator, as `pairs` says. In a nested subquery, the new column is again an outer
+/// column.
 fn replace(plan: LogicalPlan, pairs: &[(&Column, &Column)], is_nested: bool) -> Result<LogicalPlan> {
-    let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
+    let schema = merge_schema(&plan.inputs());
+    let names = NamePreserver::new(&plan);
     let unshadowed: Vec<_> = pairs.iter().copied().filter(|(old, _)| !schema.has_column(old)).collect();
+
     let part = |mut part: Expr| {
         match &mut part {
             Expr::OuterReferenceColumn(_, column)
@@ -312,6 +352,7 @@ fn replace(plan: LogicalPlan, pairs: &[(&Column, &Column)], is_nested: bool) -> 
         }
         Ok(Transformed::yes(part))
     };
+
     plan.map_expressions(|expression| {
         let name = names.save(&expression);
         Ok(expression.transform_up(part)?.update_data(|new| name.restore(new)))
