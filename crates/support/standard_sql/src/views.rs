@@ -13,6 +13,7 @@ mod functions;
 pub mod json;
 mod lateness;
 mod lowering;
+mod optimizer;
 mod plan;
 mod properties;
 mod references;
@@ -42,14 +43,6 @@ use crate::notes::Note;
 use crate::query::logical_plan;
 use crate::session::{self, Environment, Goal};
 use crate::syntax::{Statement, shown_name};
-
-/// The optimizer rules that do not run for a materialized view. The first two would double the state of an aggregate,
-/// and the last would hide the conditions that the lowering looks for.
-const SKIPPED_RULES: [&str; 3] = [
-    crate::distinct_counts::NAME,
-    "single_distinct_aggregation_to_group_by",
-    "common_sub_expression_eliminate",
-];
 
 fn refused(construct: impl std::fmt::Display) -> Error {
     Error::new("0A000", format!("a materialized view cannot maintain {construct}: use a plain view"))
@@ -131,9 +124,8 @@ pub fn plan(
 
     // A view runs every subquery as a join, so the optimizer must not leave scalar subqueries to be computed ahead.
     state.config_mut().options_mut().optimizer.enable_physical_uncorrelated_scalar_subquery = false;
-    let mut rules = crate::dependencies::optimizer_rules();
-    rules.retain(|rule| !SKIPPED_RULES.contains(&rule.name()));
-    let state = SessionStateBuilder::new_from_existing(state).with_optimizer_rules(rules).build();
+    let state =
+        SessionStateBuilder::new_from_existing(state).with_optimizer_rules(optimizer::rules()).build();
 
     // The checks and the markers for the clock come before the optimizer, which would replace `now()` by a constant.
     checks::check(&written)?;
