@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base::config::{Properties, properties};
 use base::sync::Mutex;
 use connect::rest::Levels;
-use http_server::{self, Method};
+use http_server::Method;
 use serde_json::{Value as Json, json};
 
 use crate::arguments::ServerArguments;
@@ -127,8 +127,8 @@ fn with_node(arguments: &[String]) -> Result<(), CommandError> {
 
 /// Creates or updates the connector of each file.
 fn submit(url: &str, files: &[String]) -> Result<(), CommandError> {
-    let client = http::client();
-    let failed = |error| CommandError::ConnectRequest(http::describe(error));
+    let client = http_server::client();
+    let failed = |error| CommandError::ConnectRequest(http_server::describe(error));
     let request = async |method, path: &str, body: String| {
         let response = client
             .request(method, format!("{url}/connectors{path}"))
@@ -153,7 +153,7 @@ fn submit(url: &str, files: &[String]) -> Result<(), CommandError> {
             let result = if existing.as_array().is_some_and(|names| names.contains(&json!(connector.name))) {
                 request(
                     Method::PUT,
-                    &format!("/{}/config", http::encode_segment(&connector.name)),
+                    &format!("/{}/config", http_server::encode_segment(&connector.name)),
                     json!(connector.config).to_string(),
                 )
                 .await

@@ -1,7 +1,7 @@
 //! A service that only responds to requests, and so has no stored work to resume.
 
 use axum::Router;
-use http_server::{self, Access};
+use http_server::Access;
 use service_runtime::supervisor::{Service, Step};
 
 use crate::error::ServiceError;
@@ -36,7 +36,7 @@ where
     fn start(&self, listener: tokio::net::TcpListener) -> Step<'_, Result<Step<'static, ()>, String>> {
         Box::pin(async {
             let router = (self.open)().await.map_err(|error| error.to_string())?;
-            let server = tokio::spawn(http::serve(listener, router, self.access.clone()));
+            let server = tokio::spawn(http_server::serve(listener, router, self.access.clone()));
             Ok(Box::pin(async move { server.abort() }) as Step<'static, ()>)
         })
     }

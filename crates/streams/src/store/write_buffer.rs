@@ -92,7 +92,7 @@ impl Changes {
         let position = match self.in_order.get_mut() {
             Some(index) => {
                 self.by_key = HashTable::new();
-                index.entry(SortedKey::from_slice(key)).or_insert(end)
+                index.entry(SortedKey::from(key)).or_insert(end)
             }
             None => {
                 let hash = self.hasher.hash_one(key) as u32;
@@ -151,7 +151,7 @@ impl Changes {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = Change<'_>> + use<'_> {
-        let with_key = |position| (SortedKey::from_slice(read(&self.entries, position).0), position);
+        let with_key = |position| (SortedKey::from(read(&self.entries, position).0), position);
         let index =
             (!self.is_empty()).then(|| self.in_order.get_or_init(|| self.sorted().map(with_key).collect()));
         let range = index.map(|index| index.range::<[u8], _>(bounds(from, to))).unwrap_or_default();

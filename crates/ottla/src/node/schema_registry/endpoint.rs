@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use http_server::{self, Client, Method, RequestBuilder, StatusCode, Url};
+use http_server::{Client, Method, RequestBuilder, StatusCode, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// It reads the system's CAs, so it is built at the first request.
-static DEFAULT_CLIENT: LazyLock<Client> = LazyLock::new(http::client);
+static DEFAULT_CLIENT: LazyLock<Client> = LazyLock::new(http_server::client);
 
 /// Why a registry gave no verdict. Except for a setting, the text continues "the schema registry at URL".
 #[derive(Debug, thiserror::Error)]
@@ -83,9 +83,10 @@ struct ErrorResponse {
 
 /// Sends a request, and parses the JSON of its response.
 pub(super) async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, Failure> {
-    let response = request.send().await.map_err(|error| Failure::Unreachable(http::describe(error)))?;
+    let response =
+        request.send().await.map_err(|error| Failure::Unreachable(http_server::describe(error)))?;
     let status = response.status();
-    let body = http::read_body(response, RESPONSE_BYTES_MAX).await.map_err(Failure::Unexpected)?;
+    let body = http_server::read_body(response, RESPONSE_BYTES_MAX).await.map_err(Failure::Unexpected)?;
     if status != StatusCode::OK {
         let ErrorResponse { error_code, message } = serde_json::from_slice(&body).unwrap_or_default();
         return Err(Failure::Refused { status, error_code, message });

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::config::Properties;
-use http_server::{self, Client};
+use http_server::Client;
 
 use super::endpoint::{Endpoint, Failure, Login};
 
@@ -72,15 +72,15 @@ impl RegistrySettings {
     }
 
     fn client(&self) -> Result<Option<Client>, Failure> {
-        let mut tls = http::Settings::new(self.properties.clone());
+        let mut tls = http_server::Settings::new(self.properties.clone());
         tls.retain(|name| name.starts_with("ssl."));
         let client = match self.get("proxy.host") {
             Some(host) => {
                 let port = self.get("proxy.port").unwrap_or_default();
-                http::proxied_client_for(&tls, &format!("{host}:{port}"), ("", ""))
+                http_server::proxied_client_for(&tls, &format!("{host}:{port}"), ("", ""))
             }
             None if tls.properties().is_empty() => return Ok(None),
-            None => http::client_for(&tls).map_err(|error| error.to_string()),
+            None => http_server::client_for(&tls).map_err(|error| error.to_string()),
         };
         client
             .map(Some)

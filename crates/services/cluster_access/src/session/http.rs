@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::config::Properties;
 use formats::RegistryClient;
-use http_server::{self, Method, Response};
+use http_server::{Method, Response};
 use serde_json::Value as Json;
 
 use super::{Credential, Service, Session, Target, USER_INFO};
@@ -18,7 +18,7 @@ const RESPONSE_MAX: usize = 64 << 20;
 /// The HTTP clients of a session. Each is created on first use.
 #[derive(Default)]
 pub(super) struct Clients {
-    http: [OnceLock<Result<http::Client>>; 3],
+    http: [OnceLock<Result<http_server::Client>>; 3],
     registry: OnceLock<Result<RegistryClient>>,
     waits_for_registry: AtomicBool,
 }
@@ -101,8 +101,8 @@ impl Session {
         let url = self.url(service)?.split(',').next().unwrap_or_default();
         let client = self.clients.http[service as usize].get_or_init(|| {
             match self.target.trust(service).collect::<Properties>() {
-                trust if trust.is_empty() => Ok(http::client()),
-                trust => http::client_for(&http::Settings::new(trust))
+                trust if trust.is_empty() => Ok(http_server::client()),
+                trust => http_server::client_for(&http_server::Settings::new(trust))
                     .map_err(|error| Error::invalid(error.to_string())),
             }
         });
@@ -120,7 +120,7 @@ impl Session {
         let response = tokio::time::timeout(HTTP_TIMEOUT, request.send())
             .await
             .map_err(|error| unavailable(error.to_string()))?;
-        response.map_err(|error| unavailable(http::describe(error)))
+        response.map_err(|error| unavailable(http_server::describe(error)))
     }
 
     /// Sends a request to a service and returns a successful response, whose body may be a stream.
@@ -146,7 +146,7 @@ impl Session {
             _ => ErrorKind::Unavailable,
         };
         let body: Json =
-            serde_json::from_slice(&http::read_body(response, RESPONSE_MAX).await.unwrap_or_default())
+            serde_json::from_slice(&http_server::read_body(response, RESPONSE_MAX).await.unwrap_or_default())
                 .unwrap_or_default();
         Err(Error::new(
             kind,
@@ -170,7 +170,7 @@ impl Session {
         let invalid = |why: String| {
             Error::new(ErrorKind::Unavailable, format!("{} sent an invalid response: {why}", service.title()))
         };
-        let body = http::read_body(self.send(service, method, path, body).await?, RESPONSE_MAX)
+        let body = http_server::read_body(self.send(service, method, path, body).await?, RESPONSE_MAX)
             .await
             .map_err(invalid)?;
         if body.is_empty() {

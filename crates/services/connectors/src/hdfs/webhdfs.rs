@@ -1,7 +1,7 @@
 //! Stores files in HDFS through WebHDFS.
 
 use connect::{Error, Result, async_trait};
-use http_server::{self, Client, Method, RequestBuilder, StatusCode, Url};
+use http_server::{Client, Method, RequestBuilder, StatusCode, Url};
 use serde_json::Value as Json;
 
 use super::{TIMEOUT, hidden_name};
@@ -65,7 +65,7 @@ fn parse(status: StatusCode, body: &[u8]) -> Result<Json> {
 
 impl WebHdfs {
     pub(super) fn new(url: &str, user: Option<String>) -> Result<Self> {
-        Ok(Self { client: http::client(), root: root(url)?, user })
+        Ok(Self { client: http_server::client(), root: root(url)?, user })
     }
 
     fn path(&self, name: &str) -> String {
@@ -76,7 +76,7 @@ impl WebHdfs {
         let mut url = self.root.clone();
         url.set_path(&format!(
             "{API}{}",
-            path.split('/').map(http::encode_segment).collect::<Vec<_>>().join("/")
+            path.split('/').map(http_server::encode_segment).collect::<Vec<_>>().join("/")
         ));
         url.query_pairs_mut()
             .extend_pairs(parameters)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::sync::Mutex;
 use connect::{Config, Error, Properties, Release, Result};
-use http_server::{self, Client, Method, RequestBuilder, StatusCode, encode_segment};
+use http_server::{Client, Method, RequestBuilder, StatusCode, encode_segment};
 use serde_json::{Value as Json, json};
 use tempfile::SpooledTempFile;
 use tokio::sync::OwnedMutexGuard;
@@ -167,7 +167,8 @@ fn success(response: Response) -> Result<Json> {
 }
 
 async fn exchange(request: RequestBuilder) -> Result<Response> {
-    let silent = |error| Error::retriable(http::describe(error)).within("the catalog does not respond");
+    let silent =
+        |error| Error::retriable(http_server::describe(error)).within("the catalog does not respond");
     let mut response = request.timeout(TIMEOUT).send().await.map_err(silent)?;
     let mut body = SpooledTempFile::new(usize::MAX);
     let mut length = 0;
@@ -223,7 +224,7 @@ impl Catalog {
         let path = format!("/config{}", query.unwrap_or_default());
         let allows_files = warehouse.is_some_and(|name| name.starts_with("file:") || name.starts_with('/'));
         let mut catalog = Self {
-            client: http::client(),
+            client: http_server::client(),
             token: settings.get("token").cloned(),
             signer: signer.map(Arc::new),
             config: config.clone(),

@@ -10,7 +10,7 @@ use connect::{
     SchemaRef, SourceRecord, SourceTask, SourceTaskContext, Struct, Tasks, Value, async_trait,
 };
 use formats::regex::Regex;
-use http_server::{self, Client, Url};
+use http_server::{Client, Url};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -237,9 +237,9 @@ impl SourceTask for ScrapeTask {
         let stores: Properties =
             config.originals().clone().into_iter().filter(|(name, _)| name.starts_with("ssl.")).collect();
         let client = if stores.is_empty() {
-            http::client()
+            http_server::client()
         } else {
-            http::client_with(crate::common::tls::with_stores(stores)?)
+            http_server::client_with(crate::common::tls::with_stores(stores)?)
         };
         (self.config, self.client) =
             (config.clone(), Some((client, whole(config.string("metrics.include")).map_err(Error::config)?)));
