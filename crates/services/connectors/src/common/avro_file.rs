@@ -66,7 +66,7 @@ pub(crate) fn write(metadata: &[(&str, &str)], codec: Codec, records: &[Bytes]) 
         put_bytes(&mut file, value.as_bytes());
     }
     put_long(&mut file, 0);
-    let marker = crate::common::random::random_bytes();
+    let marker = uuid::Uuid::new_v4().into_bytes();
     file.extend(marker);
     let (mut block, mut count) = (Vec::new(), 0);
     for (index, record) in records.iter().enumerate() {

@@ -97,7 +97,7 @@ fn decoded(text: &str) -> String {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('%') {
         bytes.extend_from_slice(before.as_bytes());
-        let byte = after.get(..2).and_then(super::hex::read_hex).and_then(|bytes| bytes.first().copied());
+        let byte = after.get(..2).and_then(|digits| hex::decode(digits).ok()?.first().copied());
         match byte {
             Some(byte) => {
                 bytes.push(byte);

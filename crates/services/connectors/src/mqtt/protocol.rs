@@ -178,7 +178,7 @@ impl Session {
         let id = match role {
             Role::Subscriber(id) | Role::Probe { client_id: id, .. } => id.to_owned(),
             // Brokers must accept ids of up to 23 letters and digits.
-            _ => format!("ottla{:016x}", u128::from_be_bytes(crate::common::random::random_bytes()) as u64),
+            _ => format!("ottla{:016x}", uuid::Uuid::new_v4().as_u64_pair().1),
         };
         let user = config.optional("mqtt.username").filter(|user| !user.is_empty());
         let password = user.and(config.optional("mqtt.password"));

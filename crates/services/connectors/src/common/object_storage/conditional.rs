@@ -13,7 +13,6 @@ use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 
 use super::{Store, allowed, failed, object_key, write};
-use crate::common::random::{random_bytes, uuid};
 
 /// Azure allows no hyphen in the name, and some proxies drop headers with an underscore.
 const METADATA: Attribute = Attribute::Metadata(Cow::Borrowed("ottlaorigin"));
@@ -106,7 +105,7 @@ impl Store {
         let upload = Upload::new(name, bytes);
         if let Self::Folder(folder) = self {
             let file = allowed(folder, name)?;
-            let part = allowed(folder, &format!("{name}.{}.part", uuid(&random_bytes())))?;
+            let part = allowed(folder, &format!("{name}.{}.part", uuid::Uuid::new_v4()))?;
             let written = write(&file, &part, &upload, |part, file| {
                 let linked = std::fs::hard_link(part, file);
                 linked.and(std::fs::remove_file(part))

@@ -86,10 +86,6 @@ fn failed(what: &str, path: &Path, error: &std::io::Error) -> Error {
     Error::fatal(format!("cannot {what} {}: {error}", path.display()))
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn checksum(bytes: &[u8]) -> u64 {
     let mut crc = flate2::Crc::new();
     crc.update(bytes);
@@ -203,7 +199,7 @@ impl Tail {
             return Ok(());
         }
         if window.len() < length
-            || !hex(&begin).starts_with(text(BEGIN))
+            || !hex::encode(&begin).starts_with(text(BEGIN))
             || integer(CRC).is_some_and(|crc| crc != checksum(&window))
         {
             return Ok(());
@@ -272,7 +268,7 @@ impl Tail {
         offset.insert(RECORD.to_owned(), self.record.into());
         offset.insert(
             BEGIN.to_owned(),
-            hex(&self.begin[..self.consumed().min(self.begin.len() as u64) as usize]).into(),
+            hex::encode(&self.begin[..self.consumed().min(self.begin.len() as u64) as usize]).into(),
         );
         offset.insert(
             CRC.to_owned(),
