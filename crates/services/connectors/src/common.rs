@@ -1,4 +1,4 @@
-//! Code that the connectors of several systems share. It imports none of them.
+//! Code that the connectors of several systems share. This module imports no connector.
 
 pub(crate) mod arrays;
 pub(crate) mod avro_file;

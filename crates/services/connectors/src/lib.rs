@@ -1,6 +1,11 @@
-//! The built-in connectors, in one folder per external system. No system imports another; shared code is in `common`.
+//! The built-in Kafka Connect connectors, in one module per external system. No such module imports another; the code
+//! that they share is in `common`. [`PLUGINS`] lists all connectors for the worker.
 //!
-//! To write a connector, read `files/stream_sink.rs`, the shortest, and then the `connect` crate.
+//! Read in this order:
+//! 1. `files/stream_sink.rs`, the shortest connector, and the `connect` crate, whose traits it implements.
+//! 2. `datagen`, a source that needs no external system.
+//! 3. The module of the system that interests you. Read `common/cdc.rs` before `postgres_cdc` and `mysql_cdc`,
+//!    and `common/object_sink_task.rs` before `cloud_storage` and `hdfs`.
 
 mod cloud_storage;
 mod common;
@@ -45,7 +50,7 @@ pub const PLUGINS: &[Plugin] = &[
     #[cfg(feature = "iceberg")]
     iceberg::SINK,
     jdbc::SINK,
-    // After the other, which keeps their common short name.
+    // Both JDBC sinks have the short name `JdbcSinkConnector`, which goes to the one that is listed first.
     jdbc::DEBEZIUM_SINK,
     jdbc::SOURCE,
     mirror::CHECKPOINT,

@@ -32,6 +32,8 @@ fn page() -> String {
             [plugin.class].iter().chain(plugin.aliases).map(|class| format!("`{class}`")).collect();
         let mut rows: Vec<_> = plugin.keys.iter().map(row).collect();
         page += &format!("\n## {name}\n\n{}\n", classes.join(", "));
+
+        // A connector that has all settings of an earlier one refers to it, and lists only the rest.
         if let Some((other, known)) =
             shown.iter().find(|(_, known)| known.iter().all(|row| rows.contains(row)))
         {
@@ -44,6 +46,7 @@ fn page() -> String {
         } else {
             shown.push((name, rows.clone()));
         }
+
         if !rows.is_empty() {
             page += &format!(
                 "\n| Setting | Type or values | Default | Meaning |\n|---|---|---|---|\n{}",

@@ -17,14 +17,14 @@ use arrow_schema::{ArrowError, DataType, Fields, SchemaRef, TimeUnit};
 use connect::data::{Decimal, Kind, Map};
 use connect::{Error, Result, Struct, Value};
 
-/// Each row is a struct with the fields of the schema.
+/// Builds a record batch. Each row must be a struct with the fields of the schema.
 pub(crate) fn batch(schema: &SchemaRef, rows: &[&Value]) -> Result<RecordBatch> {
     columns(schema.fields(), rows)
         .and_then(|columns| RecordBatch::try_new(schema.clone(), columns))
         .map_err(|error| Error::fatal(format!("{:.1000}", error.to_string())))
 }
 
-/// Iterates over the contents of one variant, with `None` for nulls.
+/// Iterates over what the values of one `Value` variant contain, with `None` for nulls.
 macro_rules! contents {
     ($values:expr, $variant:ident) => {
         $values.iter().map(|value| match value {
@@ -163,7 +163,7 @@ pub(crate) fn value(array: &ArrayRef, index: usize, column: &connect::SchemaRef)
     })
 }
 
-/// Gives integers a type with the same representation.
+/// Relabels an array of integers with a type that has the same representation, such as a timestamp.
 fn with_type(integers: impl Array, kind: &DataType) -> std::result::Result<ArrayRef, ArrowError> {
     integers.into_data().into_builder().data_type(kind.clone()).build().map(make_array)
 }

@@ -43,6 +43,7 @@ impl Codec {
     }
 }
 
+/// Appends Avro's encoding of a `long`: a zigzag varint.
 pub(crate) fn put_long(file: &mut Vec<u8>, number: i64) {
     let mut rest = (number << 1 ^ number >> 63) as u64;
     while rest >= 0x80 {
@@ -57,7 +58,7 @@ pub(crate) fn put_bytes(file: &mut Vec<u8>, bytes: &[u8]) {
     file.extend_from_slice(bytes);
 }
 
-/// `metadata` must have `avro.schema`.
+/// Returns a container file with these encoded records. `metadata` must have `avro.schema`.
 pub(crate) fn write(metadata: &[(&str, &str)], codec: Codec, records: &[Bytes]) -> Result<Vec<u8>> {
     let mut file = b"Obj\x01".to_vec();
     put_long(&mut file, metadata.len() as i64 + 1);
@@ -68,18 +69,18 @@ pub(crate) fn write(metadata: &[(&str, &str)], codec: Codec, records: &[Bytes]) 
     put_long(&mut file, 0);
     let marker = uuid::Uuid::new_v4().into_bytes();
     file.extend(marker);
+
+    // Each block has its number of records, its compressed bytes and the sync marker.
     let (mut block, mut count) = (Vec::new(), 0);
     for (index, record) in records.iter().enumerate() {
         block.extend_from_slice(record);
         count += 1;
         if block.len() >= BLOCK_BYTES || index + 1 == records.len() {
             put_long(&mut file, std::mem::take(&mut count));
-            put_bytes(
-                &mut file,
-                &codec
-                    .compress(std::mem::take(&mut block))
-                    .map_err(|error| Error::fatal(error.to_string()))?,
-            );
+            let compressed = codec
+                .compress(std::mem::take(&mut block))
+                .map_err(|error| Error::fatal(error.to_string()))?;
+            put_bytes(&mut file, &compressed);
             file.extend(marker);
         }
     }

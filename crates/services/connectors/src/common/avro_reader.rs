@@ -15,8 +15,9 @@ pub(crate) struct AvroReader {
     decoder: AvroDecoder,
     codec: Codec,
     marker: [u8; 16],
-    /// The unread part of the current block, and its number of records.
+    /// The unread part of the current block.
     block: Bytes,
+    /// The number of unread records in `block`.
     remaining: u64,
 }
 
@@ -29,6 +30,7 @@ fn array<const N: usize>(input: &mut dyn BufRead) -> Result<[u8; N]> {
     input.read_exact(&mut bytes).map(|()| bytes).map_err(truncated)
 }
 
+/// Reads Avro's encoding of a `long`: a zigzag varint.
 fn long(input: &mut dyn BufRead) -> Result<i64> {
     let mut bits = 0_u64;
     for shift in (0..64).step_by(7) {
@@ -59,15 +61,16 @@ fn bytes(input: &mut dyn BufRead) -> Result<Vec<u8>> {
 fn decompress(codec: Codec, block: Vec<u8>) -> Result<Vec<u8>> {
     let corrupt =
         |error: &dyn std::fmt::Display| Error::data(format!("cannot decompress an Avro block: {error}"));
-    let whole = |reader: &mut dyn Read| {
+    let read_all = |reader: &mut dyn Read| {
         let mut bytes = Vec::new();
         let length = reader.take(WHOLE_MAX + 1).read_to_end(&mut bytes).map_err(|error| corrupt(&error))?;
         if length as u64 > WHOLE_MAX { Err(too_large()) } else { Ok(bytes) }
     };
+
     match codec {
         Codec::Null => Ok(block),
-        Codec::Deflate => whole(&mut flate2::read::DeflateDecoder::new(&*block)),
-        Codec::Zstandard => whole(&mut zstd::Decoder::new(&*block).map_err(|error| corrupt(&error))?),
+        Codec::Deflate => read_all(&mut flate2::read::DeflateDecoder::new(&*block)),
+        Codec::Zstandard => read_all(&mut zstd::Decoder::new(&*block).map_err(|error| corrupt(&error))?),
         Codec::Snappy => {
             let (data, checksum) = block.split_last_chunk().ok_or_else(|| corrupt(&"it has no checksum"))?;
             if snap::raw::decompress_len(data).map_err(|error| corrupt(&error))? as u64 > WHOLE_MAX {
@@ -91,6 +94,9 @@ impl AvroReader {
             return Err(Error::data("the file is not an Avro container file"));
         }
         input.consume(4);
+
+        // The metadata is an Avro map: blocks of entries up to an empty block. A size in bytes follows a negative
+        // count.
         let mut metadata = HashMap::new();
         while let Some(count) = Some(long(&mut input)?).filter(|count| *count != 0) {
             if count < 0 {
@@ -100,6 +106,7 @@ impl AvroReader {
                 metadata.insert(bytes(&mut input)?, bytes(&mut input)?);
             }
         }
+
         let text = |name: &str| metadata.get(name.as_bytes()).map(|value| String::from_utf8_lossy(value));
         let codec = text("avro.codec").unwrap_or("null".into());
         if !Codec::NAMES.contains(&&*codec) {
@@ -108,6 +115,7 @@ impl AvroReader {
                 Codec::NAMES.join(", ")
             )));
         }
+
         Ok(Self {
             decoder: AvroDecoder::new(&text("avro.schema").unwrap_or_default())?,
             codec: Codec::named(&codec),
@@ -126,18 +134,21 @@ impl AvroReader {
             if self.input.fill_buf().map_err(truncated)?.is_empty() {
                 return Ok(None);
             }
+
             let (count, block) = (long(&mut self.input)?, bytes(&mut self.input)?);
             if array(&mut self.input)? != self.marker {
                 return Err(Error::data(
                     "the Avro file is corrupt: a block does not end with the sync marker",
                 ));
             }
+
             self.block = decompress(self.codec, block)?.into();
             // Records can be empty, so their number needs a limit of its own.
             let limit = self.block.len() as u64 + (1 << 20);
             self.remaining =
                 u64::try_from(count).ok().filter(|count| *count <= limit).ok_or_else(too_large)?;
         }
+
         self.remaining -= 1;
         self.decoder.decode(&mut self.block).map(Some)
     }

@@ -55,18 +55,22 @@ pub(crate) fn sign(
     let failed = |cause: &dyn std::fmt::Display| Error::fatal(format!("cannot sign a request: {cause}"));
     let (client, request) = request.build_split();
     let mut request = request.map_err(|error| failed(&describe(error)))?;
+
+    // The authorizer signs only `object_store`'s type of request, so a copy is signed, and its headers are taken over.
     let body = request.body().and_then(|body| body.as_bytes()).unwrap_or_default();
     let mut signed = HttpRequest::new(body.to_vec().into());
     *signed.uri_mut() = request.url().as_str().parse().map_err(|error| failed(&error))?;
-    (*signed.method_mut(), *signed.headers_mut()) = (request.method().clone(), request.headers().clone());
+    *signed.method_mut() = request.method().clone();
+    *signed.headers_mut() = request.headers().clone();
     AwsAuthorizer::new(credential, service, region)
         .try_authorize(&mut signed, None)
         .map_err(|error| failed(&error))?;
+
     *request.headers_mut() = signed.into_parts().0.headers;
     Ok(RequestBuilder::from_parts(client, request))
 }
 
-/// An IAM role. Empty parts are unset.
+/// An IAM role to assume. An empty string means that the setting is unset.
 pub(crate) struct Role<'a> {
     pub(crate) arn: &'a str,
     pub(crate) session: &'a str,
@@ -81,6 +85,7 @@ impl Role<'_> {
         if self.arn.is_empty() {
             return Ok(s3);
         }
+
         let mut signer = Signer::new(s3.clone(), "sts")?;
         let variables = ["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"].into_iter().flat_map(std::env::var);
         let endpoint =
@@ -89,16 +94,21 @@ impl Role<'_> {
                 Some(host) => format!("https://{host}"),
                 None => format!("https://sts.{}.amazonaws.com", signer.region),
             };
+        // The global endpoint expects a signature for `us-east-1`, whatever the bucket's region is.
         if endpoint.trim_end_matches('/') == "https://sts.amazonaws.com" {
             DEFAULT_REGION.clone_into(&mut signer.region);
         }
+
         let mut form = format!("Action=AssumeRole&Version=2011-06-15&DurationSeconds={}", self.seconds);
         let session = if self.session.is_empty() { "ottla" } else { self.session };
         for (name, value) in
             [("RoleArn", self.arn), ("RoleSessionName", session), ("ExternalId", self.external_id)]
         {
-            form.extend((!value.is_empty()).then(|| format!("&{name}={}", encode_segment(value))));
+            if !value.is_empty() {
+                form += &format!("&{name}={}", encode_segment(value));
+            }
         }
+
         let client = client
             .map_or_else(service_runtime::object_stores::http_client, Ok)
             .map_err(super::object_storage::unusable)?;
@@ -114,11 +124,13 @@ impl Role<'_> {
     }
 }
 
+/// Provides the credentials of a role, which it requests from STS and caches.
 #[derive(Debug)]
 struct AssumedRole {
     client: Client,
     signer: Signer,
     endpoint: String,
+    /// The body of the `AssumeRole` request.
     form: String,
     /// The age at which credentials are replaced.
     renewal: Duration,
@@ -131,6 +143,7 @@ impl AssumedRole {
             self.client.post(&self.endpoint).header("content-type", "application/x-www-form-urlencoded");
         let request = self.signer.sign(request.body(self.form.clone()).timeout(TIMEOUT)).await?;
         let (status, body) = super::http::fetch(request, RESPONSE_MAX).await?;
+
         let xml = String::from_utf8_lossy(&body);
         let text = |name: &str| {
             let text = xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim();
@@ -162,6 +175,7 @@ impl CredentialProvider for AssumedRole {
         {
             return Ok(credential.clone());
         }
+
         match self.request().await {
             Ok(credential) => Ok(cached.insert((SystemTime::now(), credential.into())).1.clone()),
             Err(error) if error.is_retriable() => {

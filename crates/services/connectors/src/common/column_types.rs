@@ -12,6 +12,7 @@ use super::sql_datetime::INFINITY_MS;
 pub(crate) const PRECISION_MAX: i32 = 38;
 /// What registry converters declare for a decimal without a precision.
 const PRECISION_UNKNOWN: i32 = 64;
+/// The most bits of a column that is taken for [`ColumnType::Bits`].
 const BITS_MAX: usize = 1 << 16;
 
 /// The resolution of a time or a timestamp.
@@ -60,7 +61,7 @@ pub(crate) enum ColumnType {
     ZonedTime,
     /// A clock time without a zone.
     Timestamp(Unit),
-    /// An instant. Connect's and Avro's are counts, and Debezium's is ISO 8601 text.
+    /// An instant. Connect and Avro encode it as a count, and Debezium as ISO 8601 text.
     ZonedTimestamp(Unit),
     /// An interval in microseconds.
     Duration,
@@ -73,7 +74,8 @@ impl ColumnType {
         Self::of_debezium(schema).unwrap_or_else(|| Self::of_connect(schema))
     }
 
-    /// Replaces a decimal of more than 38 digits, which Iceberg lacks and DuckDB misreads in Parquet.
+    /// Adapts a type for a data lake. A decimal of more than 38 digits becomes text, because Iceberg lacks it and
+    /// DuckDB misreads it in Parquet. The precision that only stands for "unknown" is dropped instead.
     pub(crate) fn in_lake(self) -> Self {
         match self {
             Self::Decimal { precision: Some(PRECISION_UNKNOWN), scale: scale @ ..=18 } => {
@@ -83,7 +85,7 @@ impl ColumnType {
         }
     }
 
-    /// As [`Self::in_lake`], but it trusts the declared precision.
+    /// Like [`Self::in_lake`], but takes every declared precision at face value.
     pub(crate) fn with_long_decimal_as_text(self) -> Self {
         match self {
             // A larger scale stands for an unconstrained number.
@@ -94,7 +96,8 @@ impl ColumnType {
         }
     }
 
-    /// Takes Debezium's types for the numbers and strings that encode them.
+    /// Returns the type by Connect's own types only. Debezium's types count as the numbers and strings that encode
+    /// them.
     pub(crate) fn of_connect(schema: &Schema) -> Self {
         match (schema.logical(), &schema.kind) {
             (Some(Logical::Decimal(scale)), _) => {
@@ -128,8 +131,8 @@ impl ColumnType {
         })
     }
 
-    /// Includes those of [`Self::of_registry`]. A name counts only with its encoding, because a transform can change the one and keep
-    /// the other.
+    /// Recognizes Debezium's semantic types, and those of [`Self::of_registry`]. A type's name counts only together
+    /// with its usual encoding, because a transform can change the encoding and keep the name.
     pub(crate) fn of_debezium(schema: &Schema) -> Option<Self> {
         let Some(name) = schema.name.as_deref()?.strip_prefix("io.debezium.") else {
             return Self::of_registry(schema);
@@ -166,12 +169,13 @@ pub(crate) fn variable_scale_decimal(number: &Value) -> Option<Decimal> {
     }
 }
 
-/// Parquet has no infinity, so Debezium's counts for it become DuckDB's.
+/// Converts Debezium's count for an infinite timestamp to DuckDB's, because Parquet has no infinity. Returns `None`
+/// for a finite timestamp.
 pub(crate) fn infinite_timestamp(count: i64) -> Option<i64> {
     (count.saturating_abs() >= INFINITY_MS).then_some(count.signum() * i64::MAX)
 }
 
-/// Warns of text such as `007` for an integer column. Its source may have changed the type.
+/// Warns of text such as `007` for an integer column. The source of the text may have changed the column's type.
 pub(crate) fn warn_of_leading_zeros(value: &Value, column: impl std::fmt::Display, warnings: &Warnings) {
     if let Value::String(text) = value
         && matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..])

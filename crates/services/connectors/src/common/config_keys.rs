@@ -8,7 +8,7 @@ pub(crate) const TASK_COUNT: ConfigKey = key("task.count", Type::Int, "Set by th
     .default("1")
     .validator(Validator::AtLeast(1));
 
-/// For connectors whose defaults differ from the original's.
+/// The setting of connectors whose defaults differ from those of Confluent's connector.
 pub(crate) const DEFAULTS: ConfigKey = key("ottla.defaults", Type::String, "Whose defaults apply where they differ. A connector that is created with Confluent's license settings gets confluent, except on a standalone worker.")
     .default("ottla")
     .validator(Validator::OneOf(&["ottla", "confluent"]));
@@ -23,12 +23,15 @@ pub(crate) const fn key(name: &'static str, kind: Type, doc: &'static str) -> Co
 
 /// Joins tables. `N` is the sum of their lengths.
 pub(crate) const fn concat<const N: usize>(tables: &[&[ConfigKey]]) -> [ConfigKey; N] {
-    let (mut all, mut filled, mut table) = ([tables[0][0]; N], 0, 0);
+    let mut all = [tables[0][0]; N];
+    let mut filled = 0;
+    let mut table = 0;
     while table < tables.len() {
         let mut index = 0;
         while index < tables[table].len() {
             all[filled] = tables[table][index];
-            (filled, index) = (filled + 1, index + 1);
+            filled += 1;
+            index += 1;
         }
         table += 1;
     }

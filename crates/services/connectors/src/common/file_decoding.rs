@@ -8,7 +8,7 @@ use base::text::{InvalidText, LineCounter};
 use connect::{Error, Result};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
-/// The size of each read. The first one is the sample in which a separator or a header is looked for.
+/// The size of each read. The first chunk is the sample in which a separator or a header is looked for.
 const CHUNK: u64 = 1 << 20;
 /// The limit for one row or line.
 pub(crate) const ROW_MAX: usize = 16 << 20;
@@ -26,7 +26,9 @@ pub(crate) fn read_failed(error: io::Error) -> Error {
     }
 }
 
+/// The decompressed content of a file.
 pub(crate) struct Input {
+    /// The first chunk, which callers inspect to recognize the format.
     pub(crate) start: Vec<u8>,
     rest: Box<dyn Read + Send>,
 }
@@ -37,7 +39,7 @@ impl Input {
         Self::of(File::open(path).map_err(read_failed)?, path)
     }
 
-    /// The extension of `name` selects the compression.
+    /// Reads the first chunk of a file. The extension of `name` selects the compression.
     pub(crate) fn of(file: File, name: &Path) -> Result<Self> {
         let mut rest: Box<dyn Read + Send> = match name.extension().and_then(|extension| extension.to_str()) {
             Some("gz" | "GZ") => Box::new(flate2::read::MultiGzDecoder::new(file)),
@@ -46,6 +48,7 @@ impl Input {
             }
             _ => Box::new(file),
         };
+
         let mut start = Vec::new();
         (&mut rest).take(CHUNK).read_to_end(&mut start).map_err(read_failed)?;
         Ok(Self { start, rest })
@@ -75,6 +78,7 @@ impl Input {
             hint: hint.into(),
             lines: LineCounter::default(),
         };
+
         if text.fill_buf().map_err(read_failed)?.contains(&0) {
             return Err(Error::data(format!(
                 "the file is not text, or is UTF-16 without a byte order mark; save it as UTF-8{}",
@@ -85,13 +89,14 @@ impl Input {
     }
 }
 
+/// The content of a file, decoded to UTF-8 one chunk at a time.
 pub(crate) struct Text {
     bytes: Box<dyn Read + Send>,
-    /// `None` at the end.
+    /// The decoder, or `None` once the input has ended.
     decoder: Option<Decoder>,
     buffer: String,
     consumed: usize,
-    /// Ends the message about a wrong encoding.
+    /// The advice at the end of the message about a wrong encoding.
     hint: Box<str>,
     /// Counts the lines that are decoded, for the message about a wrong encoding.
     lines: LineCounter,
@@ -111,7 +116,7 @@ impl Text {
         Ok(self.peek()?.inspect(|_| self.consumed += 1))
     }
 
-    /// Consumes the next byte if it is this one.
+    /// Consumes the next byte if it equals `byte`, and returns whether it did.
     pub(crate) fn skip(&mut self, byte: u8) -> Result<bool> {
         let is_next = self.peek()? == Some(byte);
         self.consumed += usize::from(is_next);
@@ -129,6 +134,8 @@ impl Text {
             if line.len() > ROW_MAX {
                 return Err(Error::data(format!("a line is longer than {} MiB", ROW_MAX >> 20)));
             }
+
+            // The operator `|` does not short-circuit, so both bytes of CRLF are consumed.
             if self.skip(b'\r')? | self.skip(b'\n')? {
                 return Ok(Some(String::from_utf8_lossy(&line).into_owned()));
             }

@@ -20,7 +20,7 @@ pub(crate) fn client(tls: ClientConfig, proxy: &str, login: (&str, &str)) -> Res
     }
 }
 
-/// Joins the settings `host` and `port` of a prefix. The result is empty without a host.
+/// Joins the settings `host` and `port` that have this prefix. The result is empty without a host.
 pub(crate) fn proxy_address(config: &Config, prefix: &str) -> String {
     match config.string(&format!("{prefix}host")) {
         "" => String::new(),
@@ -36,7 +36,8 @@ pub(crate) fn fetch(request: RequestBuilder, limit: usize) -> Fetch {
     })
 }
 
-/// Like [`fetch`] for a request without a body. It follows redirects only within the server, which has the credentials anyway.
+/// Like [`fetch`], for a request without a body, but follows redirects. Only redirects within the same server are
+/// followed, so the credentials reach no other.
 pub(crate) fn fetch_redirected(request: RequestBuilder, limit: usize) -> Fetch {
     const REDIRECTS_MAX: usize = 5;
     let failed = |error| Error::retriable(describe(error));
@@ -62,7 +63,7 @@ pub(crate) fn fetch_redirected(request: RequestBuilder, limit: usize) -> Fetch {
     })
 }
 
-/// The HTTP sink's one server.
+/// A client for the single server that an HTTP sink sends to.
 pub(crate) struct Http {
     target: Url,
     client: Client,
@@ -71,14 +72,14 @@ pub(crate) struct Http {
 
 /// A response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: StatusCode,
-    /// From `Retry-After`.
+    /// The delay that the header `Retry-After` asks for.
     pub(crate) wait: Option<Duration>,
     pub(crate) text: String,
 }
 
-/// The body is only used in messages and reports.
+/// The limit for a response's body, which is only used in messages and reports.
 const BODY_MAX: usize = 512 * 1024;
 
 impl Http {
@@ -90,7 +91,8 @@ impl Http {
         Ok(Self { target, client, timeout })
     }
 
-    /// Returns the address for messages. It lacks the login, the query, and those parts of the path that may be a token.
+    /// Returns the address for use in messages. The result lacks the login, the query, and each path segment that is
+    /// long enough to be a token.
     pub(crate) fn public_address(&self) -> String {
         const WORD_BYTES_MAX: usize = 15;
         let shown = |segment| if str::len(segment) > WORD_BYTES_MAX { "…" } else { segment };
@@ -100,15 +102,10 @@ impl Http {
 
     /// Changes the path and query of later requests. The server must stay the same.
     pub(crate) fn retarget(&mut self, address: &str) -> Result<()> {
-        // A key of dots would be resolved to another path.
-        let has_dots = address
-            .split('?')
-            .next()
-            .unwrap_or_default()
-            .to_lowercase()
-            .replace("%2e", ".")
-            .split('/')
-            .any(|segment| [".", ".."].contains(&segment));
+        // A record key of `.` or `..` would be resolved to another path.
+        let path = address.split('?').next().unwrap_or_default().to_lowercase().replace("%2e", ".");
+        let has_dots = path.split('/').any(|segment| [".", ".."].contains(&segment));
+
         let target =
             Url::parse(address).ok().filter(|target| !has_dots && target.origin() == self.target.origin());
         self.target = target.ok_or_else(|| {
@@ -117,7 +114,7 @@ impl Http {
         Ok(())
     }
 
-    pub(crate) async fn send(&self, method: &Method, headers: &HeaderMap, body: Bytes) -> Result<Answer> {
+    pub(crate) async fn send(&self, method: &Method, headers: &HeaderMap, body: Bytes) -> Result<Response> {
         let request = self
             .client
             .request(method.clone(), self.target.clone())
@@ -132,9 +129,10 @@ impl Http {
                 describe(error)
             ))
         })?;
+
         let seconds =
             response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
-        Ok(Answer {
+        Ok(Response {
             status: response.status(),
             wait: seconds.map(Duration::from_secs),
             text: read_body(response, BODY_MAX)

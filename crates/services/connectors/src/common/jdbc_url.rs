@@ -6,7 +6,7 @@ use std::time::Duration;
 /// A parsed JDBC URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Address {
-    /// `postgresql`, `mysql`, `mariadb`, `sqlite`.
+    /// The driver: `postgresql`, `mysql`, `mariadb` or `sqlite`.
     pub(crate) kind: String,
     /// Hosts with optional ports. Empty for SQLite.
     pub(crate) hosts: Vec<(String, Option<u16>)>,
@@ -48,11 +48,13 @@ impl std::str::FromStr for Address {
         // A load-balancing mode may follow the driver name: `jdbc:mysql:loadbalance://`.
         let (kind, rest) = rest.split_once(':').ok_or_else(|| example.to_owned())?;
         let (place, parameters) = rest.split_once('?').unwrap_or((rest, ""));
+
         let mut address = Self { kind: kind.to_ascii_lowercase(), ..Self::default() };
         for pair in parameters.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            address.parameters.insert(decoded(name).to_ascii_lowercase(), decoded(value));
+            address.parameters.insert(percent_decode(name).to_ascii_lowercase(), percent_decode(value));
         }
+
         match address.kind.as_str() {
             "sqlite" => address.database = place.strip_prefix("file:").unwrap_or(place).to_owned(),
             "postgresql" | "mysql" | "mariadb" => {
@@ -62,7 +64,7 @@ impl std::str::FromStr for Address {
                 } else {
                     ("", place)
                 };
-                address.database = decoded(database);
+                address.database = percent_decode(database);
                 for host in hosts.split(',').filter(|host| !host.is_empty()) {
                     address.hosts.push(read_host(host)?);
                 }
@@ -92,7 +94,7 @@ fn read_host(text: &str) -> Result<(String, Option<u16>), String> {
 }
 
 /// Decodes percent-encoding.
-fn decoded(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('%') {

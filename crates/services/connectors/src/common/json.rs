@@ -38,7 +38,7 @@ pub(crate) fn text(value: &Value) -> String {
         .map_or_else(|| value.to_string(), |bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// An array of objects with `key` and `value`.
+/// Formats headers as a JSON array of objects with `key` and `value`.
 pub(crate) fn headers(headers: &Headers) -> String {
     let headers = headers.iter().map(|header| {
         Value::map([("key", header.key.as_str().into()), ("value", header.value.value.clone())])
@@ -75,7 +75,7 @@ fn invalid(error: serde_json::Error) -> Error {
 }
 
 impl JsonValues {
-    /// With `splits_array`, a file that is one array gives its elements.
+    /// Reads the values of a file. With `splits_array`, a file that is one array gives the array's elements.
     pub(crate) fn new(text: Text, splits_array: bool) -> Result<Self> {
         if !splits_array || !text.sample().trim_start().starts_with('[') {
             return Ok(Self::Sequence(Box::new(Deserializer::from_reader(text).into_iter())));

@@ -1,10 +1,12 @@
-//! The store of an object sink, with the checks that keep new objects consistent with those that it has.
+//! The store of an object sink, with the checks that keep new objects consistent with the existing ones.
 //!
 //! Invariant: an object that is known to be from another log is not replaced. A recreated topic, or one in a new cluster, starts at
 //! offset 0 again and gives its objects the same names.
 //!
-//! A sink that may not read labels takes an existing object with offset 0 for its own only if it has stored that object before. It remembers
-//! this in empty markers below `_origins/`. Its only test for a marker is a conditional write, which also creates it, so each is tested once:
+//! Each object has a label that names its log. A sink that is not permitted to read labels treats an existing object
+//! with offset 0 as its own only if it has stored that object before. The sink remembers this in empty markers below
+//! `_origins/`. It can test a marker only by a conditional write, which also creates the marker, so each marker is
+//! tested once:
 //!
 //! ```text
 //! CLUSTER+TOPIC_ID+PARTITION+N       attempt N to store offset 0 has taken place; the next one takes the first free number
@@ -20,12 +22,13 @@ use connect::{Config, Error, Release, Result, SchemaAndValue, SinkTaskContext, T
 use super::object_storage::{Creation, Existing, Store, Upload};
 use super::parquet_file::{self, ColumnCodec, TopicSchemas};
 
-/// Where the records of an object come from. Its label is `CLUSTER/TOPIC_ID,PARTITION,LAST_OFFSET,OFFSETS,CONNECTOR`.
+/// Where the records of an object come from. An origin is stored as the label
+/// `CLUSTER/TOPIC_ID,PARTITION,LAST_OFFSET,OFFSETS,CONNECTOR`.
 pub(crate) struct Origin {
     pub(crate) topic: TopicIdentity,
     partition: i32,
     pub(crate) last_offset: i64,
-    /// The CRC-32 of all its offsets.
+    /// The CRC-32 of the offsets of all records in the object.
     offsets: u32,
     /// The CRC-32 of the connector's name.
     connector: u32,
@@ -81,7 +84,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Limits the markers of a sink that is refused and restarted for ever.
+/// The most attempts that get a marker. This limits the markers of a sink that is refused and restarted for ever.
 const ATTEMPTS_MAX: u32 = 100;
 
 /// What became of the conditional write of the object with offset 0.
@@ -96,6 +99,7 @@ pub(crate) struct Destination {
     pub(crate) warnings: Warnings,
     pub(crate) release: Release,
     context: SinkTaskContext,
+    /// The CRC-32 of the connector's name.
     connector: u32,
     has_conditional_writes: bool,
     marker_directory: String,
@@ -103,7 +107,7 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// `directory` contains all objects of the sink.
+    /// Wraps a store. `directory` contains all objects of the sink.
     pub(crate) fn new(store: Store, directory: &str, context: SinkTaskContext, config: &Config) -> Self {
         let mut connector = flate2::Crc::new();
         connector.update(config.originals().get("name").map_or("", String::as_str).as_bytes());
@@ -119,7 +123,7 @@ impl Destination {
         }
     }
 
-    /// Returns `None` for a task that runs without a worker.
+    /// Returns the origin of an object with these offsets, or `None` for a task that runs without a worker.
     pub(crate) fn origin(&self, partition: &TopicPartition, offsets: &[i64]) -> Option<Origin> {
         let topic = self.context.topic_identity(&partition.topic)?;
         Some(Origin {
@@ -131,7 +135,7 @@ impl Destination {
         })
     }
 
-    /// Fails with a data error if a row would fail its Parquet file.
+    /// Fails with a data error if this row would make the encoding of its Parquet file fail.
     pub(crate) async fn check_row(&mut self, topic: &Arc<str>, row: &SchemaAndValue) -> Result<()> {
         match &row.schema {
             Some(schema) => parquet_file::check(schema, &row.value, self.release, &self.warnings),
@@ -149,13 +153,16 @@ impl Destination {
         if let Some(schema) = rows.first().and_then(|row| row.schema.as_ref()) {
             return parquet_file::write(schema, rows, codec, self.release);
         }
+
         let schema = self.schemas.for_file(&self.store, topic, rows).await?;
-        // Another file may have chosen a type since a row was checked. After the task's restart, that record fails alone.
+        // Another file may have chosen a column's type since a row was checked. The error is fatal, so that the task
+        // restarts, and then only that record fails.
         parquet_file::write(&schema, rows, codec, self.release)
             .map_err(|error| Error::fatal(error.to_string()))
     }
 
-    /// Stores an object and its companions in order, after checking all their names. Without an origin, they replace any objects.
+    /// Stores an object and its companions in order, after checking all their names. Without an origin, the uploads
+    /// replace any existing objects unchecked.
     pub(crate) async fn put(
         &mut self,
         uploads: Vec<Upload>,
@@ -168,7 +175,8 @@ impl Destination {
             }
             return Ok(());
         };
-        // Looking first also protects the objects of a store that ignores conditions.
+
+        // Looking for existing objects first also protects them in a store that ignores conditional writes.
         let mut checked = Vec::new();
         let mut is_unreadable = false;
         for upload in uploads {
@@ -180,6 +188,7 @@ impl Destination {
             }
             checked.push((Upload { label: Some(origin.to_string()), ..upload }, is_new));
         }
+
         // A sink of 1.0 has written objects without a marker.
         let mut needs_marker = is_unreadable && offsets.first() == Some(&0) && self.release >= Release::V1_1;
         for (upload, is_new) in checked {
@@ -201,13 +210,14 @@ impl Destination {
             }
             self.store.upload(&upload).await?;
         }
+
         if needs_marker && self.has_conditional_writes {
             self.mark_attempt(origin, FirstObject::Created).await?;
         }
         Ok(())
     }
 
-    /// Returns whether the object with offset 0 is taken for the sink's own.
+    /// Creates the marker of this attempt, and returns whether the object with offset 0 counts as the sink's own.
     async fn mark_attempt(&self, origin: &Origin, object: FirstObject) -> Result<bool> {
         for attempt in 0..ATTEMPTS_MAX {
             match self.create_marker(origin, &attempt.to_string()).await? {
@@ -216,6 +226,7 @@ impl Destination {
                 Creation::Unsupported => return Ok(true),
                 Creation::Created => {}
             }
+
             let is_own = match (object, attempt.checked_sub(1)) {
                 (FirstObject::Created, _) => true,
                 (FirstObject::Found, None) => false,
@@ -241,6 +252,7 @@ impl Destination {
         }
     }
 
+    /// Fails unless an existing object may be replaced by one from this origin.
     async fn check_replaceable(&self, upload: &Upload, existing: Existing, origin: &Origin) -> Result<()> {
         let name = &upload.name;
         match existing {
@@ -265,7 +277,7 @@ impl Destination {
                 );
                 Ok(())
             }
-            // Its own objects from before the upgrade have no label.
+            // The objects that a connector of 1.0 wrote before the upgrade have no label.
             Existing::Unlabelled if self.release < Release::V1_1 => Ok(()),
             Existing::Unlabelled => {
                 let earlier = self.store.find(name).await?.unwrap_or_default();

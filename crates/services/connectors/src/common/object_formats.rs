@@ -21,7 +21,7 @@ pub(crate) const SEPARATOR: ConfigKey = crate::common::config_keys::key(
 )
 .null();
 
-/// The setting is read as it was given, because it may be white space.
+/// Returns the separator of values. The setting is read untrimmed, because it may be white space.
 pub(crate) fn separator(config: &Config) -> Vec<u8> {
     let given = config.originals().get(SEPARATOR.name).map_or("\n", String::as_str);
     given.replace("\\n", "\n").replace("\\r", "\r").replace("\\t", "\t").into_bytes()
@@ -76,7 +76,8 @@ impl Format {
         })
     }
 
-    /// Encodes a record as far as is possible alone, so that a bad one does not fail its whole object. `avro` caches the last encoder.
+    /// Encodes a record as far as is possible without the other records, so that a bad record does not fail its whole
+    /// object. `avro` caches the last encoder.
     pub(crate) fn prepare(self, data: &SchemaAndValue, avro: &mut Option<Arc<AvroEncoder>>) -> Result<Entry> {
         Ok(match (self, &data.value) {
             (Self::Json | Self::JsonGzip, value) => Entry::Line(crate::common::json::text(value).into()),
@@ -115,6 +116,7 @@ impl Format {
     }
 }
 
+/// One record, as [`Format::prepare`] has encoded it.
 pub(crate) enum Entry {
     Line(Bytes),
     Avro(Bytes, Arc<AvroEncoder>),
@@ -122,7 +124,8 @@ pub(crate) enum Entry {
     Row(SchemaAndValue),
 }
 
-/// The format decides which of the lists is used.
+/// The records of an object that is not stored yet. The format decides whether `lines`, `records` or `rows` holds
+/// them.
 #[derive(Default)]
 pub(crate) struct Body {
     lines: Vec<u8>,
@@ -130,6 +133,7 @@ pub(crate) struct Body {
     encoder: Option<Arc<AvroEncoder>>,
     rows: Vec<SchemaAndValue>,
     count: usize,
+    /// The memory that `records` and `rows` take.
     bytes: usize,
 }
 
@@ -167,7 +171,8 @@ impl Body {
                 self.lines.extend_from_slice(separator);
             }
             Entry::Avro(record, encoder) => {
-                (self.bytes, self.encoder) = (self.bytes + record.len(), Some(encoder));
+                self.bytes += record.len();
+                self.encoder = Some(encoder);
                 self.records.push(Some(record));
             }
             Entry::AvroNull => self.records.push(None),
@@ -215,6 +220,7 @@ pub(crate) fn nullable_avro(
     records: &[Option<Bytes>],
 ) -> Result<Vec<u8>> {
     let schema = format!(r#"["null",{}]"#, encoder.map_or(r#""string""#, AvroEncoder::definition));
+    // Each record begins with the index of its branch of the union, in zigzag encoding.
     let with_branch = |record: &Option<Bytes>| {
         record.as_deref().map_or_else(|| vec![0], |bytes| [&[2], bytes].concat()).into()
     };

@@ -70,7 +70,7 @@ const S3: &[ConfigKey] = &[
         .default("26214400"),
 ];
 
-/// The settings of all sinks but that for HDFS.
+/// The settings that all object sinks have, except the HDFS sink.
 pub(crate) const OBJECTS: &[ConfigKey] = &[
     key("store.kafka.keys", Type::Boolean, "Whether each object has a companion with its records' keys.")
         .default("false"),
@@ -106,7 +106,7 @@ pub(crate) const OBJECTS: &[ConfigKey] = &[
     .null(),
 ];
 
-/// Each store has its own name for this setting.
+/// Defines the setting for compression, for which each store has its own name.
 pub(crate) const fn compression(name: &'static str) -> ConfigKey {
     key(name, Type::String, "none or gzip, for JSON and bytes.")
         .default("none")
@@ -148,7 +148,7 @@ pub(crate) const FILES: &[ConfigKey] = &[
 /// The store-specific parts of an object connector.
 #[derive(Clone, Copy)]
 pub(crate) struct Backend {
-    /// The settings of its connector. Those of [`KEYS`] that are not among them keep their defaults.
+    /// The settings of the store's connector. The settings in [`KEYS`] that are not among them keep their defaults.
     pub(crate) keys: &'static [ConfigKey],
     pub(crate) validate: fn(&mut Validation),
     pub(crate) open: fn(&Config) -> Result<Store>,
@@ -161,13 +161,14 @@ impl Backend {
         Self { keys, validate: |_| {}, open, is_hdfs: false }
     }
 
+    /// Returns only the settings that this store's connector defines.
     pub(crate) fn own_settings(&self, all: &Properties) -> Properties {
         let mut own = all.clone();
         own.retain(|name, _| self.keys.iter().any(|key| key.name == name));
         own
     }
 
-    /// Returns its name for a setting that begins with the store's name.
+    /// Returns this store's name for a setting, such as `gcs.compression.type` for `.compression.type`.
     pub(crate) fn key_ending(&self, suffix: &str) -> Option<&'static str> {
         self.keys.iter().map(|key| key.name).find(|name| name.ends_with(suffix))
     }
@@ -179,6 +180,7 @@ pub(crate) struct ObjectSink(pub(crate) Backend);
 impl Connector for ObjectSink {
     async fn validate(&self, validation: &mut Validation) {
         (self.0.validate)(validation);
+
         let is = |name: &str, word: &str| {
             validation.value(name).is_some_and(|value| value.eq_ignore_ascii_case(word))
         };
@@ -192,6 +194,7 @@ impl Connector for ObjectSink {
                 "Storing tombstones needs store.kafka.keys=true, and JsonFormat or AvroFormat",
             );
         }
+
         if let Some(error) =
             Config::parse(&[FILES], validation.properties()).ok().and_then(|config| Layout::of(&config).err())
         {
@@ -225,16 +228,18 @@ pub(crate) struct ObjectBuffer {
     /// The extension that `hdfs.file.names` does not choose, which earlier files may have.
     other_extension: &'static str,
     flush_size: usize,
-    /// `rotate.interval.ms`, in record time. `schedule` is in wall-clock time.
+    /// The value of `rotate.interval.ms`, which is measured in record time.
     interval: Option<i64>,
+    /// The value of `rotate.schedule.interval.ms`, which is measured in wall-clock time.
     schedule: Option<Duration>,
     ignore_nulls: bool,
     writes_nulls: bool,
+    /// Whether records of an older schema version are converted to the schema of an open object.
     projects: bool,
     has_base64_decimals: bool,
     companions: keys_and_headers::Formats,
     separator: Vec<u8>,
-    /// Whether a value can contain the separator.
+    /// Whether values are checked for the separator, which only raw values can contain.
     checks_separator: bool,
     /// The tags that all objects have, if tagging is enabled.
     tags: Option<TagSet>,
@@ -256,17 +261,20 @@ struct Object {
     topic: std::sync::Arc<str>,
     companions: Companions,
     folder: String,
-    /// The offset of its first record. `begin` is that record's timestamp.
+    /// The offset of the object's first record.
     first: i64,
+    /// The timestamp of the object's first record.
     begin: i64,
-    /// The offset of its last record.
+    /// The offset of the object's last record.
     last: i64,
     offsets: Vec<i64>,
+    /// When the object was opened.
     since: Instant,
     schema: Option<SchemaRef>,
     body: Body,
 }
 
+/// A record that has been encoded, but not yet appended to an object.
 pub(crate) struct Prepared {
     entry: Entry,
     key: Option<Entry>,
@@ -311,6 +319,18 @@ impl ObjectBuffer {
     }
 }
 
+/// Returns the tags that all objects get, or `None` if tagging is disabled.
+fn shared_tags(config: &Config) -> Result<Option<TagSet>> {
+    let mut tags = TagSet::default();
+    for pair in config.list("s3.object.tagging.key.value.pairs") {
+        let (name, value) = pair.split_once(':').ok_or_else(|| {
+            Error::config(format!("s3.object.tagging.key.value.pairs: {pair} is not key:value"))
+        })?;
+        tags.push(name, value);
+    }
+    Ok(config.boolean("s3.object.tagging").then_some(tags))
+}
+
 /// Returns whether `schema.compatibility` gives older records the newer schema.
 fn is_backward_compatible(config: &Config, warnings: &Warnings) -> bool {
     match config.string("schema.compatibility").to_ascii_uppercase().trim_end_matches("_TRANSITIVE") {
@@ -335,6 +355,8 @@ impl Buffer for ObjectBuffer {
         let warnings = config.warnings().clone();
         let names_last_offset =
             backend.is_hdfs && config.string("hdfs.file.names").eq_ignore_ascii_case("offset-range");
+
+        // The rest reads the settings under the names of the S3 sink, whichever store this is.
         let mut own = backend.own_settings(config.originals());
         if let Some(name) = backend.key_ending(".compression.type") {
             own.insert("s3.compression.type".to_owned(), config.string(name).to_owned());
@@ -343,6 +365,7 @@ impl Buffer for ObjectBuffer {
         let config = &Config::parse(&[KEYS], &own)?;
         let layout = Layout::of(config)?;
         let format = Format::of(config)?;
+
         let hdfs_extension = match format {
             Format::Raw if config.string("format.class").ends_with("StringFormat") => ".txt",
             Format::Parquet(_) => ".parquet",
@@ -354,21 +377,16 @@ impl Buffer for ObjectBuffer {
             _ if names_last_offset => hdfs_extension.to_owned(),
             _ => format.extension().to_owned(),
         };
+
         let schedule_ms =
             u64::try_from(config.int("rotate.schedule.interval.ms")).ok().filter(|interval| *interval > 0);
         let is_raw = matches!(format, Format::Raw | Format::RawGzip);
         let separator = if is_raw { object_formats::separator(config) } else { b"\n".into() };
-        let mut tags = TagSet::default();
-        for pair in config.list("s3.object.tagging.key.value.pairs") {
-            let (name, value) = pair.split_once(':').ok_or_else(|| {
-                Error::config(format!("s3.object.tagging.key.value.pairs: {pair} is not key:value"))
-            })?;
-            tags.push(name, value);
-        }
-        let tags = config.boolean("s3.object.tagging").then_some(tags);
+        let tags = shared_tags(config)?;
         if tags.is_some() && matches!(store, Store::Folder(_)) {
             return Err(Error::config("s3.object.tagging: the files of a local directory have no tags"));
         }
+
         let buffer = Self {
             is_hdfs: backend.is_hdfs,
             names_last_offset,
@@ -405,7 +423,8 @@ impl Buffer for ObjectBuffer {
         self.layout.directory()
     }
 
-    /// A full object is one that a failed `put` has left.
+    /// Returns the partitions with an object that is too old or full. An object is only left full by a `put` that
+    /// failed.
     fn due(&self) -> Vec<TopicPartition> {
         let is_due = |object: &Object| {
             object.body.len() >= self.flush_size
@@ -434,6 +453,7 @@ impl Buffer for ObjectBuffer {
                 "the record has no value: behavior.on.null.values=ignore skips such records",
             ));
         }
+
         let projected = if self.projects {
             self.open_objects(&record.origin)
                 .iter()
@@ -442,6 +462,7 @@ impl Buffer for ObjectBuffer {
             None
         };
         let data = projected.as_ref().unwrap_or(data);
+
         let entry = if self.has_base64_decimals {
             Entry::Line(super::json::with_base64_decimals(data)?)
         } else {
@@ -450,6 +471,7 @@ impl Buffer for ObjectBuffer {
         if let Entry::Line(value) = &entry {
             self.check_separator(value)?;
         }
+
         let key = self.companions.key(&record.record)?;
         let (folder, time) = match self.layout.folder(record, self.release) {
             Err(_) if is_tombstone => ("tombstone".to_owned(), record.record.timestamp.unwrap_or(0)),
@@ -494,6 +516,7 @@ impl Buffer for ObjectBuffer {
                 partition.objects.len() - 1
             }
         };
+
         let object = &mut partition.objects[index];
         object.body.add(entry, &self.separator);
         object.last = record.offset;
@@ -503,6 +526,7 @@ impl Buffer for ObjectBuffer {
             object.schema.clone_from(&data.schema);
         }
         object.companions.add(&self.companions, key, record);
+
         partition.next = record.offset + 1;
         let is_full = object.body.len() >= self.flush_size;
         Ok(is_full.then(|| record.origin.clone()))
@@ -523,6 +547,7 @@ impl Buffer for ObjectBuffer {
             let mut values = Upload::new(&path, encoded.map_err(|error| error.within(&path))?);
             values.tags = self.tags.clone().map(|shared| object.tags(shared)).unwrap_or_default();
             let origin = destination.origin(&name, &object.offsets);
+
             if self.is_hdfs {
                 let names = Names { prefix: &prefix, extensions: &[&self.extension, self.other_extension] };
                 let offsets = object.first..=object.last;
@@ -532,14 +557,18 @@ impl Buffer for ObjectBuffer {
                     .await?;
                 continue;
             }
+
             let mut uploads = Vec::new();
             let mut extensions = vec![self.extension.as_str()];
             for (extension, bytes) in object.companions.encode(&self.companions)? {
                 uploads.push(Upload::new(format!("{prefix}{offsets}{extension}"), bytes));
                 extensions.push(extension);
             }
+            // The values come last, so a source that finds them also finds their companions.
             uploads.push(values);
             destination.put(uploads, &object.offsets, origin.as_ref()).await?;
+
+            // Earlier objects are deleted only after their records are stored again.
             let Some(origin) = origin else { continue };
             let names = Names { prefix: &prefix, extensions: &extensions };
             let start = self.layout.name_before(&prefix, object.first);

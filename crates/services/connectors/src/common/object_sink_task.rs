@@ -1,4 +1,4 @@
-//! The task of every sink that writes objects. Its [`Buffer`] names and formats them, and says when they end.
+//! The task of every sink that writes objects. A [`Buffer`] names and formats the objects, and decides when they end.
 //!
 //! ```text
 //! put:  store what is due ─► for each record: prepare ─► store what it ends ─► append ─► store what it fills
@@ -19,7 +19,7 @@ use super::object_storage::Store;
 pub(crate) trait Buffer: Send + Sized {
     /// Identifies objects that are stored together, before a commit is requested.
     type Batch: Send;
-    /// A record in the output format, with its place.
+    /// A record in the output format, together with what determines its object.
     type Prepared: AsRef<Entry> + Send;
 
     /// Reads the connector's settings, and opens its store.
@@ -37,7 +37,7 @@ pub(crate) trait Buffer: Send + Sized {
     /// Returns whether a record is to be written. An error fails the task.
     fn admit(&mut self, record: &SinkRecord) -> Result<bool>;
 
-    /// Encodes a record, and finds its place. An error rejects only this record.
+    /// Encodes a record, and finds the object that it belongs in. An error rejects only this record.
     fn prepare(&mut self, record: &SinkRecord) -> Result<Self::Prepared>;
 
     /// Returns the batch that must be stored before this record is appended.
@@ -51,7 +51,7 @@ pub(crate) trait Buffer: Send + Sized {
     /// Called after a rejected record was reported.
     fn skip(&mut self, _record: &SinkRecord) {}
 
-    /// Uploads the objects of a batch, and forgets them. It can be called again after an error.
+    /// Uploads the objects of a batch, and forgets them. The call can be repeated after an error.
     async fn store(&mut self, destination: &mut Destination, batch: Self::Batch) -> Result<()>;
 
     /// Stores the objects that do not stay open across a commit.
@@ -116,10 +116,11 @@ impl<B: Buffer> SinkTask for Task<B> {
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         let running = self.running()?;
-        // This comes first, because the records are delivered again if it fails.
+        // Due objects are stored before any record is taken, because the records are delivered again if storing fails.
         for batch in running.buffer.due() {
             running.store(batch).await?;
         }
+
         for record in records {
             if running.buffer.admit(record)? {
                 running.add(record).await?;
@@ -149,7 +150,8 @@ impl<B: Buffer> SinkTask for Task<B> {
         Ok(offsets)
     }
 
-    /// The next owner of a partition writes its open objects again, and this task must not overwrite those.
+    /// Discards the open objects. The next owner of a partition writes them again, and this task must not overwrite
+    /// the new owner's objects.
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         self.running()?.buffer.discard(partitions);
         Ok(())
@@ -162,15 +164,19 @@ impl<B: Buffer> Running<B> {
             Ok(prepared) => prepared,
             Err(error) => return self.reject(record, error).await,
         };
+
         if let Some(ended) = self.buffer.ended_by(record, &prepared) {
             self.store(ended).await?;
         }
+
+        // The row is checked after the ended objects are stored, because those may have fixed the types of columns.
         if let Entry::Row(row) = prepared.as_ref() {
             match self.destination.check_row(&record.record.topic, row).await {
                 Err(error) if error.kind() == ErrorKind::Data => return self.reject(record, error).await,
                 checked => checked?,
             }
         }
+
         match self.buffer.append(record, prepared) {
             Ok(None) => Ok(()),
             Ok(Some(full)) => self.store(full).await,

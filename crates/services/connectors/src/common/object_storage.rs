@@ -62,7 +62,7 @@ pub(crate) fn retries() -> RetryConfig {
     RetryConfig { retry_timeout: RETRY_TIME, ..RetryConfig::default() }
 }
 
-/// The settings that only some connectors have. Empty ones are unset.
+/// The settings that only some connectors have. An empty string means that a setting is unset.
 #[derive(Default)]
 pub(crate) struct Extras<'a> {
     /// The algorithm of server-side encryption.
@@ -71,16 +71,17 @@ pub(crate) struct Extras<'a> {
     pub(crate) key: &'a str,
     /// The canned ACL of new objects.
     pub(crate) acl: &'a str,
-    /// Replaces the role that [`KEYS`] name.
+    /// A role to assume instead of the one in the settings of [`KEYS`].
     pub(crate) role: Option<Role<'a>>,
 }
 
+/// An object that a listing has found.
 #[derive(Clone)]
 pub(crate) struct Listed {
     pub(crate) name: String,
-    /// Changes whenever the content does.
+    /// A version that changes whenever the content does.
     pub(crate) version: String,
-    /// Whether it is an empty object in a bucket, as consoles create one for each directory.
+    /// Whether this is an empty object in a bucket. Web consoles create such an object for each directory.
     pub(crate) may_be_directory: bool,
 }
 
@@ -154,7 +155,7 @@ impl Store {
         }
     }
 
-    /// Lists the directory in which a name is, even if a sink has yet to create the store's root.
+    /// Lists the directory that contains `name`. The result is empty if a sink has yet to create the store's root.
     pub(crate) async fn siblings(&self, name: &str) -> Result<Vec<Listed>> {
         match self {
             Self::Folder(root) if !root.exists() => Ok(Vec::new()),
@@ -162,12 +163,13 @@ impl Store {
         }
     }
 
-    /// Returns the names that begin with `prefix` and sort after `start`. A bucket lists no others.
+    /// Returns the names that begin with `prefix` and sort after `start`. A bucket is asked only for that range.
     pub(crate) async fn names_after(&self, prefix: &str, start: &str) -> Result<Vec<String>> {
         let (Self::Objects(store) | Self::Azure(store)) = self else {
             let names = self.siblings(prefix).await?.into_iter().map(|file| file.name);
             return Ok(names.filter(|name| name.starts_with(prefix) && name.as_str() > start).collect());
         };
+
         let mut objects =
             store.list_with_offset(Some(&object_key(directory_of(prefix))?), &object_key(start)?);
         let mut names = Vec::new();
@@ -235,6 +237,7 @@ impl Store {
                     Ok(_) | Err(object_store::Error::NotFound { .. }) => return Ok(None),
                     Err(error) => return Err(remote(error)),
                 };
+
                 let encoding = object.attributes.get(&object_store::Attribute::ContentEncoding);
                 let encoding = encoding.map_or("", AsRef::as_ref).to_owned();
                 let mut chunks = object.into_stream();
@@ -329,7 +332,8 @@ fn allowed(folder: &Path, name: &str) -> Result<PathBuf> {
     path_policy::check(&path).map(|()| path)
 }
 
-/// Stores differ in whether they quote an ETag in listings.
+/// Returns an object's ETag, or else its size and time. Quotes are removed, because stores differ in whether listings
+/// have them.
 fn object_version(object: &ObjectMeta) -> String {
     let tag = object.e_tag.as_deref().map(|tag| tag.trim_matches('"').to_owned());
     tag.unwrap_or_else(|| format!("{}-{}", object.size, object.last_modified.timestamp()))
@@ -339,7 +343,8 @@ fn file_version(metadata: &Metadata) -> String {
     format!("{}-{}.{}", metadata.len(), metadata.mtime(), metadata.mtime_nsec())
 }
 
-/// A file that is still being written, or that vanishes meanwhile, is left out.
+/// Adds the files below a directory to `all`. A file that is still being written, or that vanishes meanwhile, is left
+/// out.
 fn list_files(root: &Path, directory: &str, all: &mut Vec<Listed>) -> std::io::Result<()> {
     let entries = match std::fs::read_dir(root.join(directory)) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && root.is_dir() => return Ok(()),
@@ -369,7 +374,7 @@ pub(crate) fn check_bucket(validation: &mut Validation) {
 }
 
 /// Writes a file atomically and durably, so that a partial file is never visible, even after a power failure.
-/// `publish` gives the complete part the file's name.
+/// `publish` gives the complete temporary file `part` its final name.
 fn write(
     file: &Path,
     part: &Path,
@@ -380,12 +385,14 @@ fn write(
     std::fs::create_dir_all(folder)?;
     check_spelling(folder, part)?;
     check_spelling(folder, file)?;
+
     let mut open = File::create(part)?;
     open.write_all(&upload.bytes)?;
     if let Some(label) = &upload.label {
         conditional::set_label(&open, label)?;
     }
     open.sync_all()?;
+
     publish(part, file)?;
     File::open(folder)?.sync_all()
 }
@@ -393,9 +400,10 @@ fn write(
 /// Fails if a file system that ignores case would replace another object with this one.
 fn check_spelling(folder: &Path, file: &Path) -> std::io::Result<()> {
     let name = file.file_name().unwrap_or_default();
-    // Elsewhere the last two do not both exist, which saves the listing.
+    // On a file system that respects case, the upper-case and lower-case names hardly ever both exist, which saves the
+    // listing.
     let spellings = [name.to_owned(), name.to_ascii_uppercase(), name.to_ascii_lowercase()];
-    if spellings.iter().all(|one| folder.join(one).exists())
+    if spellings.iter().all(|spelling| folder.join(spelling).exists())
         && !std::fs::read_dir(folder)?.flatten().any(|entry| entry.file_name() == name)
     {
         return Err(std::io::Error::other(
@@ -407,8 +415,10 @@ fn check_spelling(folder: &Path, file: &Path) -> std::io::Result<()> {
 
 /// Opens the store that the configuration names.
 pub(crate) fn open(config: &Config, Extras { algorithm, key, acl, role }: Extras<'_>) -> Result<Store> {
-    // This is S3's default, but a bucket whose ACLs are disabled may refuse the header.
+    // The ACL `private` is S3's default. It is not sent, because a bucket whose ACLs are disabled may refuse the
+    // header.
     let acl = Some(acl).filter(|acl| !matches!(*acl, "" | "private"));
+
     let address = config.string("store.url");
     if let Some(folder) = Store::local(address) {
         if !algorithm.is_empty() {
@@ -421,6 +431,7 @@ pub(crate) fn open(config: &Config, Extras { algorithm, key, acl, role }: Extras
         }
         return Ok(folder);
     }
+
     let bucket = config.string("s3.bucket.name");
     if bucket.is_empty() {
         return Err(Error::config("s3.bucket.name is not set"));
@@ -436,11 +447,13 @@ pub(crate) fn open(config: &Config, Extras { algorithm, key, acl, role }: Extras
         options.client =
             Some(super::http::client(super::tls::with_stores(Properties::new())?, proxy, login)?);
     }
+
     let [arn, session, external_id] = ["arn", "session.name", "external.id"]
         .map(|name| config.string(&format!("s3.credentials.provider.sts.role.{name}")));
     let role = role.unwrap_or(Role { arn, session, external_id, endpoint: "", seconds: 3600 });
     let builder = options.clone().builder().map_err(unusable)?.with_region(config.string("s3.region"));
     let mut builder = role.assume(builder, options.client)?;
+
     if !key.is_empty() {
         if algorithm != "aws:kms" {
             return Err(Error::config("s3.sse.kms.key.id needs s3.ssea.name=aws:kms"));
@@ -450,18 +463,26 @@ pub(crate) fn open(config: &Config, Extras { algorithm, key, acl, role }: Extras
         builder = builder
             .with_config("aws_server_side_encryption".parse().expect("object_store has this key"), algorithm);
     }
+
     if let Some(acl) = acl {
-        let headers =
-            HeaderMap::from_iter([(HeaderName::from_static("x-amz-acl"), acl.parse().map_err(unusable)?)]);
-        let mut options = ClientOptions::new().with_default_headers(headers);
-        for name in [ClientConfigKey::AllowHttp, ClientConfigKey::Timeout] {
-            if let Some(value) = builder.get_config_value(&AmazonS3ConfigKey::Client(name)) {
-                options = options.with_config(name, value);
-            }
-        }
-        builder = builder.with_client_options(options);
+        builder = with_canned_acl(builder, acl)?;
     }
     Store::s3(builder)
+}
+
+/// Sends a canned ACL with every request.
+fn with_canned_acl(builder: AmazonS3Builder, acl: &str) -> Result<AmazonS3Builder> {
+    let headers =
+        HeaderMap::from_iter([(HeaderName::from_static("x-amz-acl"), acl.parse().map_err(unusable)?)]);
+    let mut options = ClientOptions::new().with_default_headers(headers);
+
+    // The new client options replace the builder's, so the options that it may have are carried over.
+    for name in [ClientConfigKey::AllowHttp, ClientConfigKey::Timeout] {
+        if let Some(value) = builder.get_config_value(&AmazonS3ConfigKey::Client(name)) {
+            options = options.with_config(name, value);
+        }
+    }
+    Ok(builder.with_client_options(options))
 }
 
 pub(crate) fn unusable(error: impl std::fmt::Display) -> Error {

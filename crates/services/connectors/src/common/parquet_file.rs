@@ -62,7 +62,7 @@ fn failed(error: ParquetError) -> Error {
 /// Returns properties with which the statistics of a file are right.
 ///
 /// Before version 60, `parquet` marks a page as all null if it has as many nulls as rows, as the list `[1, null]` does. Readers
-/// would skip it, so repeated columns get no page index.
+/// would skip that page, so repeated columns get no page index.
 pub(crate) fn writer_properties(schema: &arrow_schema::Schema) -> Result<WriterPropertiesBuilder> {
     let mut properties = WriterProperties::builder();
     for column in ArrowSchemaConverter::new().convert(schema).map_err(failed)?.columns() {
@@ -83,7 +83,8 @@ pub(crate) fn check_is_row(row: &SchemaAndValue) -> Result<()> {
     }
 }
 
-/// Fails unless [`write`] can write a row with this schema. Warns if the row changes the types of its file's times.
+/// Fails unless [`write`] can write a row with this schema. Warns if the row forces its file to store times of day as
+/// numbers.
 pub(crate) fn check(schema: &SchemaRef, row: &Value, release: Release, warnings: &Warnings) -> Result<()> {
     const OUTCOME: &str = "its file has times of day as numbers, unlike the other files";
     let columns = Columns::of(release).widest();
@@ -127,6 +128,7 @@ fn write_columns(
     let arrow = Arc::new(arrow_schema::Schema::new(columns.fields(schema)));
     let derived = ArrowSchemaConverter::new().schema_root("schema").convert(&arrow).map_err(failed)?;
     let leaves = columns.leaves(schema);
+
     let mut properties = writer_properties(&arrow)?.set_compression(codec.compression());
     for (column, leaf) in derived.columns().iter().zip(&leaves) {
         // `parquet` would truncate these bounds within a character.
@@ -135,11 +137,13 @@ fn write_columns(
                 properties.set_column_statistics_enabled(column.path().clone(), EnabledStatistics::None);
         }
     }
+
     let root = annotated(&derived.root_schema_ptr(), &mut leaves.iter())?;
     let options = ArrowWriterOptions::new()
         .with_properties(properties.build())
         .with_parquet_schema(SchemaDescriptor::new(root))
         .with_skip_arrow_metadata(true);
+
     let mut writer = ArrowWriter::try_new_with_options(Vec::new(), arrow.clone(), options).map_err(failed)?;
     for rows in rows.chunks(BATCH_ROWS) {
         let rows = rows.iter().map(|row| columns.row(&row.value, schema)).collect::<Result<Vec<_>>>()?;
@@ -148,7 +152,7 @@ fn write_columns(
     writer.into_inner().map_err(failed)
 }
 
-/// Sets the annotations that Arrow's types do not give. It takes one of `leaves` for each primitive column.
+/// Sets the annotations that Arrow's types do not give. Each primitive column consumes one item of `leaves`.
 fn annotated(column: &TypePtr, leaves: &mut std::slice::Iter<'_, ColumnType>) -> Result<TypePtr> {
     let info = column.get_basic_info();
     if column.is_group() {
@@ -156,11 +160,13 @@ fn annotated(column: &TypePtr, leaves: &mut std::slice::Iter<'_, ColumnType>) ->
             column.get_fields().iter().map(|field| annotated(field, leaves)).collect::<Result<_>>()?;
         return Ok(Arc::new(Type::GroupType { basic_info: info.clone(), fields }));
     }
+
     let plain = Type::primitive_type_builder(info.name(), column.get_physical_type())
         .with_repetition(info.repetition());
     let builder = match leaves.next() {
         Some(ColumnType::Json) => plain.with_logical_type(Some(LogicalType::Json)),
-        // As in the files of all releases. With the logical type too, DuckDB reads Connect's times as types with a zone.
+        // These columns get only the converted type. With the logical type too, DuckDB reads Connect's times as types
+        // with a zone.
         Some(ColumnType::Time(Unit::Millis) | ColumnType::ZonedTimestamp(Unit::Millis)) => {
             plain.with_converted_type(info.converted_type())
         }

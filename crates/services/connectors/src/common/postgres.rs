@@ -22,12 +22,14 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
     if let Some(password) = login.password.as_deref().or_else(|| parameter("password")) {
         config.password(password);
     }
+
     let search_path =
         parameter("currentschema").map(|schema| format!("-c search_path={}", schema.replace(' ', "")));
     let options: Vec<_> = parameter("options").into_iter().chain(search_path.as_deref()).collect();
     if !options.is_empty() {
         config.options(options.join(" "));
     }
+
     config.target_session_attrs(match parameter("targetservertype") {
         Some("primary" | "master") => TargetSessionAttrs::ReadWrite,
         Some("secondary" | "slave") => TargetSessionAttrs::ReadOnly,
@@ -37,11 +39,12 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
             TargetSessionAttrs::Any
         }
     });
-    let asked = parameter("sslmode").unwrap_or(match parameter("ssl") {
+
+    let mode_name = parameter("sslmode").unwrap_or(match parameter("ssl") {
         Some("" | "true") => "verify-full",
         _ => "prefer",
     });
-    let mode = match asked {
+    let mode = match mode_name {
         "disable" => SslMode::Disable,
         "allow" | "prefer" => SslMode::Prefer,
         "require" | "verify-ca" | "verify-full" => SslMode::Require,
@@ -52,6 +55,7 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
         }
     };
     config.ssl_mode(mode);
+
     let hosts = address.hosts.iter().map(|(host, port)| format!("{host}:{}", port.unwrap_or(5432)));
     let what = format!("connect to PostgreSQL at {}", hosts.collect::<Vec<_>>().join(","));
     if mode == SslMode::Disable {
@@ -60,7 +64,7 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
         tokio::spawn(connection);
         return Ok(client);
     }
-    let tls = MakeRustlsConnect::new(tls::postgres(asked, &address.parameters)?);
+    let tls = MakeRustlsConnect::new(tls::postgres(mode_name, &address.parameters)?);
     let (client, connection) = config.connect(tls).await.map_err(|error| failed(&what, &error))?;
     tokio::spawn(connection);
     Ok(client)
@@ -68,21 +72,24 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
 
 /// Converts a server or driver error, and classifies it by its SQLSTATE.
 pub(crate) fn failed(what: &str, error: &tokio_postgres::Error) -> Error {
-    let Some(said) = error.as_db_error() else {
+    let Some(server_error) = error.as_db_error() else {
         let why = std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string);
         return Error::retriable(format!("cannot {what}: {why}"));
     };
-    let mut text = format!("cannot {what}: {} (SQL state {})", said.message(), said.code().code());
-    for more in [said.detail(), said.hint()].into_iter().flatten() {
+    let mut text =
+        format!("cannot {what}: {} (SQL state {})", server_error.message(), server_error.code().code());
+    for more in [server_error.detail(), server_error.hint()].into_iter().flatten() {
         text.push_str(&format!(". {more}"));
     }
-    match said.code() {
+
+    match server_error.code() {
         &SqlState::LOCK_NOT_AVAILABLE | &SqlState::OBJECT_IN_USE | &SqlState::QUERY_CANCELED => {
             Error::retriable(text)
         }
         code => match code.code().get(..2) {
             // Connection failures, transaction rollbacks, insufficient resources, server shutdown or startup.
             Some("08" | "40" | "53" | "57") => Error::retriable(text),
+            // Cardinality violations, data exceptions, constraint violations, exceeded limits.
             Some("21" | "22" | "23" | "54") => Error::data(text),
             _ => Error::fatal(text),
         },
@@ -97,23 +104,30 @@ pub(crate) fn numeric_limits(modifier: i32) -> Option<(u32, i32)> {
     Some((both >> 16, scale))
 }
 
-/// `{1,NULL,"a \"b\""}`. Returns `None` for more than one dimension, which the column's schema cannot hold.
+/// Splits an array literal such as `{1,NULL,"a \"b\""}`. Returns `None` for more than one dimension, which the
+/// column's schema cannot hold.
 pub(crate) fn split_array(text: &str) -> Option<Vec<Option<String>>> {
     // A lower bound other than 1 is written as a prefix: `[0:1]={…}`.
     let text = if text.starts_with('[') { text.split_once('=')?.1 } else { text };
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.chars().peekable();
     let mut elements = Vec::new();
-    let (mut element, mut quoted, mut open) = (String::new(), false, false);
+    let mut element = String::new();
+    let mut quoted = false;
+    let mut in_quotes = false;
     if rest.peek().is_none() {
         return Some(elements);
     }
+
     loop {
         let next = rest.next();
         match next {
             Some('\\') => element.push(rest.next()?),
-            Some('"') => (open, quoted) = (!open, true),
-            Some('{' | '}') if !open => return None,
-            Some(',') | None if !open => {
+            Some('"') => {
+                in_quotes = !in_quotes;
+                quoted = true;
+            }
+            Some('{' | '}') if !in_quotes => return None,
+            Some(',') | None if !in_quotes => {
                 let element = std::mem::take(&mut element);
                 elements.push((quoted || element != "NULL").then_some(element));
                 quoted = false;

@@ -1,9 +1,10 @@
-//! The companion object with what the others cannot express. It has a line of JSON for each record:
+//! The companion object with the metadata that the objects of values, keys and headers cannot express. Each record has
+//! a line of JSON:
 //!
 //! ```text
 //! {"timestamp":1767225600000,"binary_key":true,"binary_headers":[0]}
 //! ```
-//! The last two members are optional. They tell bytes from text, because JSON has both as strings.
+//! The last two members are optional. These members tell bytes from text, because JSON has both as strings.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

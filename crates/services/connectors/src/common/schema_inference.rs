@@ -10,7 +10,8 @@ pub(crate) const SCALE_WITHOUT_LIMIT: i32 = 127;
 /// A double holds every integer up to this one.
 pub(crate) const EXACT_IN_DOUBLE_MAX: u64 = 1 << 53;
 
-/// The name of the schema of a field that has only been null. It is text unless another value decides.
+/// The name of the schema of a field that has only been null. Such a field is text unless another value decides its
+/// type.
 const UNKNOWN: &str = "unknown";
 /// The name of the schema of integers that a double would round.
 const LARGE_INTEGER: &str = "large";
@@ -65,13 +66,14 @@ pub(crate) fn is_unknown(schema: &Schema) -> bool {
     schema.kind == Kind::String && schema.name.as_deref() == Some(UNKNOWN)
 }
 
-/// Whether one inferred schema is of integers, and the other holds them all.
+/// Whether `narrow` is an inferred schema of integers, and `wide` holds all those integers.
 pub(crate) fn widens_to(narrow: &Schema, wide: &Schema) -> bool {
     narrow.kind == Kind::Int64
         && narrow.name.is_none()
         && (wide.kind == Kind::Float64 || wide.name.as_deref() == Some(LARGE_INTEGER))
 }
 
+/// Returns a schema that holds the values of both schemas.
 fn join(left: Schema, right: Schema) -> Schema {
     if left == right || is_unknown(&right) || widens_to(&right, &left) {
         return left;
@@ -79,6 +81,7 @@ fn join(left: Schema, right: Schema) -> Schema {
     if is_unknown(&left) || widens_to(&left, &right) {
         return right;
     }
+
     let join_shared =
         |left: &SchemaRef, right: &SchemaRef| SchemaRef::new(join(Schema::clone(left), Schema::clone(right)));
     let joined = match (&left.kind, &right.kind) {

@@ -114,6 +114,7 @@ pub(crate) fn read_date(text: &str) -> Option<i32> {
         "-infinity" => return Some(i32::MIN),
         _ => {}
     }
+
     let (text, before_christ) = text.strip_suffix(" BC").map_or((text, false), |text| (text, true));
     let mut parts = text.splitn(3, '-');
     let year = i64::from(parts.next()?.parse::<i32>().ok()?);
@@ -127,6 +128,7 @@ pub(crate) fn read_time(text: &str) -> Option<i64> {
     let text = text.split(['+', ' ', 'Z']).next()?;
     let (negative, text) = text.strip_prefix('-').map_or((false, text), |text| (true, text));
     let text = text.split('-').next()?;
+
     let mut parts = text.splitn(3, ':');
     let number = |text: &str| text.parse::<u16>().ok().map(i64::from);
     let (hours, minutes) = (number(parts.next()?)?, number(parts.next()?)?);
@@ -157,17 +159,19 @@ pub(crate) fn read_timestamp(text: &str, zone: Zone) -> Option<i64> {
         "-infinity" => return Some(i64::MIN),
         _ => {}
     }
+
     let (text, era) = text.strip_suffix(" BC").map_or((text, ""), |text| (text, " BC"));
     let Some((date, time)) = text.split_once([' ', 'T']) else {
         return Some(zone.to_epoch(i64::from(read_date(text)?).checked_mul(DAY)?));
     };
     let days = if era.is_empty() { read_date(date)? } else { read_date(&format!("{date}{era}"))? };
     let local = i64::from(days).checked_mul(DAY)? + read_time(time)?;
-    let distance = time.find(['+', '-', 'Z']).map(|at| &time[at..]);
-    match distance {
+
+    let offset = time.find(['+', '-', 'Z']).map(|at| &time[at..]);
+    match offset {
         None => Some(zone.to_epoch(local)),
         Some("Z") => Some(local),
-        Some(distance) => Some(local - i64::from(zone_seconds(distance)?) * SECOND),
+        Some(offset) => Some(local - i64::from(zone_seconds(offset)?) * SECOND),
     }
 }
 
@@ -178,19 +182,19 @@ fn zone_seconds(text: &str) -> Option<i32> {
         ("-", rest) => (-1, rest),
         _ => return None,
     };
+
+    // The basic format `0230` is the same as `02:30`.
     let basic = text
         .split_at_checked(2)
         .filter(|_| text.len() == 4 && !text.contains(':'))
         .map(|(hours, minutes)| format!("{hours}:{minutes}"));
     let text = basic.as_deref().unwrap_or(text);
+
     let mut seconds = 0;
     for (part, unit) in text.splitn(3, ':').zip([3600, 60, 1]) {
-        seconds += part
-            .parse::<u16>()
-            .ok()
-            .filter(|part| *part < if unit == 3600 { 24 } else { 60 })
-            .map(i32::from)?
-            * unit;
+        let end = if unit == 3600 { 24 } else { 60 };
+        let count = part.parse::<u16>().ok().filter(|count| *count < end)?;
+        seconds += i32::from(count) * unit;
     }
     Some(sign * seconds)
 }
@@ -213,6 +217,7 @@ pub(crate) fn write_timestamp(micros: i64, zone: Zone, with_zone: bool) -> Strin
     if date.ends_with("infinity") {
         return date;
     }
+
     let mut text = format!("{date} {}", write_time(local.rem_euclid(DAY)));
     if with_zone {
         let sign = if offset < 0 { '-' } else { '+' };
@@ -230,14 +235,14 @@ pub(crate) fn local_ms(millis: i64, zone: Zone) -> i64 {
     zone.to_local(millis.saturating_mul(1000)).0.div_euclid(1000)
 }
 
-/// `2024-02-29T23:59:59.500Z`, with this many fractional digits.
+/// Formats an instant as `2024-02-29T23:59:59.500Z`, with this many fractional digits.
 pub(crate) fn write_instant(micros: i64, digits: usize) -> String {
     let text = write_timestamp(micros, Zone::default(), false).replacen(' ', "T", 1);
     let (seconds, fraction) = text.split_once('.').unwrap_or((&text, ""));
     if digits == 0 { format!("{seconds}Z") } else { format!("{seconds}.{fraction:0<digits$}Z") }
 }
 
-/// `2024-02-29`.
+/// Formats days since the epoch as `2024-02-29`.
 pub(crate) fn write_date(days: i64) -> String {
     match Date::from_days(days) {
         Some(date) => format!("{:04}-{:02}-{:02}", date.year(), date.month(), date.day()),
@@ -245,7 +250,7 @@ pub(crate) fn write_date(days: i64) -> String {
     }
 }
 
-/// `23:59:59.123456`, without trailing zeros. MySQL's `TIME` may be negative or exceed a day.
+/// Formats a time as `23:59:59.123456`, without trailing zeros. MySQL's `TIME` may be negative or exceed a day.
 pub(crate) fn write_time(micros: i64) -> String {
     let (sign, seconds) = (if micros < 0 { "-" } else { "" }, (micros / SECOND).abs());
     let fraction = format!(".{:06}", (micros % SECOND).abs());
@@ -253,7 +258,7 @@ pub(crate) fn write_time(micros: i64) -> String {
     format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
-/// A time of day with an offset, as microseconds since midnight UTC.
+/// Parses a time of day with an offset to microseconds since midnight UTC.
 pub(crate) fn read_zoned_time(text: &str) -> Option<i64> {
     Some(read_timestamp(&format!("2000-01-01 {text}"), Zone::default())?.rem_euclid(DAY))
 }

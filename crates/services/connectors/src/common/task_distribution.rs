@@ -10,7 +10,7 @@ pub(crate) fn numbered_tasks(config: &Config, count: usize) -> Vec<Properties> {
     (0..count).map(|index| config.originals().clone().into_iter().chain(share(index)).collect()).collect()
 }
 
-/// Whether the task with this index, of this many, is responsible for a name.
+/// Whether the task number `index`, out of `count` tasks, is responsible for a name.
 pub(crate) fn is_task_of(name: &str, (index, count): (u32, u32)) -> bool {
     let mut hash = flate2::Crc::new();
     hash.update(name.as_bytes());

@@ -14,11 +14,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// How a server's certificate is verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
-    /// Encrypted, but open to a man in the middle.
+    /// The certificate is not verified. The connection is encrypted, but open to a man in the middle.
     Anybody,
-    /// Issued for the server's name by a CA in this PEM file, or else by a public CA or one that the system trusts.
+    /// The certificate must be issued for the server's name, by a CA in this PEM file. Without a file, the CA must be
+    /// a public one or one that the system trusts.
     Signed(Option<String>),
-    /// Issued by such a CA for any name.
+    /// Like `Signed`, but the certificate may be issued for any name.
     SignedAnyName(Option<String>),
 }
 
@@ -34,7 +35,7 @@ pub(crate) fn client(trust: &Trust) -> Result<ClientConfig> {
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// Returns a client configuration from Kafka's `ssl.*` settings. Its stores may be PEM, PKCS #12 or JKS.
+/// Returns a client configuration from Kafka's `ssl.*` settings. The key and trust stores may be PEM, PKCS #12 or JKS.
 pub(crate) fn with_stores(settings: Properties) -> Result<ClientConfig> {
     if settings.is_empty() {
         return client(&Trust::Signed(None));
@@ -51,7 +52,7 @@ pub(crate) fn unverified(mut config: ClientConfig) -> ClientConfig {
     config
 }
 
-/// Collects the settings that are given under the second name of each pair, by the first name.
+/// Translates a connector's settings to Kafka's names. Each pair in `names` has Kafka's name and then the connector's.
 pub(crate) fn renamed(config: &Config, names: &[(&str, &str)]) -> Properties {
     let given = |name: &str| config.optional(name).filter(|value| !value.is_empty()).map(str::to_owned);
     names.iter().filter_map(|(kafka, own)| Some(((*kafka).to_owned(), given(own)?))).collect()
@@ -72,7 +73,7 @@ pub(crate) async fn handshake(
     }
 }
 
-/// The settings that PostgreSQL's `sslmode`, `sslrootcert`, `sslcert` and `sslkey` describe.
+/// Returns the client configuration that PostgreSQL's `sslmode`, `sslrootcert`, `sslcert` and `sslkey` describe.
 pub(crate) fn postgres(mode: &str, parameters: &BTreeMap<String, String>) -> Result<ClientConfig> {
     let parameter = |name: &str| parameters.get(name).filter(|value| !value.is_empty()).cloned();
     let builder = verifying(&match (mode, parameter("sslrootcert")) {
@@ -80,11 +81,13 @@ pub(crate) fn postgres(mode: &str, parameters: &BTreeMap<String, String>) -> Res
         ("verify-ca", roots) | ("require", roots @ Some(_)) => Trust::SignedAnyName(roots),
         _ => Trust::Anybody,
     })?;
+
     let (chain, key) = match (parameter("sslcert"), parameter("sslkey")) {
         (Some(chain), Some(key)) => (chain, key),
         (None, None) => return Ok(builder.with_no_client_auth()),
         _ => return Err(Error::config("sslcert and sslkey must be set together")),
     };
+
     connect::path_policy::check(&key)?;
     let invalid = |error: &dyn std::fmt::Display| {
         Error::config(format!(
@@ -106,6 +109,7 @@ fn verifying(trust: &Trust) -> Result<rustls::ConfigBuilder<ClientConfig, rustls
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::fatal(format!("TLS: {error}")))?;
+
     let roots = match trust {
         Trust::Signed(file) => return Ok(builder.with_root_certificates(roots(file.as_deref())?)),
         Trust::SignedAnyName(file) => Some(roots(file.as_deref())?),
@@ -126,7 +130,7 @@ fn roots(file: Option<&str>) -> Result<RootCertStore> {
     if store.is_empty() { Err(wrong(&"there are none")) } else { Ok(store) }
 }
 
-/// Accepts any host name. Verifies the certificate chain only if it has roots.
+/// A verifier that accepts any host name. It verifies the certificate chain only if it is given root certificates.
 #[derive(Debug)]
 struct AnyServer(Arc<CryptoProvider>, Option<RootCertStore>);
 

@@ -19,7 +19,10 @@ pub(crate) struct ListChange {
 }
 
 impl ListChange {
-    /// `namespace` is the first word of the settings that choose namespaces. Without stored lists, no table counts as added.
+    /// Returns the change if the configured lists differ from the stored ones. Without stored lists, no table counts
+    /// as added.
+    ///
+    /// `namespace` is the first word of the settings that choose namespaces: `schema` or `database`.
     pub(crate) fn find(
         config: &Config,
         namespace: &str,
@@ -34,6 +37,7 @@ impl ListChange {
                 }
             }
         }
+
         let partition = OffsetMap::from_iter([
             (SERVER.to_owned(), prefix.into()),
             ("ottla.lists".to_owned(), true.into()),
@@ -42,6 +46,7 @@ impl ListChange {
         if stored == lists {
             return Ok(None);
         }
+
         let patterns = |what: &str, side: &str| -> Vec<String> {
             let list = stored.get(&format!("{what}.{side}")).and_then(serde_json::Value::as_str);
             list.into_iter().flat_map(|list| list.split(',')).map(str::to_owned).collect()

@@ -19,7 +19,7 @@ pub(crate) enum BinaryEncoding {
 }
 
 impl BinaryEncoding {
-    /// Returns `None` if they stay bytes.
+    /// Returns `None` if binary columns stay bytes.
     pub(crate) fn of(config: &Config) -> Option<Self> {
         match &*config.string(KEY.name).to_ascii_lowercase() {
             "base64" => Some(Self::Base64),

@@ -5,7 +5,7 @@ use formats::regex::Regex;
 
 use super::include_exclude::whole;
 
-/// If several rules match a column, the least one applies.
+/// How a column's values are hidden. If several rules match a column, the smallest mask in this type's order applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mask {
     Stars(u16),

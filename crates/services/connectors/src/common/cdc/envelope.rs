@@ -67,12 +67,13 @@ pub(crate) fn record(
     source: Struct,
 ) -> Result<ConnectRecord> {
     let key = after.as_mut().or(before.as_mut()).and_then(|row| row.key.take());
+
     let now = now_micros();
     let values = vec![
         before.map(|row| row.value).into(),
         after.map(|row| row.value).into(),
         Value::Struct(source),
-        // `transaction`, which `TransactionMetadata` sets.
+        // The field `transaction`, which `TransactionMetadata` sets later.
         Value::Null,
         Value::from(operation),
         Value::Int64(now / 1000),
@@ -80,6 +81,7 @@ pub(crate) fn record(
         Value::Int64(now.saturating_mul(1000)),
     ];
     let value = SchemaAndValue::from(Struct::of(table.envelope.clone(), values)?);
+
     Ok(ConnectRecord {
         key: key.map_or(SchemaAndValue::NULL, SchemaAndValue::from),
         ..ConnectRecord::new(table.topic.clone(), value)
@@ -103,6 +105,7 @@ pub(crate) fn change(
         };
         (tombstones && !deleted.key.value.is_null()).then(record)
     };
+
     match (before, after) {
         (Some(before), Some(after)) if before.key.is_some() && before.key != after.key => {
             let mut deleted = record(table, "d", Some(before), None, source.clone())?;
@@ -125,7 +128,7 @@ pub(crate) fn change(
 /// The `source.snapshot` of all rows of an incremental snapshot.
 pub(crate) const INCREMENTAL: &str = "incremental";
 
-/// The `source.snapshot` of the rows that follow one with this value.
+/// Given the `source.snapshot` of a snapshot's first row, returns that of the following rows.
 pub(crate) fn after_first(snapshot: &'static str) -> &'static str {
     if snapshot == INCREMENTAL { snapshot } else { "true" }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// `server` is `topic.prefix`.
+    /// Reads the heartbeat settings. `server` is the value of `topic.prefix`.
     pub(crate) fn of(config: &Config, server: &str) -> Self {
         let prefix =
             config.optional("heartbeat.topics.prefix").unwrap_or(config.string("topic.heartbeat.prefix"));
@@ -58,6 +58,7 @@ impl Heartbeat {
     /// Returns the record, and starts the next interval.
     pub(crate) fn beat(&mut self) -> Result<ConnectRecord> {
         self.last = Some(Instant::now());
+
         let schema = |name: &str, field| {
             Schema::structure([field]).named(format!("io.debezium.connector.common.{name}")).version(1)
         };

@@ -29,7 +29,8 @@ key(TABLE_TOPICS, Type::Boolean, "Whether the topic of a table with a primary ke
 /// Ends a warning about rows that copies of a table lack.
 pub(crate) const SNAPSHOT_ADVICE: &str = "To read them, run `ottla connector snapshot`";
 
-/// Returns the key that is invalid in a way that its own validator cannot see, and the reason.
+/// Makes the checks that the validator of a single setting cannot make. The error has the setting's name and the
+/// reason.
 pub(crate) fn check(
     properties: &Properties,
     keys: &[ConfigKey],
@@ -43,10 +44,12 @@ pub(crate) fn check(
             "Missing required configuration \"topic.prefix\" which has no default value.".to_owned(),
         ));
     }
+
     let given = |name: &str| properties.get(name).map_or("", |value| value.trim());
     if !given("signal.data.collection").is_empty() && given("skipped.operations").contains(['c', 'C']) {
         return Err(("skipped.operations", "signal.data.collection needs inserts (c)".to_owned()));
     }
+
     let emits_truncations = given("truncate.handling.mode").eq_ignore_ascii_case("include")
         || properties.get("skipped.operations").is_some_and(|list| !list.contains(['t', 'T']));
     if has_table_topics(properties) && emits_truncations {
@@ -55,6 +58,7 @@ pub(crate) fn check(
             "the event of a truncation has no key, so skipped.operations must have t".to_owned(),
         ));
     }
+
     Mask::rules(properties).map_err(|error| ("column.mask.with.*.chars", error.to_string()))?;
     for key in keys.iter().filter(|key| key.name.ends_with("list")) {
         for pattern in properties.get(key.name).into_iter().flat_map(|list| list.split(',')) {
@@ -72,16 +76,20 @@ fn prefix(config: &Config) -> &str {
     config.optional("topic.prefix").or_else(|| config.optional("database.server.name")).unwrap_or_default()
 }
 
-/// Keeps the topics that have another prefix, or whose tables the lists leave out. `namespace` is as for [`Selection::of`].
+/// Reduces `topics` to those that the connector no longer writes: topics with another prefix, and topics of tables
+/// that the lists leave out. `namespace` is as for [`Selection::of`].
 pub(crate) fn keep_abandoned_topics(config: &Config, namespace: &str, topics: &mut BTreeSet<String>) {
     let (Ok(namespaces), Ok(tables)) = (Choice::of(config, namespace), Choice::of(config, "table")) else {
         return topics.clear();
     };
+
     let prefix = topic_name(prefix(config));
     let delimiter = topic_name(config.string("topic.delimiter"));
-    // In a topic's name, an underscore may stand for another character.
+    // An underscore in a topic's name may stand for another character. If the lists name such characters, the topic
+    // cannot be traced back to its table, and does not count as abandoned.
     let lists = [namespace, "table"].map(|what| Choice::patterns(config, what).concat().concat()).concat();
     let has_odd_names = !lists.is_ascii() || lists.contains(' ') || lists.contains("\\$");
+
     topics.retain(|topic| {
         let Some(rest) = topic.strip_prefix(&prefix).and_then(|rest| rest.strip_prefix(&delimiter)) else {
             // The topic of heartbeats ends with the prefix.
@@ -134,7 +142,8 @@ pub(crate) fn whole(pattern: &str) -> Result<Regex> {
     Regex::new(&format!("(?i)^(?:{pattern})$")).map_err(|error| Error::config(error.to_string()))
 }
 
-/// A namespace is a schema in PostgreSQL and a database in MySQL.
+/// What a CDC connector captures, and under which names. A namespace is a schema in PostgreSQL and a database in
+/// MySQL.
 #[derive(Debug)]
 pub(crate) struct Selection {
     pub(crate) prefix: String,
@@ -143,16 +152,18 @@ pub(crate) struct Selection {
     pub(crate) skips_unchanged: bool,
     pub(crate) has_table_topics: bool,
     pub(crate) resnapshot: Resnapshot,
-    /// It outlasts a reconnect.
+    /// The watch over the captured tables. It is held here so that its state outlasts a reconnect.
     pub(crate) watch: Mutex<TableWatch>,
     pub(crate) snapshot: SnapshotScope,
     pub(crate) binary: Option<BinaryEncoding>,
     pub(crate) field_names: Adjustment,
     pub(crate) schema_names: Adjustment,
     pub(crate) warnings: Warnings,
-    /// `signal.data.collection`.
+    /// The signal table, from `signal.data.collection`.
     signals: String,
+    /// The codes of `skipped.operations`, in lower case.
     skipped: Vec<String>,
+    /// Whether the user has chosen the skipped operations, instead of leaving the default.
     is_skipping_explicit: bool,
     masks: Vec<(Regex, Mask)>,
     namespaces: Choice,
@@ -160,13 +171,16 @@ pub(crate) struct Selection {
     /// The entries of `table.include.list`, each with whether it has ever matched a table.
     entries: Vec<(String, AtomicBool)>,
     columns: Choice,
+    /// The entries of `message.key.columns`: a pattern for tables, and the columns of their key.
     keys: Vec<(Regex, Vec<String>)>,
 }
 
 impl Selection {
-    /// `namespace` is the first word of the settings that choose namespaces.
+    /// Reads the settings, whose definitions are in `table`. `namespace` is the first word of the settings that choose
+    /// namespaces: `schema` or `database`.
     pub(crate) fn of(config: &Config, table: &[ConfigKey], namespace: &str) -> Result<Self> {
         check(config.originals(), table).map_err(|(key, why)| Error::config(format!("{key}: {why}")))?;
+
         let key = |pair: &str| -> Result<(Regex, Vec<String>)> {
             let (table, columns) = pair.rsplit_once(':').ok_or_else(|| {
                 Error::config(format!("message.key.columns: {pair} is not {namespace}.table:column,…"))
@@ -175,11 +189,13 @@ impl Selection {
         };
         let keys =
             config.string("message.key.columns").split(';').map(str::trim).filter(|pair| !pair.is_empty());
+
         let signal_table = config.string("signal.data.collection");
         if !signal_table.is_empty() && !signal_table.contains('.') {
             let problem = format_args!("it is not {namespace}.table, so no signals are read");
             config.warnings().warn("signal.data.collection", problem);
         }
+
         let (field_names, schema_names) = Adjustment::of(config);
         let [entries, _] = Choice::patterns(config, "table");
         let topics = TopicNames {
@@ -187,6 +203,7 @@ impl Selection {
             delimiter: config.string("topic.delimiter").to_owned(),
             are_distinct: has_table_topics(config.originals()),
         };
+
         Ok(Self {
             entries: entries.into_iter().map(|entry| (entry, AtomicBool::new(false))).collect(),
             field_names,
@@ -201,7 +218,11 @@ impl Selection {
             snapshot: SnapshotScope::of(config)?,
             binary: BinaryEncoding::of(config),
             tombstones: config.boolean("tombstones.on.delete"),
-            skipped: config.list("skipped.operations").iter().map(|one| one.to_ascii_lowercase()).collect(),
+            skipped: config
+                .list("skipped.operations")
+                .iter()
+                .map(|operation| operation.to_ascii_lowercase())
+                .collect(),
             is_skipping_explicit: config.originals().contains_key("skipped.operations"),
             signals: config.string("signal.data.collection").replace('"', ""),
             masks: Mask::rules(config.originals())?,
@@ -233,7 +254,8 @@ impl Selection {
         has_request || has_lost_topic
     }
 
-    /// See [`TableWatch::check_topics`]. The first snapshot needs it too, because a topic may be deleted before streaming begins.
+    /// See [`TableWatch::check_topics`]. The first snapshot needs this check too, because a topic may be deleted
+    /// before streaming begins.
     pub(crate) fn check_topics(&self, context: &connect::SourceTaskContext) -> bool {
         let topic_of = |(namespace, table): &(String, String)| {
             self.takes_table(namespace, table).then(|| self.topic(namespace, table))
@@ -255,23 +277,26 @@ impl Selection {
             .begin_streaming(|(namespace, table)| context.had_records(&self.topic(namespace, table)));
     }
 
-    /// For a warning that a table's repair ends, as does the finding that the table needs one.
+    /// Returns a handle for warnings about a table. Such warnings end when the table is repaired.
     pub(crate) fn warnings_until_repair(&self, namespace: &str, table: &str) -> Warnings {
         self.warnings.caused_by(&format!("{namespace}.{table}"))
     }
 
-    /// Has a truncation repaired, or else reports it, unless the user has chosen what it does.
+    /// Handles a truncation: schedules the table's repair, or else reports that copies keep its rows. Does nothing if
+    /// the user has chosen what a truncation does, and repairs are not automatic.
     pub(crate) fn check_truncation(&self, namespace: &str, table: &str) -> Result<()> {
         let is_chosen = self.is_skipping_explicit && self.resnapshot != Resnapshot::Auto;
         if is_chosen || self.is_signal_table(namespace, table) {
             return Ok(());
         }
+
         let mut watch = self.watch.lock();
         let name = (namespace.to_owned(), table.to_owned());
         watch.diverge(&name, Divergence::of_rows("was truncated"));
         if self.resnapshot != Resnapshot::Manual {
             return Ok(());
         }
+
         self.warnings_until_repair(namespace, table).lossy(
             &format!("{namespace}.{table}"),
             "it was truncated, and skipped.operations is not set (t skips truncations, none emits them)",
@@ -313,8 +338,9 @@ impl Selection {
         !self.tables.include.is_empty()
     }
 
-    /// Takes the existing tables that are captured, as `namespace.table`. Reports an entry of the include list that has never
-    /// matched one as awaited, and returns the cause if one no longer does.
+    /// Compares `table.include.list` with the captured tables that exist, which `tables` names as `namespace.table`.
+    /// An entry that has never matched a table is reported as awaited. If an entry matched earlier but no longer does,
+    /// the result describes that problem.
     pub(crate) fn check_entries(&self, tables: &[String]) -> Option<String> {
         let mut awaited = tables.is_empty().then(|| "no table matches the include lists".to_owned());
         let mut gone = None;
@@ -329,6 +355,7 @@ impl Selection {
                 awaited.get_or_insert_with(|| format!("no table matches {entry} of table.include.list"));
             }
         }
+
         self.warnings.set_input_problem(InputProblem::Awaited, awaited);
         gone
     }
@@ -363,8 +390,9 @@ impl Selection {
         self.columns.takes(column)
     }
 
-    /// The columns of a table's key, if they are not those of its primary key.
-    /// Each entry is the name of one of `columns`, or else a pattern in any letter case. If none matches, the primary key applies.
+    /// The columns of a table's key, if `message.key.columns` overrides the primary key. Each entry of that setting is
+    /// the name of one of `columns`, or else a pattern in any letter case. If no entry matches, the primary key
+    /// applies.
     pub(crate) fn key_of<'a>(
         &self,
         namespace: &str,
@@ -375,6 +403,7 @@ impl Selection {
         let Some((_, entries)) = self.keys.iter().find(|(pattern, _)| pattern.is_match(&name)) else {
             return Ok(None);
         };
+
         for entry in entries {
             let mut found: Vec<&str> = columns.iter().copied().filter(|column| column == entry).collect();
             if found.is_empty() {
@@ -386,6 +415,7 @@ impl Selection {
             }
             chosen.extend(found);
         }
+
         Ok(Some(chosen).filter(|chosen| !chosen.is_empty()))
     }
 }

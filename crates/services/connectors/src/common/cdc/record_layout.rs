@@ -16,19 +16,20 @@ use super::include_exclude::Selection;
 /// A column of a table.
 pub(crate) struct Field<'a> {
     pub(crate) name: &'a str,
-    /// The schema of its type.
+    /// The schema of the column's type.
     pub(crate) schema: &'a Schema,
     pub(crate) required: bool,
     pub(crate) default: Option<Value>,
-    /// Its position in the primary key.
+    /// The column's position in the primary key.
     pub(crate) key: Option<i32>,
 }
 
+/// How the rows of one table become records.
 pub(crate) struct Layout {
     pub(crate) namespace: String,
     pub(crate) name: String,
     pub(crate) topic: Arc<str>,
-    /// Whether it is the signal table.
+    /// Whether this table is the signal table.
     pub(crate) has_signals: bool,
     /// Indexes of the key's columns. Column filters do not apply to the key.
     pub(crate) key: Vec<usize>,
@@ -48,7 +49,7 @@ pub(crate) struct Row {
 
 /// Replaces the characters that a topic name cannot have.
 pub(crate) fn topic_name(name: &str) -> String {
-    name.replace(|one: char| !one.is_ascii_alphanumeric() && !"._-".contains(one), "_")
+    name.replace(|character: char| !character.is_ascii_alphanumeric() && !"._-".contains(character), "_")
 }
 
 /// Names the topics of tables.
@@ -74,7 +75,8 @@ impl TopicNames {
 }
 
 impl Layout {
-    /// `source` is the schema of the envelope's field of that name.
+    /// Chooses the columns of a table's key and value, and builds their schemas. `source` is the schema of the
+    /// envelope's field `source`.
     pub(crate) fn new(
         namespace: &str,
         name: &str,
@@ -88,10 +90,12 @@ impl Layout {
         let is_key = |field: &Field<'_>| {
             chosen_key.as_ref().map_or(field.key.is_some(), |key| key.contains(&field.name))
         };
+
         let (mut key, mut value) = (Vec::new(), Vec::new());
         for (index, field) in fields.iter().enumerate() {
             let path = format!("{namespace}.{name}.{}", field.name);
-            let (is_shown, mask) = (has_signals || selection.takes_column(&path), selection.mask_of(&path));
+            let is_shown = has_signals || selection.takes_column(&path);
+            let mask = selection.mask_of(&path);
             if matches!(mask, Some(Mask::Stars(_)))
                 && (is_key(field) || is_shown && field.schema.kind != Kind::String)
             {
@@ -99,12 +103,19 @@ impl Layout {
                     "cannot mask {path}: only text columns outside the key can be masked"
                 )));
             }
-            key.extend(is_key(field).then_some(index));
-            value.extend(is_shown.then_some((index, mask)));
+
+            if is_key(field) {
+                key.push(index);
+            }
+            if is_shown {
+                value.push((index, mask));
+            }
         }
         if chosen_key.is_none() {
             key.sort_by_key(|index| fields[*index].key);
         }
+
+        // Adjusting the names for Avro can give two columns the same field name.
         let names: Vec<_> = fields.iter().map(|field| selection.field_names.field(field.name)).collect();
         let mut used = HashMap::new();
         for index in key.iter().copied().chain(value.iter().map(|(index, _)| *index)) {
@@ -115,6 +126,7 @@ impl Layout {
                 )));
             }
         }
+
         let key_fields = key.iter().map(|index| {
             let Field { schema, required, key, .. } = &fields[*index];
             (&*names[*index], Schema { optional: !required && key.is_none(), ..(*schema).clone() })
@@ -125,6 +137,7 @@ impl Layout {
             let default = default.clone().filter(|value| *required && mask.is_none() && !value.is_null());
             (&*names[*index], Schema { optional: !required, default, ..(*schema).clone() })
         });
+
         let topic = selection.topic(namespace, name);
         let prefix = selection.schema_names.schema(&topic);
         let value_schema: SchemaRef =
@@ -148,7 +161,7 @@ impl Layout {
         self.has_primary_key.then_some(&self.key)
     }
 
-    /// Has the worker prepare the topic, if the connector has `ottla.table.topics`.
+    /// Asks the worker to prepare the table's topic, if the connector has `ottla.table.topics`.
     pub(crate) fn declare(&self, selection: &Selection, context: &SourceTaskContext) {
         if !selection.has_table_topics || self.has_signals {
             return;
@@ -160,12 +173,14 @@ impl Layout {
         context.declare_table(table);
     }
 
-    /// Returns the sweep of an empty table, if keys identify its rows.
+    /// Returns the sweep for this table's topic, with no rows counted yet, or `None` if no primary key identifies its
+    /// rows.
     pub(crate) fn sweep(&self) -> Option<Sweep> {
         self.has_primary_key.then(|| Sweep::new(self.topic.clone(), 0))
     }
 
-    /// Builds a row from the columns that it needs. A column for which `is_placeholder` holds is not masked.
+    /// Builds a row, calling `read` only for the columns of the key and the value. A column for which `is_placeholder`
+    /// holds is not masked.
     pub(crate) fn row(
         &self,
         read: impl Fn(usize) -> Result<Value>,
@@ -181,6 +196,7 @@ impl Layout {
                 _ => read(*index)?,
             });
         }
+
         Ok(Row {
             key: if key.is_empty() { None } else { Some(Struct::of(self.key_schema.clone(), key)?) },
             value: Struct::of(self.value_schema.clone(), value)?,

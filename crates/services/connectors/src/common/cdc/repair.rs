@@ -1,10 +1,11 @@
-//! Repairs the topic of one table while streaming pauses: it sends all rows again, and has the worker delete the other keys.
+//! Repairs the topic of one table while streaming pauses. A repair sends all rows again, and then asks the worker for
+//! a sweep, which deletes all other keys from the topic.
 //!
 //! ```text
 //! Marking ──► Sending ──► Sweeping ──► the outcome       each state lasts at least one poll
 //! Probing ──► Probed                                     only finds out whether the topic has had records
 //! ```
-//! Invariant: it asks for a sweep only after a snapshot that has read the whole table, without a rejected row.
+//! Invariant: a repair asks for a sweep only after a snapshot that has read the whole table, without a rejected row.
 
 use connect::{Error, RepairStep, Result, SourceRecord, SourceTaskContext, Sweep, SweepOutcome};
 
@@ -12,7 +13,7 @@ use super::include_exclude::Selection;
 use super::record_layout::Layout;
 use super::table_watch::{NO_KEY, TableName};
 
-/// The snapshot of a repair. It sees every transaction that has been streamed.
+/// The snapshot of a repair. The snapshot must see every transaction that has been streamed.
 pub(crate) trait Rows {
     /// Returns the next rows, or `None` at the end.
     async fn next_rows(&mut self) -> Result<Option<Vec<SourceRecord>>>;
@@ -23,7 +24,8 @@ pub(crate) trait Rows {
 /// What a snapshot has done besides returning rows.
 #[derive(Default)]
 pub(crate) struct Tally {
-    /// For the last table that it has opened, with its key if it has one.
+    /// The sweep for the last table that the snapshot has opened. The outer `None` means that it has opened no table,
+    /// and the inner one that the table has no primary key.
     opened: Option<Option<Sweep>>,
     pub(crate) rejected: u64,
 }
@@ -38,6 +40,7 @@ enum State<S> {
     Probing,
     Probed,
     Marking(S),
+    /// The snapshot, and the number of records sent so far.
     Sending(S, u64),
     Sweeping,
 }
@@ -56,13 +59,15 @@ impl<S: Rows> Repair<S> {
         Self { table, state: State::Probing }
     }
 
-    /// Returns the records of one poll, or `None` once it has told the table watch of its end.
+    /// Returns the records of one poll, or `None` once the repair has ended and the table watch has its outcome.
     pub(crate) async fn next(
         &mut self,
         selection: &Selection,
         context: &SourceTaskContext,
     ) -> Result<Option<Vec<SourceRecord>>> {
         let topic = selection.topic(&self.table.0, &self.table.1);
+
+        // A state that continues returns early. `Sweeping` stays in place unless the arm sets another state.
         let (outcome, has_all_rows) = match std::mem::replace(&mut self.state, State::Sweeping) {
             State::Probing => {
                 context.repair(RepairStep::Probe(topic.into()));
@@ -103,12 +108,14 @@ impl<S: Rows> Repair<S> {
                 (context.take_sweep_outcome().unwrap_or_else(|| canceled("the worker has not swept")), true)
             }
         };
+
         context.progress(None);
         selection.watch.lock().repaired(&self.table, outcome, has_all_rows);
         Ok(None)
     }
 
-    /// A topic's name has an underscore for each character that it cannot have, so two tables can share it.
+    /// Finds another table with the same topic. Tables can share a topic, because its name has an underscore for each
+    /// invalid character.
     fn other_table(&self, topic: &str, selection: &Selection) -> Option<TableName> {
         let names = selection.watch.lock().present_names();
         names.into_iter().find(|other| *other != self.table && selection.topic(&other.0, &other.1) == topic)
@@ -119,7 +126,8 @@ fn canceled(reason: &str) -> SweepOutcome {
     SweepOutcome::Canceled(reason.to_owned())
 }
 
-/// An error such as a missing privilege would recur, so it ends only the repair, and not the capture of the other tables.
+/// Turns an error that is not retriable, such as a missing privilege, into a canceled repair. The error would recur,
+/// and must not stop the capture of the other tables.
 pub(crate) fn abandoned(error: Error) -> Result<SweepOutcome> {
     if error.is_retriable() {
         Err(error)

@@ -10,7 +10,8 @@ use super::include_exclude::has_table_topics;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// `missing` returns the statements that an administrator has yet to run.
+/// Adds an error to `validation` if the database is not ready. `missing` returns the statements that an administrator
+/// has yet to run.
 pub(crate) async fn validate<F: Future<Output = Result<Vec<String>>>>(
     validation: &mut Validation,
     keys: &'static [ConfigKey],
@@ -20,6 +21,7 @@ pub(crate) async fn validate<F: Future<Output = Result<Vec<String>>>>(
         return;
     }
     let Ok(config) = Config::parse(&[keys], validation.properties()) else { return };
+
     let checked = tokio::time::timeout(TIMEOUT, missing(config)).await;
     match checked.unwrap_or_else(|_| Err(Error::retriable("the database does not respond"))) {
         Ok(statements) if statements.is_empty() => {}

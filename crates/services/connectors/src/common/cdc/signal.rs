@@ -27,17 +27,18 @@ pub(crate) const KEYS: &[ConfigKey] = &[key(
 /// A transaction is in the log before it is visible. A snapshot without a lock waits this long for such transactions.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(1);
 
+/// A request for a snapshot of some tables, from a signal or for a repair.
 pub(crate) struct Request {
     id: String,
     tables: Vec<Regex>,
     /// SQL conditions, each with the tables that it applies to.
     conditions: Vec<(Regex, String)>,
     pub(crate) is_incremental: bool,
-    /// The exact name of the table, if it is for a repair.
+    /// The exact name of the table, if the request is for a repair.
     repaired: Option<String>,
 }
 
-/// The filter of a blocking snapshot is a whole query.
+/// Extracts the condition from the filter of a blocking snapshot, which is a whole query.
 fn where_clause(query: &str) -> Result<&str> {
     let head =
         regex::Regex::new(r"(?i)^\s*SELECT\s+\*\s+FROM\s+\S+\s+WHERE\s").expect("the pattern is valid");
@@ -75,7 +76,7 @@ impl Request {
                 tracing::info!(signal = id, "{data:.1000}");
                 return None;
             }
-            // Debezium has written these itself.
+            // Debezium writes these two signals itself, to mark the chunks of an incremental snapshot.
             "snapshot-window-open" | "snapshot-window-close" => return None,
             _ => Err(Error::data(format!("its type {kind:.100} is not execute-snapshot or log"))),
         };
@@ -85,13 +86,10 @@ impl Request {
     fn parse(id: &str, data: &str) -> Result<Self> {
         let data: Json = serde_json::from_str(data)
             .map_err(|error| Error::data(format!("its data is not JSON: {error}")))?;
+
         let pattern = |name: &Json| {
-            whole(
-                &name
-                    .as_str()
-                    .ok_or_else(|| Error::data("a data collection is not a string"))?
-                    .replace('"', ""),
-            )
+            let name = name.as_str().ok_or_else(|| Error::data("a data collection is not a string"))?;
+            whole(&name.replace('"', ""))
         };
         let is_incremental = !data["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("blocking"));
         let condition = |tables: Regex, filter: &Json| {
@@ -104,9 +102,10 @@ impl Request {
             Json::Array(items) => Ok(&**items),
             _ => Err(Error::data(format!("{name} is not an array"))),
         };
+
         let conditions = list("additional-conditions")?
             .iter()
-            .map(|one| condition(pattern(&one["data-collection"])?, &one["filter"]));
+            .map(|entry| condition(pattern(&entry["data-collection"])?, &entry["filter"]));
         let older = data.get("additional-condition").map(|filter| condition(whole(".*")?, filter));
         Ok(Self {
             id: id.to_owned(),
@@ -117,7 +116,7 @@ impl Request {
         })
     }
 
-    /// Keeps the requested ones of the captured tables. `name` returns `namespace.table`.
+    /// Reduces the captured `tables` to those that the request names. `name` returns `namespace.table`.
     pub(crate) fn select<T>(&self, tables: &mut Vec<T>, name: impl Fn(&T) -> String) {
         let is_requested = |name: String| {
             self.tables.iter().any(|pattern| pattern.is_match(&name)) || self.repaired == Some(name)
@@ -137,7 +136,8 @@ impl Request {
         condition.map(|(_, condition)| format!(" WHERE ({condition})")).unwrap_or_default()
     }
 
-    /// A bad condition would fail again after each restart, so it only ends its snapshot.
+    /// Turns an error of a snapshot with conditions into a warning. A bad condition would fail again after each
+    /// restart, so it only ends its snapshot.
     pub(crate) fn tolerate(&self, error: Error, warnings: &connect::Warnings) -> Result<()> {
         if error.is_retriable() || self.conditions.is_empty() {
             return Err(error);

@@ -37,13 +37,14 @@ pub(crate) struct SignalTopic {
 
 impl SignalTopic {
     pub(crate) fn of(config: &Config, prefix: &str) -> Result<Option<Self>> {
-        let (channels, servers) =
-            (config.list("signal.enabled.channels"), config.string("signal.kafka.bootstrap.servers"));
+        let channels = config.list("signal.enabled.channels");
+        let servers = config.string("signal.kafka.bootstrap.servers");
         for other in channels.iter().filter(|channel| !["source", "kafka"].contains(&channel.as_str())) {
             tracing::warn!("the signal channel {other} is not supported, and is not read");
         }
-        let (name, is_enabled) =
-            (config.optional("signal.kafka.topic"), channels.iter().any(|channel| channel == "kafka"));
+
+        let name = config.optional("signal.kafka.topic");
+        let is_enabled = channels.iter().any(|channel| channel == "kafka");
         if !is_enabled || servers.is_empty() {
             if is_enabled || name.is_some() || !servers.is_empty() {
                 tracing::warn!(
@@ -52,6 +53,7 @@ impl SignalTopic {
             }
             return Ok(None);
         }
+
         let mut consumer =
             Secured::from(Consumer::builder(servers).auto_offset_reset(AutoOffsetReset::Earliest));
         client_options::apply(config, &["signal.consumer."], |name, value| consumer.set(name, value))?;
@@ -71,6 +73,7 @@ pub(crate) struct SignalReader {
     source_partition: Arc<OffsetMap>,
     /// The topic's id, and the next offset of each partition.
     position: OffsetMap,
+    /// Whether `position` has been passed to the worker since it last changed.
     is_reported: bool,
     next_lookup: Instant,
 }
@@ -84,6 +87,7 @@ impl SignalReader {
         let fields = [(SERVER, &*topic.prefix), (SIGNAL_TOPIC, &topic.name)];
         let source_partition =
             OffsetMap::from_iter(fields.map(|(name, value)| (name.to_owned(), value.into())));
+
         Ok(Some(Self {
             consumer: Box::pin(topic.consumer.clone().build()).await?,
             position: context.offset(&source_partition).unwrap_or_default(),
@@ -95,7 +99,8 @@ impl SignalReader {
         }))
     }
 
-    /// Returns the next request, without waiting. The caller must have completed the one before.
+    /// Returns the next request, without waiting. The caller must have completed the previous request, because this
+    /// call stores the position after it.
     pub(crate) async fn next(&mut self) -> Result<Option<Arc<Request>>> {
         if !std::mem::replace(&mut self.is_reported, true) {
             self.context.advance(self.source_partition.clone(), self.position.clone());
@@ -109,6 +114,7 @@ impl SignalReader {
             self.assign().await?;
             self.next_lookup = Instant::now() + LOOKUP_INTERVAL;
         }
+
         while !self.consumer.assignment().is_empty()
             && Instant::now() < self.next_lookup
             && let Some(record) = self.consumer.poll(Duration::ZERO).await?.pop()
@@ -127,6 +133,8 @@ impl SignalReader {
         let Some((identity, partitions)) = self.look_up().await? else {
             return Ok(self.consumer.assign([])?);
         };
+
+        // The stored offsets mean nothing in a topic that was created again.
         if self
             .position
             .get(TOPIC_ID)
@@ -137,6 +145,7 @@ impl SignalReader {
             self.consumer.assign([])?;
         }
         self.position.insert(TOPIC_ID.to_owned(), identity.to_string().into());
+
         if partitions.len() != self.consumer.assignment().len() {
             self.consumer.assign(partitions.clone())?;
             for partition in &partitions {
@@ -154,11 +163,14 @@ impl SignalReader {
         let (cluster, name) = (self.consumer.cluster(), &self.topic.name);
         cluster.refresh().await?;
         match cluster.topic(name, false, Instant::now().into()).await {
-            // It does not exist.
+            // A lookup without any waiting time times out if the topic does not exist.
             Err(client::Error::TimedOut(_)) => Ok(None),
             topic => {
-                let partitions =
-                    topic?.partitions.iter().map(|one| TopicPartition::new(&**name, one.index.0)).collect();
+                let partitions = topic?
+                    .partitions
+                    .iter()
+                    .map(|partition| TopicPartition::new(&**name, partition.index.0))
+                    .collect();
                 Ok(TopicIdentity::of(cluster, name).map(|identity| (identity, partitions)))
             }
         }
@@ -170,6 +182,7 @@ impl SignalReader {
             tracing::info!(signal = id, "the signal is skipped: its key is not {}", self.topic.prefix);
             return None;
         }
+
         let signal: Json = serde_json::from_slice(record.value.as_deref()?)
             .inspect_err(|error| {
                 tracing::error!(signal = id, "the signal is skipped: it is not JSON: {error}")

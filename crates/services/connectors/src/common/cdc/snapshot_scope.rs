@@ -26,7 +26,7 @@ pub(crate) const KEYS: &[ConfigKey] = &[
 #[derive(Debug)]
 pub(crate) struct SnapshotScope {
     tables: Vec<Regex>,
-    /// By `namespace.table`, in lower case.
+    /// The queries that override a table's snapshot, by `namespace.table` in lower case.
     queries: HashMap<String, String>,
 }
 
@@ -39,6 +39,7 @@ impl SnapshotScope {
             .iter()
             .map(|(name, query)| (normalized(name), query.trim().trim_end_matches(';').to_owned()))
             .collect();
+
         let is_complete = |name: &String| {
             name.matches('.').count() == 1 && listed.contains(name) && queries.contains_key(name)
         };
@@ -47,6 +48,7 @@ impl SnapshotScope {
                 "{OVERRIDES}: {name} must have two parts, be in this list, and have a query in {OVERRIDES}.{name}"
             )));
         }
+
         Ok(Self {
             tables: config.list(TABLES).iter().map(|pattern| whole(pattern)).collect::<Result<_>>()?,
             queries,

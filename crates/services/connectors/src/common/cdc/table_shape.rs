@@ -1,49 +1,56 @@
-//! What identifies a table and its columns in the catalog, and which changes of that leave earlier records wrong. Pure.
+//! What identifies a table and its columns in the database's catalog, and which changes of these make earlier records
+//! wrong. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// It is stored among the offsets, so the names of the fields are a stored format.
+/// A table as the catalog describes it. A shape is stored among the offsets, so the names of the fields are a stored
+/// format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shape {
     /// PostgreSQL's OIDs of the table and its partitions. A new partition changes no row.
     pub(crate) ids: Vec<u32>,
-    /// PostgreSQL's number of the table's file, which changes when it is rewritten.
+    /// PostgreSQL's number of the table's file, which changes when the table is rewritten.
     #[serde(default)]
     pub(crate) file: u32,
-    /// The same for each of `ids`, in a partitioned table. The log has no event when one of its partitions is truncated.
+    /// For a partitioned table, the file number of each entry of `ids`. The log has no event when a partition is
+    /// truncated.
     #[serde(default)]
     pub(crate) partition_files: Vec<u32>,
-    /// PostgreSQL's OID of its primary key. While it had none, two rows may have had the same key.
+    /// PostgreSQL's OID of the primary key. If it changes, the table had no key for a while, and two rows may have had
+    /// the same key.
     #[serde(default)]
     pub(crate) key_id: Option<u32>,
-    /// Those that are captured or part of the key.
+    /// The columns that are captured or are part of the key.
     pub(crate) columns: Vec<Column>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Column {
     pub(crate) name: String,
-    /// PostgreSQL's number of the column, which a new one of the same name does not get.
+    /// PostgreSQL's number of the column. A new column of the same name gets another number.
     pub(crate) number: i16,
-    /// Its type, without a limit on the length of text.
+    /// The column's type, without a limit on the length of text.
     pub(crate) kind: String,
-    /// Its type with that limit, in PostgreSQL. If the table is rewritten for it, a USING clause may change the values.
+    /// In PostgreSQL, the type including its length limit. If the table is rewritten for a new limit, a USING clause
+    /// may change the values.
     #[serde(default)]
     pub(crate) declared_kind: String,
-    /// In PostgreSQL, the OID of its default, or else the transaction that last altered it. ALTER TYPE changes that even if the type
-    /// stays, whereas VACUUM FULL rewrites the table without it.
+    /// In PostgreSQL, the OID of the column's default, or else the transaction that last altered the column. ALTER
+    /// TYPE changes this version even if the type stays, whereas VACUUM FULL rewrites the table without changing it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<i64>,
-    /// The labels of its enum in PostgreSQL, each after its OID. Renaming one changes the rows that have it.
+    /// In PostgreSQL, the labels of the column's enum type, each after its OID. Renaming a label changes the rows that
+    /// have it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) labels: BTreeSet<String>,
-    /// Its position in the primary key.
+    /// The column's position in the primary key.
     pub(crate) key: Option<i32>,
-    /// Whether adding it has given the existing rows a value other than null.
+    /// Whether adding the column has given the existing rows a value other than null.
     pub(crate) fills_rows: bool,
-    /// Whether that is so only if the table was rewritten. Otherwise the column got its default or its constraint later.
+    /// Whether `fills_rows` holds only if the table was rewritten. Without a rewrite, the column got its default or
+    /// its constraint later.
     #[serde(default)]
     pub(crate) fills_by_rewrite: bool,
 }
@@ -51,31 +58,35 @@ pub(crate) struct Column {
 /// Why a topic no longer has its table's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Divergence {
-    /// It follows the table's name.
+    /// The cause, worded to follow the table's name in a message: "was truncated".
     pub(crate) cause: String,
-    /// Whether the topic may have rows that the table lacks. Otherwise sending all rows repairs it.
+    /// Whether the topic may have rows that the table lacks. If not, sending all rows again is enough for a repair.
     pub(crate) needs_sweep: bool,
     /// Whether the table may have rows for which no event was sent. Otherwise a topic without records is right.
     #[serde(default)]
     pub(crate) may_lack_rows: bool,
-    /// Whether ordinary writes cause it, so that automatic repairs would never end.
+    /// Whether ordinary writes cause the divergence, so that automatic repairs would never end.
     #[serde(default)]
     pub(crate) is_recurring: bool,
 }
 
 impl Divergence {
+    /// The topic may keep rows that the table has lost.
     pub(crate) fn of_rows(cause: &str) -> Self {
         Self { cause: cause.to_owned(), needs_sweep: true, may_lack_rows: false, is_recurring: false }
     }
 
+    /// Changes were missed, so the topic may both keep lost rows and lack new ones.
     pub(crate) fn of_gap(cause: &str) -> Self {
         Self { may_lack_rows: true, ..Self::of_rows(cause) }
     }
 
+    /// Like [`Self::of_rows`], for a cause that ordinary writes repeat.
     pub(crate) fn of_recurring(cause: &str) -> Self {
         Self { is_recurring: true, ..Self::of_rows(cause) }
     }
 
+    /// The topic has the right rows, but with outdated values in one column.
     pub(crate) fn of_column(column: &str, change: &str) -> Self {
         Self {
             needs_sweep: false,
@@ -108,21 +119,24 @@ impl Shape {
         Vec::from_iter(self.key_columns().into_iter().map(part)).join(", ")
     }
 
+    /// Returns the first change since the `earlier` shape that makes the topic's records wrong.
     pub(crate) fn divergence_from(&self, earlier: &Self) -> Option<Divergence> {
         if earlier.ids.iter().any(|id| !self.ids.contains(id)) {
             let is_same_table = self.ids.first() == earlier.ids.first();
             return Some(if is_same_table {
                 Divergence::of_rows("has lost a partition")
             } else {
-                // Another table may have got its name, with rows that were never captured.
+                // Another table may have taken this name, with rows that were never captured.
                 Divergence::of_gap("was created again")
             });
         }
+
         let files = BTreeMap::from_iter(self.ids.iter().zip(&self.partition_files));
         let mut earlier_files = earlier.ids.iter().zip(&earlier.partition_files);
         if earlier_files.any(|(id, file)| files.get(id).is_some_and(|own| *own != file)) {
             return Some(Divergence::of_rows("has a partition that was truncated or rewritten"));
         }
+
         let is_retyped = |own: &Column, former: &Column| {
             own.kind != former.kind || own.declared_kind != former.declared_kind && self.file != earlier.file
         };
@@ -147,12 +161,15 @@ impl Shape {
                 Some(_) => {}
             }
         }
+
         if earlier.key_id.is_some()
             && self.key_id != earlier.key_id
             && self.key_columns() == earlier.key_columns()
         {
             return Some(Divergence::of_rows("has had its primary key dropped and added again"));
         }
+
+        // A new column matters only if it gave the existing rows a value, for which the log has no events.
         let has_filled =
             |column: &Column| column.fills_rows && (!column.fills_by_rewrite || self.file != earlier.file);
         let added =

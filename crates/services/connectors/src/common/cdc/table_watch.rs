@@ -1,4 +1,8 @@
-//! Knows which topics no longer have the rows of their tables, and which repairs are due.
+//! Tracks which topics no longer have the rows of their tables, and which repairs are due.
+//!
+//! A *check* compares the database's catalog with the stored shapes of the tables. A *divergence* is a reason why a
+//! topic differs from its table. A *copy* is anything that a consumer has built from the topic. A *probe* finds out
+//! whether a topic has ever had a record. The state is stored in these source offsets:
 //!
 //! ```text
 //! {"server": PREFIX, "ottla.table": "public.orders"}      → {"state": JSON of a Table}
@@ -41,8 +45,11 @@ const SERVED: &str = "ottla.served";
 const REQUEST: &str = "request";
 const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The cause of the divergence of a table that appeared after the first check.
 const NEW: &str = "is new";
+/// An obstacle to a repair: without a key, a sweep cannot delete rows.
 pub(super) const NO_KEY: &str = "it has no primary key";
+/// An obstacle to a repair: a sweep cannot find keys whose records have expired.
 const EXPIRED: &str = "retention had deleted records of its topic";
 const FORMER_COLUMNS_MAX: usize = 100;
 
@@ -63,14 +70,15 @@ impl Resnapshot {
     }
 }
 
-/// Returns false if the settings leave out rows or changes, or make messages of the rows of an outbox.
+/// Whether consumers can build complete copies of the tables. They cannot if the settings leave out rows or changes,
+/// or turn the rows of an outbox into messages.
 fn makes_copies(config: &Config) -> bool {
     let settings = config.originals();
     let mode = settings.get("snapshot.mode").map(|mode| mode.trim().to_ascii_lowercase()).unwrap_or_default();
     let skips_changes = config
         .list("skipped.operations")
         .iter()
-        .any(|one| ["c", "u", "d"].contains(&&*one.to_ascii_lowercase()));
+        .any(|operation| ["c", "u", "d"].contains(&&*operation.to_ascii_lowercase()));
     let is_outbox = settings.iter().any(|(name, class)| {
         name.starts_with("transforms.") && name.ends_with(".type") && class.trim().ends_with("EventRouter")
     });
@@ -80,31 +88,35 @@ fn makes_copies(config: &Config) -> bool {
 /// A namespace, and a table in it.
 pub(crate) type TableName = (String, String);
 
+/// What is known and stored about one table.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Table {
     name: TableName,
-    /// As of the last check.
+    /// The table's shape at the last check.
     shape: Shape,
-    /// The key that its topic began with.
+    /// The primary key that the table had when its topic began.
     key: String,
     divergence: Option<Divergence>,
-    /// Why the last repair has not ended the divergence. It is repeated only on request.
+    /// Why the last repair has not ended the divergence. Such a repair is repeated only on request.
     obstacle: Option<String>,
-    /// Whether the last check did not find it among the captured tables.
+    /// Whether the last check did not find this table among the captured ones.
     is_absent: bool,
-    /// Whether its divergence or its new key counts only if its topic proves to have had records.
+    /// Whether a probe is due. The table's divergence or new key counts only if its topic proves to have had records.
     #[serde(default)]
     needs_probe: bool,
-    /// The last columns that it has lost. A copy may keep their values, which a new column of the same name does not have.
+    /// The columns that the table has lost most recently. A copy may keep their values, which a new column of the same
+    /// name does not have.
     #[serde(default)]
     former_columns: Vec<String>,
-    /// PostgreSQL: the names and types of columns that have been streamed, and that `shape` lacks. They may change before the next check.
+    /// For PostgreSQL: the names and types of columns that have been streamed, and that `shape` lacks. Such a column
+    /// may change again before the next check.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unchecked_columns: BTreeSet<(String, String)>,
-    /// MySQL: the columns that the binlog has added since it was last level with a check. No check may have seen their first types.
+    /// For MySQL: the columns that the binlog has added since streaming last caught up with a check. Possibly no check
+    /// has seen their first types.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     added_columns: BTreeSet<String>,
-    /// With table topics, the id of the topic that has its rows.
+    /// With `ottla.table.topics`, the id of the topic that has the table's rows.
     #[serde(default)]
     topic_id: Option<String>,
 }
@@ -126,16 +138,20 @@ impl Table {
         self.shape == *shape && !self.is_absent && self.unchecked_columns.is_empty()
     }
 
-    /// Takes its new shape. Returns a divergence if a column has the name of a former one, or has changed since it was streamed.
+    /// Stores the table's new shape. Returns a divergence if a column has the name of a former column, or has changed
+    /// since it was streamed.
     fn reshape(&mut self, shape: Shape) -> Option<Divergence> {
         let has_column = |name: &String| shape.columns.iter().any(|column| column.name == *name);
         let returned = Vec::from_iter(self.former_columns.extract_if(.., |name| has_column(name)));
         let lost = self.shape.columns.iter().map(|column| &column.name).filter(|name| !has_column(name));
         self.former_columns.splice(..0, lost.cloned());
         self.former_columns.truncate(FORMER_COLUMNS_MAX);
+
         let had_other_key = self.has_other_key();
-        (self.shape, self.is_absent) = (shape, false);
+        self.shape = shape;
+        self.is_absent = false;
         self.needs_probe |= self.has_other_key() && !had_other_key;
+
         let unchecked = std::mem::take(&mut self.unchecked_columns);
         let outdated = unchecked.iter().find(|(name, kind)| !self.shape.has_column(name, kind));
         let outdated =
@@ -143,11 +159,14 @@ impl Table {
         returned.first().map(|name| Divergence::of_column(name, "added again")).or(outdated)
     }
 
+    /// Records a divergence, merged with the one that the table already has.
     fn diverge(&mut self, divergence: Divergence, mode: Resnapshot) {
-        // A copy of a table without a key would get its rows twice.
+        // A table without a key cannot be repaired, because a copy would get its rows twice. A new table has no copy
+        // yet.
         let is_repairable = !self.key.is_empty() || divergence.cause == NEW;
         let is_automatic = mode == Resnapshot::Auto && is_repairable && !divergence.is_recurring;
         self.needs_probe |= self.divergence.is_none() && !is_automatic;
+
         let known = self.divergence.take();
         let may_lack_rows =
             divergence.may_lack_rows || known.as_ref().is_some_and(|known| known.may_lack_rows);
@@ -162,7 +181,7 @@ fn path((namespace, name): &TableName) -> String {
     format!("{namespace}.{name}")
 }
 
-/// A request may leave out the namespace.
+/// Whether a request names this table. A request may leave out the namespace.
 fn is_named(table: &TableName, request: &str) -> bool {
     request == table.1 || request == path(table)
 }
@@ -172,21 +191,22 @@ pub(crate) struct TableWatch {
     mode: Resnapshot,
     connector: String,
     prefix: String,
-    /// `None` if a transform may change them.
+    /// The names of the tables' topics, or `None` if a transform may change them.
     topics: Option<TopicNames>,
     warnings: Warnings,
     tables: BTreeMap<TableName, Table>,
     /// What the log has shown of tables that were created after the last check.
     early_divergences: BTreeMap<TableName, Divergence>,
-    /// Whether a table that is not among them is new.
+    /// Whether a check has ever run, so that a table which is missing from `tables` is new.
     has_baseline: bool,
-    /// Whether that has yet to be stored, because there is no table to show it.
+    /// Whether `has_baseline` has yet to be stored on its own, because the first check found no table whose state
+    /// would imply it.
     is_baseline_unsaved: bool,
-    /// Whether a snapshot of all tables has begun since streaming last did.
+    /// Whether a snapshot of all tables has begun, and streaming has not begun since.
     is_in_snapshot: bool,
-    /// By the names that the user has given.
+    /// The open requests, by the table names that the user has given.
     requests: BTreeMap<String, Request>,
-    /// The id of the last request for each name that has been taken up.
+    /// For each requested name, the id of the last request that has been accepted.
     request_ids: BTreeMap<String, Json>,
     requests_read_at: Option<Instant>,
     topics_checked_at: Option<Instant>,
@@ -194,8 +214,9 @@ pub(crate) struct TableWatch {
     undeclared: BTreeSet<TableName>,
     /// The tables that are gone although the lists take them, with their topics, which still exist.
     abandoned: Vec<(TableName, String)>,
-    /// The tables that exist outside the publication. They have their own finding.
+    /// The tables that exist outside the PostgreSQL publication. These tables have a finding of their own.
     unpublished: BTreeSet<TableName>,
+    /// The tables whose state has changed since it was last stored.
     unsaved: BTreeSet<TableName>,
     /// Since when a repair has been due, while none was running.
     waiting_since: Option<Instant>,
@@ -245,6 +266,7 @@ impl TableWatch {
             }
             self.has_baseline = true;
         }
+
         self.request_ids = self.stored(SERVED, REQUEST, context).into_iter().collect();
         self.read_requests(context);
     }
@@ -255,6 +277,7 @@ impl TableWatch {
             return false;
         }
         self.requests_read_at = Some(Instant::now());
+
         let mut has_new = false;
         for (name, id) in self.stored(SNAPSHOT_REQUEST, REQUEST, context) {
             if self.request_ids.insert(name.clone(), id.clone()).as_ref() != Some(&id) {
@@ -265,8 +288,8 @@ impl TableWatch {
         has_new
     }
 
-    /// Compares the ids of table topics with the stored ones. Returns whether a table has lost its topic. `topic_of` gives none for a
-    /// table that the lists leave out.
+    /// Compares the ids of table topics with the stored ids. Returns whether a table has lost its topic. `topic_of`
+    /// returns `None` for a table that the lists leave out.
     pub(crate) fn check_topics(
         &mut self,
         context: &SourceTaskContext,
@@ -278,6 +301,7 @@ impl TableWatch {
             return false;
         }
         self.topics_checked_at = Some(Instant::now());
+
         self.abandoned.clear();
         for (name, table) in &mut self.tables {
             let Some(topic) = topic_of(name) else { continue };
@@ -290,9 +314,12 @@ impl TableWatch {
                     continue;
                 }
             };
+
             if table.is_absent && id.is_some() && !self.unpublished.contains(name) {
                 self.abandoned.push((name.clone(), topic));
             }
+
+            // A table that had a topic, and now has another or none, has lost its records.
             if table.topic_id == id {
                 continue;
             }
@@ -307,6 +334,7 @@ impl TableWatch {
             }
             self.unsaved.insert(name.clone());
         }
+
         self.report();
         !self.undeclared.is_empty()
     }
@@ -320,7 +348,8 @@ impl TableWatch {
         self.unpublished = tables;
     }
 
-    /// Takes the shapes of all captured tables. Returns the tables that are new or have another shape.
+    /// Takes the result of a check: the shapes of all captured tables. Returns the tables that are new or have another
+    /// shape.
     pub(crate) fn observe(&mut self, shapes: BTreeMap<TableName, Shape>) -> Vec<TableName> {
         for table in
             self.tables.values_mut().filter(|table| !table.is_absent && !shapes.contains_key(&table.name))
@@ -328,6 +357,7 @@ impl TableWatch {
             table.is_absent = true;
             self.unsaved.insert(table.name.clone());
         }
+
         let undeclared = std::mem::take(&mut self.undeclared);
         let mut early_divergences = std::mem::take(&mut self.early_divergences);
         let mut changed = Vec::new();
@@ -342,12 +372,13 @@ impl TableWatch {
                 None if let Some(early) = early_divergences.remove(&name) => {
                     Some(Divergence { may_lack_rows: self.mode == Resnapshot::Auto, ..early })
                 }
-                // Its earlier rows may have no events.
+                // The rows that a new table had before this check may have no events.
                 None if self.has_baseline && self.mode == Resnapshot::Auto => {
                     Some(Divergence { needs_sweep: false, ..Divergence::of_gap(NEW) })
                 }
                 None => None,
             };
+
             let new = || Table { name: name.clone(), key: shape.key(), ..Table::default() };
             let table = self.tables.entry(name.clone()).or_insert_with(new);
             if let Some(divergence) = divergence.or(table.reshape(shape)) {
@@ -356,6 +387,7 @@ impl TableWatch {
             self.unsaved.insert(name.clone());
             changed.push(name);
         }
+
         self.is_baseline_unsaved |=
             !self.has_baseline && self.tables.is_empty() && self.mode == Resnapshot::Auto;
         self.has_baseline = true;
@@ -364,6 +396,7 @@ impl TableWatch {
         changed
     }
 
+    /// Finds the tables that each new request names. A table whose key has changed cannot be repaired.
     fn look_up_requests(&mut self) {
         for (request, Request { tables: found, .. }) in
             self.requests.iter_mut().filter(|(_, request)| request.tables.is_none())
@@ -382,11 +415,12 @@ impl TableWatch {
                     format_args!("it was not taken, because {reason}"),
                 );
             }
+
             *found = Some(tables.into_iter().map(|table| table.name.clone()).collect());
         }
     }
 
-    /// Tells it that a snapshot of all tables follows, which gives every row its current columns.
+    /// Notes that a snapshot of all tables follows. That snapshot ends every divergence that needs no sweep.
     pub(crate) fn expect_snapshot(&mut self) {
         self.is_in_snapshot = true;
         for table in self.tables.values_mut() {
@@ -397,7 +431,8 @@ impl TableWatch {
         self.report();
     }
 
-    /// Records a divergence that the log has shown. For a table that no check has found yet, the next one does.
+    /// Records a divergence that the log has shown. If no check has found the table yet, the divergence waits for the
+    /// next check.
     pub(crate) fn diverge(&mut self, name: &TableName, divergence: Divergence) {
         if self.mode == Resnapshot::Never {
             return;
@@ -409,12 +444,14 @@ impl TableWatch {
         if divergence.is_recurring && table.divergence.as_ref().is_some_and(|known| known.needs_sweep) {
             return;
         }
+
         table.diverge(divergence, self.mode);
         self.unsaved.insert(name.clone());
         self.report();
     }
 
-    /// Tells it that streaming begins. After a snapshot of all tables, a topic that `had_records` may still have deleted rows.
+    /// Notes that streaming begins. After a snapshot of all tables, a topic that `had_records` may still hold rows
+    /// that its table has lost.
     pub(crate) fn begin_streaming(&mut self, had_records: impl Fn(&TableName) -> bool) {
         if std::mem::take(&mut self.is_in_snapshot) {
             for table in self.names().iter().filter(|table| had_records(table)) {
@@ -434,12 +471,13 @@ impl TableWatch {
         self.tables.keys().cloned().collect()
     }
 
-    /// Returns those that the last check has found.
+    /// Returns the tables that the last check has found.
     pub(crate) fn present_names(&self) -> Vec<TableName> {
         self.tables.values().filter(|table| !table.is_absent).map(|table| table.name.clone()).collect()
     }
 
-    /// Takes a change without a key. Returns whether it must be left out, because the table's topic is compacted by its former key.
+    /// Notes a change to a table that has no key. Returns whether the change must be left out, because the table's
+    /// topic is compacted by its former key.
     pub(crate) fn leaves_out_keyless(&mut self, name: &TableName) -> bool {
         let Some(table) = self.tables.get(name).filter(|table| !table.key.is_empty()) else { return false };
         if !table.divergence.as_ref().is_some_and(|known| known.may_lack_rows && known.needs_sweep) {
@@ -490,15 +528,17 @@ impl TableWatch {
         for tables in self.requests.values_mut().flat_map(|request| &mut request.tables) {
             tables.remove(name);
         }
+
         let Some(table) = self.tables.get_mut(name) else { return };
-        // The user has been told to empty the copies before this repair.
+        // After the obstacle `EXPIRED`, the user was told to empty the copies before requesting this repair.
         let are_copies_emptied = table.obstacle.take().is_some_and(|obstacle| obstacle == EXPIRED);
         let needs_sweep = table.divergence.as_ref().map(|divergence| divergence.needs_sweep);
         if has_all_rows {
             table.unchecked_columns.clear();
             self.warnings.resolve(&path(name));
         }
-        // A warning keeps the first message of its subject.
+
+        // A warning keeps the first message of its subject, so the reason is part of the subject.
         let warn = |what: &str| {
             let subject = format!("the snapshot of {}: {what}", path(name));
             self.warnings
@@ -528,6 +568,7 @@ impl TableWatch {
                 table.divergence = None;
             }
         }
+
         self.unsaved.insert(name.clone());
         self.report();
     }
@@ -546,12 +587,14 @@ impl TableWatch {
                 OffsetMap::from_iter([(field.to_owned(), value)]),
             );
         };
+
         for name in std::mem::take(&mut self.unsaved) {
             store(TABLE, path(&name), STATE, serde_json::json!(self.tables[&name]).to_string().into());
         }
         if std::mem::take(&mut self.is_baseline_unsaved) {
             store(TABLE, String::new(), STATE, Json::Null);
         }
+
         let is_served =
             |_: &String, request: &mut Request| request.tables.as_ref().is_some_and(BTreeSet::is_empty);
         for (name, request) in self.requests.extract_if(.., is_served) {

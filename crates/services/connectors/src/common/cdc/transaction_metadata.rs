@@ -45,8 +45,9 @@ pub(crate) struct TransactionMetadata {
     /// `None` if the metadata is disabled.
     topic: Option<Arc<str>>,
     id: String,
-    /// The number of changes in the open transaction, and the same by table.
+    /// The number of changes in the open transaction.
     total: i64,
+    /// The number of changes in the open transaction, by table.
     counts: IndexMap<String, i64>,
 }
 
@@ -58,7 +59,8 @@ impl TransactionMetadata {
         Self { topic, id: String::new(), total: 0, counts: IndexMap::new() }
     }
 
-    /// Numbers the changes of a table in `records[from..]`. The BEGIN record is inserted before the first of a transaction.
+    /// Numbers the changes of a table in `records[from..]`. The BEGIN record is inserted before the first change of a
+    /// transaction.
     pub(crate) fn add(
         &mut self,
         table: &Layout,
@@ -72,13 +74,16 @@ impl TransactionMetadata {
         if is_first {
             self.id = id();
         }
+
         let count = self.counts.entry(format!("{}.{}", table.namespace, table.name)).or_default();
         for record in &mut records[from..] {
             let Value::Struct(envelope) = &mut record.value.value else { continue };
-            (self.total, *count) = (self.total + 1, *count + 1);
+            self.total += 1;
+            *count += 1;
             let block = vec![self.id.as_str().into(), self.total.into(), (*count).into()];
             envelope.put("transaction", Struct::of(TRANSACTION.clone(), block)?)?;
         }
+
         if is_first {
             records.insert(from, self.boundary(topic, "BEGIN", [Value::Null, Value::Null], micros)?);
         }

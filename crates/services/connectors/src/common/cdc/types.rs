@@ -26,7 +26,7 @@ pub(crate) static POINT: std::sync::LazyLock<SchemaRef> = std::sync::LazyLock::n
     named(Schema::structure(fields), "io.debezium.data.geometry.Point").doc("Geometry (POINT)").into()
 });
 
-/// Whether change capture sent this in place of an unchanged TOAST value.
+/// Whether a value is the placeholder that change capture sends instead of an unchanged TOAST value.
 pub(crate) fn is_placeholder(value: &Value, placeholder: &str) -> bool {
     match value {
         _ if placeholder.is_empty() => false,

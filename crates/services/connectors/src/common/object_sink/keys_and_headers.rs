@@ -38,6 +38,7 @@ impl Formats {
                 .ok()
                 .filter(|_| config.boolean(&format!("store.kafka.{part}")))
         });
+
         let has_metadata = if config.originals().contains_key("store.kafka.metadata") {
             config.boolean("store.kafka.metadata")
         } else {
@@ -56,6 +57,7 @@ impl Formats {
                 "they are stored as Base64, and imported as that text; set store.kafka.metadata=true",
             );
         }
+
         format
             .map(|format| {
                 format.prepare(&record.key, &mut self.encoder).map_err(|error| error.within("the key"))
@@ -64,6 +66,7 @@ impl Formats {
     }
 }
 
+/// The keys, headers and metadata of the records in one open object.
 #[derive(Default)]
 pub(super) struct Companions {
     keys: Vec<Option<Bytes>>,
@@ -78,7 +81,7 @@ impl Companions {
         self.bytes + self.metadata.len()
     }
 
-    /// All keys of an Avro file have one schema.
+    /// Whether a key can join the others. All keys of an Avro file have one schema.
     pub(super) fn fits(&self, key: Option<&Entry>) -> bool {
         match (key, &self.encoder) {
             (Some(Entry::Avro(_, encoder)), Some(own)) => {
@@ -101,6 +104,7 @@ impl Companions {
             self.bytes += size_of::<Bytes>() + key.as_ref().map_or(0, Bytes::len);
             self.keys.push(key);
         }
+
         let headers = if formats.headers.is_some() {
             exact_headers(record, formats.has_metadata)
         } else {
@@ -118,7 +122,7 @@ impl Companions {
         }
     }
 
-    /// Returns the extension and the content of each.
+    /// Returns the extension and the content of each companion object.
     pub(super) fn encode(&self, formats: &Formats) -> Result<Vec<(&'static str, Vec<u8>)>> {
         let keys = formats.keys.map(|format| match format {
             Format::Avro(_) => nullable_avro(self.encoder.as_deref(), Codec::Null, &self.keys)
@@ -131,6 +135,7 @@ impl Companions {
                     .collect(),
             )),
         });
+
         let headers = formats.headers.map(|format| match format {
             Format::Avro(_) => self.avro_headers().map(|file| (".headers.avro", file)),
             _ => Ok((
@@ -138,16 +143,19 @@ impl Companions {
                 self.headers.iter().map(|headers| json::headers(headers) + "\n").collect::<String>().into(),
             )),
         });
+
         let metadata = formats.has_metadata.then(|| Ok((".metadata", self.metadata.clone().into_bytes())));
         keys.into_iter().chain(headers).chain(metadata).collect()
     }
 
-    /// The values are bytes if the header converter returns bytes, and otherwise text.
+    /// Encodes the headers as an Avro file. Their values are bytes if the header converter returns bytes, and
+    /// otherwise text.
     fn avro_headers(&self) -> Result<Vec<u8>> {
         let has_bytes =
             self.headers.iter().flatten().any(|header| matches!(header.value.value, Value::Bytes(_)));
         let fields = serde_json::json!([{"name": "key", "type": "string"}, {"name": "value", "type": ["null", if has_bytes { "bytes" } else { "string" }]}]);
         let schema = serde_json::json!({"type": "array", "items": {"type": "record", "name": "Header", "fields": fields}});
+
         let encode = |headers: &Headers| {
             let mut record = Vec::new();
             if !headers.is_empty() {
@@ -168,6 +176,7 @@ impl Companions {
             put_long(&mut record, 0);
             record.into()
         };
+
         avro_file::write(
             &[("avro.schema", &schema.to_string())],
             Codec::Null,
@@ -176,12 +185,15 @@ impl Companions {
     }
 }
 
-/// Returns a record's headers, with the original of each that the default converter has changed, as it does `007` to 7.
+/// Returns a record's headers. Where the default converter has changed a value, as it reads `007` as 7, the original
+/// is used.
 fn exact_headers(record: &SinkRecord, allows_bytes: bool) -> Headers {
+    // The originals are collected in reverse, so that `pop` returns those of one name in their order.
     let mut originals: HashMap<&[u8], Vec<Option<&Bytes>>> = HashMap::new();
     for header in record.raw_headers().iter().rev() {
         originals.entry(&header.key).or_default().push(header.value.as_ref());
     }
+
     let mut headers = Headers::default();
     for header in &record.record.headers {
         let original = originals.get_mut(header.key.as_bytes()).and_then(Vec::pop).flatten();
@@ -197,7 +209,7 @@ fn exact_headers(record: &SinkRecord, allows_bytes: bool) -> Headers {
     headers
 }
 
-/// Whether the default converter has made this value of a header, and an import would not return its bytes.
+/// Whether `value` is what the default converter makes of `original`, and importing it would give other bytes.
 fn was_changed(original: &Bytes, value: &Value) -> bool {
     static DEFAULT: LazyLock<Box<dyn Converter>> = LazyLock::new(|| {
         converter::make("SimpleHeaderConverter", &Properties::new()).expect("it needs no settings")

@@ -12,12 +12,14 @@ use crate::common::column_types::ColumnType;
 use crate::common::object_storage::NAME_MAX;
 use crate::common::sql_datetime::{self, Zone};
 
+/// How records are assigned to directories: `partitioner.class`.
 enum Folders {
     Partition,
     Fields(Vec<String>),
     Time(DateFormat, Zone),
 }
 
+/// Where a record's time comes from: `timestamp.extractor`.
 enum Clock {
     Wall,
     Record,
@@ -25,11 +27,15 @@ enum Clock {
 }
 
 pub(super) struct Layout {
+    /// The directory that contains all objects: `topics.dir`.
     top: String,
     folders: Folders,
     clock: Clock,
+    /// The delimiter between the parts of a file name.
     file: String,
+    /// The delimiter between directories.
     folder: String,
+    /// The width to which offsets are padded.
     digits: usize,
     /// `partition.duration.ms`, at least 1.
     duration: i64,
@@ -40,19 +46,11 @@ impl Layout {
         let zone: Zone =
             config.string("timezone").parse().map_err(|error| Error::config(format!("timezone: {error}")))?;
         let time = |format: &str| {
-            // In Joda patterns YYYY is the calendar year, while in `SimpleDateFormat` it is the week-based
-            // year.
-            let mut quoted = false;
-            let format: String = format
-                .chars()
-                .map(|one| {
-                    quoted ^= one == '\'';
-                    if one == 'Y' && !quoted { 'y' } else { one }
-                })
-                .collect();
-            let format = DateFormat::parse(&format).map_err(|error| error.within("path.format"))?;
+            let format = DateFormat::parse(&with_calendar_years(format))
+                .map_err(|error| error.within("path.format"))?;
             Ok::<_, Error>(Folders::Time(format, zone))
         };
+
         let name = config.string("partitioner.class");
         let folders = match name.rsplit('.').next().unwrap_or_default() {
             "DefaultPartitioner" => Folders::Partition,
@@ -68,6 +66,7 @@ impl Layout {
             "HourlyPartitioner" => time("'year'=YYYY/'month'=MM/'day'=dd/'hour'=HH")?,
             other => return Err(Error::config(format!("partitioner.class: {other} is not supported"))),
         };
+
         Ok(Self {
             top: config.string("topics.dir").trim_matches('/').to_owned(),
             folders,
@@ -93,22 +92,24 @@ impl Layout {
     /// The folder of a record, and its time in milliseconds.
     pub(super) fn folder(&self, record: &SinkRecord, release: Release) -> Result<(String, i64)> {
         let value = &record.record.value.value;
-        let own = record.record.timestamp;
+        let record_time = record.record.timestamp;
         let topic = &record.record.topic;
         if topic.split('/').any(|part| matches!(part, "" | "." | "..")) || topic.contains(char::is_control) {
             return Err(Error::data(format!("the topic {topic:?} cannot be part of an object name")));
         }
+
         let time = match &self.clock {
             Clock::Field(name) => field(value, name, release)
                 .and_then(|field| time_of(&field))
                 .ok_or_else(|| Error::data(format!("the field {name} has no time")))?,
-            Clock::Record => own.ok_or_else(|| Error::data("the record has no timestamp"))?,
+            Clock::Record => record_time.ok_or_else(|| Error::data("the record has no timestamp"))?,
             // Rotation by interval uses record timestamps, so that it is deterministic after a crash.
             Clock::Wall => match &self.folders {
                 Folders::Time(..) => now(),
-                _ => own.unwrap_or(0),
+                _ => record_time.unwrap_or(0),
             },
         };
+
         let folder = match &self.folders {
             Folders::Partition => format!("partition={}", record.origin.partition),
             Folders::Time(format, zone) => {
@@ -125,12 +126,16 @@ impl Layout {
                     // Escape the value, so that it stays one path segment.
                     Ok(format!(
                         "{name}={}",
-                        value.to_string().replace(|one: char| one.is_control() || "/\\".contains(one), "_")
+                        value.to_string().replace(
+                            |character: char| character.is_control() || "/\\".contains(character),
+                            "_"
+                        )
                     ))
                 };
                 names.iter().map(part).collect::<Result<Vec<_>>>()?.join(&self.folder)
             }
         };
+
         if topic.len() + folder.len() > NAME_MAX {
             return Err(Error::data(format!(
                 "the record's object name would have more than {NAME_MAX} bytes"
@@ -139,7 +144,7 @@ impl Layout {
         Ok((folder, time))
     }
 
-    /// Returns a name up to its offsets.
+    /// Returns the part of an object's name that precedes its offsets.
     ///
     /// The directory has the topic after transforms. The file name has the `origin` topic, to which the offset belongs, so that
     /// topics that are routed to one directory cannot overwrite each other.
@@ -154,7 +159,8 @@ impl Layout {
         &self.top
     }
 
-    /// Returns a name that sorts before those of the objects from this offset on. Short padding does not sort by offset.
+    /// Returns a name that sorts before the names of the objects from offset `first` on. With short padding, names do
+    /// not sort by offset, so the result is only the prefix.
     pub(super) fn name_before(&self, prefix: &str, first: i64) -> String {
         if self.digits < 10 { prefix.to_owned() } else { format!("{prefix}{}", self.offsets(first, None)) }
     }
@@ -168,12 +174,25 @@ impl Layout {
     }
 }
 
+/// Replaces `Y` by `y` outside quotes. In Joda patterns `YYYY` is the calendar year, while in
+/// `SimpleDateFormat` it is the week-based year.
+fn with_calendar_years(pattern: &str) -> String {
+    let mut converted = String::with_capacity(pattern.len());
+    let mut is_quoted = false;
+    for character in pattern.chars() {
+        is_quoted ^= character == '\'';
+        converted.push(if character == 'Y' && !is_quoted { 'y' } else { character });
+    }
+    converted
+}
+
 /// Looks up a dotted path of nested fields. Since 1.1, Debezium's dates and timestamps are not taken for plain numbers.
 fn field<'a>(row: &'a Value, path: &str, release: Release) -> Option<Cow<'a, Value>> {
     let mut names = path.split('.');
     let last = names.next_back()?;
     let parent = names.try_fold(row, |value, name| value.field(name))?;
     let value = parent.field(last)?;
+
     let column = match parent {
         Value::Struct(parent) if release >= Release::V1_1 => {
             ColumnType::of_debezium(parent.schema().fields().get(last)?)

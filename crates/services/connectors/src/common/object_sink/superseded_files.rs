@@ -1,6 +1,6 @@
 //! Replaces files in HDFS, where names have a last offset and a repeated write may therefore get another name.
 //!
-//! Files there have no labels. Instead, an empty hidden file beside those of a partition names their topic's id:
+//! Files in HDFS have no labels. Instead, an empty hidden file beside the files of a partition names their topic's id:
 //! `.orders+0+CLUSTER+TOPIC_ID.origin`.
 
 use std::collections::HashMap;
@@ -13,7 +13,8 @@ use crate::common::object_destination::{
 };
 use crate::common::object_storage::{Listed, Upload};
 
-/// More directories are listed again.
+/// The most directories whose listings are cached. Beyond that, the cache is cleared, and directories are listed
+/// again.
 pub(super) const DIRECTORIES_MAX: usize = 1000;
 const MARKER_EXTENSION: &str = ".origin";
 
@@ -41,7 +42,8 @@ impl Names<'_> {
 pub(super) struct SupersededFiles(HashMap<String, Vec<(i64, String)>>);
 
 impl SupersededFiles {
-    /// Stores a file, and deletes the others that begin within its offsets. Any later records of theirs are written again.
+    /// Stores a file, and deletes the other files that begin within its offsets. If those had later records, the task
+    /// writes them again.
     pub(super) async fn replace(
         &mut self,
         destination: &Destination,
@@ -54,6 +56,7 @@ impl SupersededFiles {
         if self.0.len() > DIRECTORIES_MAX {
             self.0.clear();
         }
+
         if !self.0.contains_key(names.prefix) {
             let listed = store.siblings(names.prefix).await?;
             let files: Vec<_> = listed
@@ -67,6 +70,8 @@ impl SupersededFiles {
             }
             self.0.insert(names.prefix.to_owned(), files);
         }
+
+        // The new file is stored first, so that a crash loses no record.
         store.upload(upload).await?;
         let files = self.0.entry(names.prefix.to_owned()).or_default();
         for (first, other) in files.iter() {
@@ -79,7 +84,7 @@ impl SupersededFiles {
     }
 }
 
-/// Marks the files as those of a topic, unless it would replace one of another topic.
+/// Marks the directory's files as those of `topic`. Fails if that would replace a file of another topic.
 async fn claim(
     destination: &Destination,
     names: &Names<'_>,
@@ -92,6 +97,7 @@ async fn claim(
         let identity = file.name.strip_prefix(&prefix)?.strip_suffix(MARKER_EXTENSION)?;
         Some((&file.name, TopicIdentity::from(&*identity.replace('+', "/"))))
     });
+
     match (marker, replaced) {
         (Some((_, earlier)), _) if earlier.is_same_log(topic) => return Ok(()),
         (Some(_), Some(file)) => return Err(would_overwrite(file, OF_ANOTHER_LOG)),
@@ -100,6 +106,7 @@ async fn claim(
         (None, Some(file)) => return Err(would_overwrite(file, OF_UNKNOWN_LOG)),
         (None, None) => {}
     }
+
     let identity = topic.to_string().replace('/', "+");
     destination.store.put(&format!("{prefix}{identity}{MARKER_EXTENSION}"), Vec::new()).await
 }

@@ -16,14 +16,15 @@ pub(super) struct SupersededObjects(HashMap<String, Directory>);
 
 #[derive(Default)]
 struct Directory {
-    /// The objects that begin after this task's first, with their first offsets.
+    /// The existing objects that begin after this task's first object, with their first offsets.
     earlier: BTreeSet<(i64, String)>,
-    /// The offsets that this task has stored, from the first of those on.
+    /// The offsets that this task has stored, from the first offset of `earlier` on.
     rewritten: Vec<i64>,
 }
 
 impl SupersededObjects {
-    /// Called after an object with these offsets was stored. A listing can start after the name `list_after`.
+    /// Deletes the objects that are superseded, now that an object with these offsets is stored. A listing can start
+    /// after the name `list_after`.
     pub(super) async fn delete(
         &mut self,
         destination: &Destination,
@@ -36,6 +37,7 @@ impl SupersededObjects {
         if self.0.len() > DIRECTORIES_MAX {
             self.0.clear();
         }
+
         let is_listed = self.0.contains_key(names.prefix);
         let Directory { earlier, rewritten } = self.0.entry(names.prefix.to_owned()).or_default();
         if !is_listed {
@@ -45,21 +47,26 @@ impl SupersededObjects {
                 }
             }
         }
-        // A batch is stored again after an error.
+
+        // A batch is stored again after an error, so its offsets may already be in the list.
         rewritten.retain(|offset| *offset < offsets[0]);
         rewritten.extend(offsets);
+
+        // Only an object that begins within the stored offsets can be superseded. The others stay in `earlier`.
         let later = earlier.split_off(&(origin.last_offset + 1, String::new()));
         for (first, name) in std::mem::replace(earlier, later) {
             if first == offsets[0] {
                 continue;
             }
-            let own = Origin::of_object(store, &name).await?.filter(|other| other.is_same_writer(origin));
-            let Some(own) = own else { continue };
+            let candidate =
+                Origin::of_object(store, &name).await?.filter(|other| other.is_same_writer(origin));
+            let Some(candidate) = candidate else { continue };
+
             let from_first = &rewritten[rewritten.partition_point(|offset| *offset < first)..];
-            let within = &from_first[..from_first.partition_point(|offset| *offset <= own.last_offset)];
-            if own.last_offset > origin.last_offset {
+            let within = &from_first[..from_first.partition_point(|offset| *offset <= candidate.last_offset)];
+            if candidate.last_offset > origin.last_offset {
                 earlier.insert((first, name));
-            } else if own.has_exactly(within) {
+            } else if candidate.has_exactly(within) {
                 store.delete(&name).await?;
             } else {
                 destination.warnings.warn(
@@ -68,6 +75,7 @@ impl SupersededObjects {
                 );
             }
         }
+
         let needed = earlier.first().map_or(i64::MAX, |(first, _)| *first);
         rewritten.retain(|offset| *offset >= needed);
         Ok(())

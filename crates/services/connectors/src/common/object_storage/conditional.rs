@@ -14,7 +14,8 @@ use rustix::io::Errno;
 
 use super::{Store, allowed, failed, object_key, write};
 
-/// Azure allows no hyphen in the name, and some proxies drop headers with an underscore.
+/// The user metadata that holds the label. Azure allows no hyphen in its name, and some proxies drop headers with an
+/// underscore.
 const METADATA: Attribute = Attribute::Metadata(Cow::Borrowed("ottlaorigin"));
 const ATTRIBUTE: &str = "user.ottla.origin";
 const LABEL_BYTES_MAX: usize = 1024;
@@ -26,7 +27,7 @@ pub(crate) enum Existing {
     Unlabelled,
     /// A file in a file system without extended attributes.
     LabelsUnsupported,
-    /// The store refuses to say.
+    /// The store does not reveal whether the object exists, or what its label is.
     Unreadable,
 }
 
@@ -34,7 +35,7 @@ pub(crate) enum Existing {
 pub(crate) struct Upload {
     pub(crate) name: String,
     pub(crate) bytes: Bytes,
-    /// Only S3 keeps them.
+    /// The object's tags. Only S3 keeps tags.
     pub(crate) tags: TagSet,
     pub(crate) label: Option<String>,
 }
@@ -106,6 +107,7 @@ impl Store {
         if let Self::Folder(folder) = self {
             let file = allowed(folder, name)?;
             let part = allowed(folder, &format!("{name}.{}.part", uuid::Uuid::new_v4()))?;
+            // Unlike a rename, a hard link fails if the file exists.
             let written = write(&file, &part, &upload, |part, file| {
                 let linked = std::fs::hard_link(part, file);
                 linked.and(std::fs::remove_file(part))
@@ -116,6 +118,7 @@ impl Store {
                 Err(error) => Err(Error::fatal(format!("cannot store {name}: {error}"))),
             };
         }
+
         if self.find(name).await?.is_some() {
             return Ok(false);
         }
@@ -135,7 +138,8 @@ pub(super) fn set_label(file: &File, label: &str) -> std::io::Result<()> {
     }
 }
 
-/// object_store has the status of such a response only in its message.
+/// Whether the store does not support the request. `object_store` has the status of such a response only in its
+/// message.
 fn is_unsupported(error: &object_store::Error) -> bool {
     let message = error.to_string();
     matches!(error, object_store::Error::NotImplemented { .. })

@@ -18,13 +18,13 @@ use crate::common::sql_datetime::{self, Zone};
 
 const DAY_NANOS: i64 = 86_400_000_000_000;
 
-/// The rules that depend on the release that created a connector.
+/// The rules for the types of columns. Most depend on the release that created the connector.
 #[derive(Clone, Copy)]
 pub(super) struct Columns {
     has_debezium_types: bool,
-    /// Whether a null stays one in an optional column that has a default.
+    /// Whether a null stays null in an optional column that has a default.
     keeps_nulls: bool,
-    /// Whether the precision that registry converters declare for an unknown one counts as 38.
+    /// Whether a decimal gets 38 digits if it has the precision that registry converters declare for "unknown".
     narrows_decimals: bool,
     /// Whether Debezium's times of day stay numbers, which can be negative or exceed a day.
     has_times_as_numbers: bool,
@@ -41,7 +41,7 @@ impl Columns {
         }
     }
 
-    /// Returns the columns that take every digit which a schema allows.
+    /// Returns the rules under which decimal columns take every digit that their schema allows.
     pub(super) fn widest(self) -> Self {
         Self { narrows_decimals: false, ..self }
     }
@@ -138,6 +138,7 @@ impl Columns {
             (Value::Null, Some(default)) if !(schema.optional && self.keeps_nulls) => default,
             _ => value,
         };
+
         let converted = match (self.column_type(schema), value) {
             (_, Value::Null) => schema.optional.then_some(Value::Null),
             (ColumnType::Nested, _) => self.nested(value, schema)?,
@@ -149,6 +150,7 @@ impl Columns {
             }
             (column, _) => scalar(value, column),
         };
+
         converted.ok_or_else(|| {
             let column = self.data_type(schema).to_string();
             Error::data(format!(
@@ -185,7 +187,7 @@ fn time_unit(unit: Unit) -> TimeUnit {
     }
 }
 
-/// Returns `None` if the column would change the value.
+/// Converts a value that is not nested. Returns `None` if the column would change the value.
 fn scalar(value: &Value, column: ColumnType) -> Option<Value> {
     Some(match (column, value) {
         (ColumnType::Boolean, Value::Boolean(_))

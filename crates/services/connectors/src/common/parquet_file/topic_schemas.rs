@@ -1,4 +1,5 @@
-//! Gives all Parquet files of a schemaless topic the same column types. Readers take those of one file, and may round the others.
+//! Gives all Parquet files of a schemaless topic the same column types. Readers take the types from one file, and may
+//! round the values of the other files.
 //!
 //! Tasks share a topic's schema through the objects `_schemas/TOPIC.0`, `TOPIC.1` and so on, in `JsonConverter`'s envelope. Each is
 //! created only if it does not exist, and before any file that has its columns.
@@ -20,15 +21,16 @@ use crate::common::schema_inference::{common_schema, is_unknown, widens_to};
 const COLUMNS_MAX: usize = 2000;
 
 pub(crate) struct TopicSchemas {
-    /// Where the schemas are stored. Without it, only this task knows them.
+    /// The directory in which the schemas are stored. With `None`, only this task knows them.
     directory: Option<String>,
     release: Release,
     warnings: Warnings,
-    topics: HashMap<Arc<str>, Known>,
+    topics: HashMap<Arc<str>, KnownSchema>,
 }
 
+/// The latest version of a topic's schema that this task has seen.
 #[derive(Clone, Default)]
-struct Known {
+struct KnownSchema {
     schema: Option<SchemaRef>,
     next_version: u64,
 }
@@ -74,14 +76,15 @@ impl TopicSchemas {
         topic: &Arc<str>,
         rows: &[SchemaAndValue],
     ) -> Result<SchemaRef> {
-        let own = SchemaRef::new(common_schema(rows.iter().map(|row| &row.value)));
+        let file_schema = SchemaRef::new(common_schema(rows.iter().map(|row| &row.value)));
         if self.release < Release::V1_1 {
-            return self.following_last_file(topic, &own);
+            return self.following_last_file(topic, &file_schema);
         }
+
         let known = self.topics.entry(topic.clone()).or_default().clone();
-        let earlier = known.schema.as_ref().unwrap_or(&own);
-        let keep_type = |column: &str, earlier: &SchemaRef, own: &SchemaRef| {
-            if earlier.kind == Kind::String && own.kind != Kind::String {
+        let earlier = known.schema.as_ref().unwrap_or(&file_schema);
+        let keep_type = |column: &str, earlier: &SchemaRef, file_schema: &SchemaRef| {
+            if earlier.kind == Kind::String && file_schema.kind != Kind::String {
                 self.warnings.warn(
                     &format!("column {column}"),
                     "it is text, because its first file had text or only nulls",
@@ -89,21 +92,25 @@ impl TopicSchemas {
             }
             Ok(earlier.clone())
         };
-        let merged = merge(topic, earlier, &own, Keep::AllColumns, &keep_type)?;
+        let merged = merge(topic, earlier, &file_schema, Keep::AllColumns, &keep_type)?;
+
         if column_count(&merged) > COLUMNS_MAX {
             self.warnings.warn(&format!("topic {topic}"), format_args!("it has more than {COLUMNS_MAX} columns, so the types of new ones can differ between files"));
-            return merge(topic, earlier, &own, Keep::FileColumns, &keep_type);
+            return merge(topic, earlier, &file_schema, Keep::FileColumns, &keep_type);
         }
+
         if known.schema.as_ref() == Some(&merged) {
             return Ok(merged);
         }
         if self.publish(store, topic, known.next_version, &merged).await? {
             self.topics.insert(
                 topic.clone(),
-                Known { schema: Some(merged.clone()), next_version: known.next_version + 1 },
+                KnownSchema { schema: Some(merged.clone()), next_version: known.next_version + 1 },
             );
             return Ok(merged);
         }
+
+        // Another task has stored this version first, so the merge is repeated with that task's schema.
         self.load(store, topic).await?;
         if self.topics[topic].next_version == known.next_version {
             return Err(Error::retriable(format!("another task is storing the schema of {topic}")));
@@ -111,7 +118,8 @@ impl TopicSchemas {
         Box::pin(self.for_file(store, topic, rows)).await
     }
 
-    /// The files of a connector of 1.0 may already differ, so it continues with a warning where a type must change.
+    /// Returns a file's schema for a connector of 1.0. The files of such a connector may already differ, so it
+    /// continues with a warning where a type must change.
     fn following_last_file(&mut self, topic: &Arc<str>, own: &SchemaRef) -> Result<SchemaRef> {
         let known = self.topics.entry(topic.clone()).or_default();
         let choose = |column: &str, earlier: &SchemaRef, own: &SchemaRef| {
@@ -144,7 +152,7 @@ impl TopicSchemas {
                 Ok(Some(bytes)) => {
                     let schema =
                         json::read_schema(bytes).map_err(|error| Error::fatal(format!("{name}: {error}")))?;
-                    known = Known { schema: Some(schema), next_version: known.next_version + 1 };
+                    known = KnownSchema { schema: Some(schema), next_version: known.next_version + 1 };
                 }
                 Ok(None) => break,
                 Err(error) => self.stop_sharing(error)?,
@@ -154,7 +162,7 @@ impl TopicSchemas {
         Ok(())
     }
 
-    /// Returns `false` if another task has stored this version.
+    /// Stores a version of a topic's schema. Returns `false` if another task has stored this version.
     async fn publish(
         &mut self,
         store: &Store,
@@ -167,6 +175,7 @@ impl TopicSchemas {
         created.or_else(|error| self.stop_sharing(error).map(|()| true))
     }
 
+    /// Continues without stored schemas after an error that is not retriable, such as a missing permission.
     fn stop_sharing(&mut self, error: Error) -> Result<()> {
         if error.is_retriable() {
             return Err(error);

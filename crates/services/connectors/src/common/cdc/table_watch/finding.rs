@@ -8,26 +8,29 @@ use connect::InputProblem;
 use super::{EXPIRED, NO_KEY, Resnapshot, Table, TableName, TableWatch, path};
 
 /// A repair that has not begun after so long is a finding.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The tables that one sentence of a finding names.
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The most tables that one sentence of a finding names.
 const NAMES_MAX: usize = 10;
-/// The kinds of obstacles that one finding has.
+/// The most kinds of obstacles that one finding describes.
 const OBSTACLES_MAX: usize = 3;
 /// A finding about more tables does not list their topics.
 const TOPICS_MAX: usize = 100;
 
 impl TableWatch {
-    /// A table's divergence replaces the warnings about its cause, which would outlast the repair after a restart.
+    /// Ends the warnings about a table, because its divergence now reports the same cause. After a restart, the
+    /// warnings would outlast the repair.
     pub(crate) fn replace_warnings(&self, name: &TableName) {
         if self.mode != Resnapshot::Never {
             self.warnings.resolve(&path(name));
         }
     }
 
+    /// Updates the finding about all diverged tables.
     pub(super) fn report(&self) {
         for table in self.tables.values().filter(|table| table.divergence.is_some() && !table.needs_probe) {
             self.replace_warnings(&table.name);
         }
+
         let (causes, tables): (Vec<_>, Vec<_>) = self.problems().into_iter().unzip();
         self.set_problem(
             InputProblem::Diverged,
@@ -54,17 +57,19 @@ impl TableWatch {
         let mut problems = Vec::new();
 
         let waiting = names_of(self.tables.values().filter(|table| is_due(table)));
-        if !waiting.is_empty() && self.waiting_since.is_some_and(|since| since.elapsed() > PATIENCE) {
+        if !waiting.is_empty() && self.waiting_since.is_some_and(|since| since.elapsed() > REPAIR_WAIT_MAX) {
             let cause = format!(
                 "the repair of {} waits for a transaction that has written to it. End that transaction",
                 path(waiting[0])
             );
             problems.push((cause, waiting));
         }
+
         let rekeyed = Vec::from_iter(present().filter(|table| table.has_other_key() && !table.needs_probe));
         if !rekeyed.is_empty() {
             problems.push((self.new_key_cause(&rekeyed), names_of(rekeyed)));
         }
+
         let mut by_obstacle = BTreeMap::<_, Vec<_>>::new();
         for table in
             present().filter(|table| table.divergence.is_some() && !table.has_other_key() && !is_due(table))
@@ -74,6 +79,7 @@ impl TableWatch {
         for tables in by_obstacle.into_values().take(OBSTACLES_MAX) {
             problems.push((self.divergence_cause(&tables), names_of(tables)));
         }
+
         if let Some((name, topic)) = self.abandoned.first() {
             let tables = Vec::from_iter(self.abandoned.iter().map(|(name, _)| name));
             let cause = format!(
@@ -102,7 +108,7 @@ impl TableWatch {
         )
     }
 
-    /// The tables have a divergence, and the same obstacle.
+    /// Describes tables that all have a divergence and the same obstacle, with the steps that repair them.
     fn divergence_cause(&self, tables: &[&Table]) -> String {
         let first = tables[0];
         let (obstacle, alternative) = match first.obstacle.as_deref() {
@@ -122,6 +128,7 @@ impl TableWatch {
             ),
             None => ("Run".to_owned(), ""),
         };
+
         let rest = match tables.len().saturating_sub(NAMES_MAX) {
             0 => String::new(),
             count => format!(". {count} more tables differ"),
@@ -151,9 +158,9 @@ pub(crate) fn also(tables: &[&TableName]) -> String {
     }
 }
 
-/// The database's users choose the names of tables, and an operator may paste the command.
+/// Quotes a name for a shell. The database's users choose the names of tables, and an operator may paste the command.
 fn shell_word(text: &str) -> String {
-    if text.chars().all(|one| one.is_alphanumeric() || "._-".contains(one)) {
+    if text.chars().all(|character| character.is_alphanumeric() || "._-".contains(character)) {
         text.to_owned()
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))

@@ -3,7 +3,8 @@
 use super::{Divergence, Resnapshot, TableName, TableWatch};
 
 impl TableWatch {
-    /// Takes the names and types of the captured columns of a change. Returns whether they call for a check.
+    /// Notes the names and types of the captured columns in a streamed change. Returns whether any is unknown, which
+    /// calls for a check.
     pub(crate) fn note_streamed_columns(
         &mut self,
         name: &TableName,
@@ -21,7 +22,7 @@ impl TableWatch {
         true
     }
 
-    /// Takes a column that a statement of the log has added.
+    /// Notes a column that a statement of the log has added.
     pub(crate) fn note_added_column(&mut self, name: &TableName, column: &str) {
         if let Some(table) = self.tables.get_mut(name).filter(|_| self.mode != Resnapshot::Never) {
             table.added_columns.insert(column.to_lowercase());
@@ -29,14 +30,15 @@ impl TableWatch {
         }
     }
 
-    /// Takes a column that a statement of the log has defined again.
+    /// Notes a column that a statement of the log has defined again.
     pub(crate) fn note_redefined_column(&mut self, name: &TableName, column: &str) {
         if self.tables.get(name).is_some_and(|table| table.added_columns.contains(&column.to_lowercase())) {
             self.diverge(name, Divergence::of_column(column, "added and then changed"));
         }
     }
 
-    /// Tells it that the log has been read up to the last check, without a further statement.
+    /// Notes that the log has been read up to the last check without a further statement, so that check has seen the
+    /// added columns.
     pub(crate) fn confirm_added_columns(&mut self) {
         for table in self.tables.values_mut().filter(|table| !table.added_columns.is_empty()) {
             table.added_columns.clear();
